@@ -1,0 +1,55 @@
+//! A byte queue that holds no memory while it is empty.
+
+/// The smallest output allocation, so that a run of acknowledgements does not reallocate for each one.
+const OUTPUT_CAPACITY_MIN: usize = 256;
+
+#[derive(Default)]
+pub struct Buffer {
+    bytes: Vec<u8>,
+    consumed: usize,
+}
+
+impl Buffer {
+    pub fn pending(&self) -> &[u8] {
+        &self.bytes[self.consumed..]
+    }
+
+    pub fn consume(&mut self, len: usize) {
+        if len >= self.pending().len() {
+            *self = Self::default();
+        } else {
+            self.consumed += len;
+        }
+    }
+
+    /// Frees the consumed bytes.
+    pub fn compact(&mut self) {
+        if self.consumed > 0 {
+            *self = Self { bytes: self.pending().to_vec(), consumed: 0 };
+        }
+    }
+
+    /// Appends input. The capacity doubles as bytes arrive, but not past `expected_len`, so a packet costs no more than
+    /// its size and a false Remaining Length reserves nothing.
+    pub fn append(&mut self, bytes: &[u8], expected_len: usize) {
+        self.compact();
+        let needed = self.bytes.len() + bytes.len();
+        if needed > self.bytes.capacity() {
+            let capacity = (self.bytes.capacity() * 2).min(expected_len).max(needed);
+            self.bytes.reserve_exact(capacity - self.bytes.len());
+        }
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Makes room for `len` bytes of output and returns the vector to push them to.
+    pub fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
+        if self.bytes.capacity() - self.bytes.len() < len {
+            // Moving no more than was consumed keeps the cost per byte constant.
+            if self.consumed >= self.pending().len() {
+                self.compact();
+            }
+            self.bytes.reserve(len.max(OUTPUT_CAPACITY_MIN));
+        }
+        &mut self.bytes
+    }
+}

@@ -1,0 +1,325 @@
+//! The state machine of one connection.
+
+use std::num::{NonZeroU16, NonZeroU32};
+
+use crate::aliases::Aliases;
+use crate::buffer::Buffer;
+use crate::decode::{self, Header};
+use crate::encode::Writer;
+use crate::inflight::{Awaiting, Inbound, Outbound};
+use crate::wire::{Version, first_byte};
+use crate::{Accept, Connect, Event, Outgoing, QoS, TooLarge, Violation, code, connack};
+
+/// Milliseconds on the driver's monotonic clock.
+pub type Millis = u64;
+
+/// The server's limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// The largest Remaining Length accepted, in bytes. The fixed header does not count.
+    pub max_packet_size: u32,
+    /// The most QoS 1 and QoS 2 exchanges open at once in each direction.
+    pub receive_max: NonZeroU16,
+    /// The highest Topic Alias that the client may set. 0 disables aliases.
+    pub topic_alias_max: u16,
+    /// A longer list of User Properties is cut to this length plus one, so the driver can detect and refuse it.
+    pub user_properties_max: usize,
+}
+
+/// The server side of one MQTT connection.
+///
+/// The methods that send a packet write it only between [`accept`](Self::accept) and [`close`](Self::close). They
+/// keep working after a DISCONNECT or a [`Violation`], so the driver can send outstanding acknowledgements.
+pub struct Connection {
+    config: Config,
+    reading: Reading,
+    writing: Writing,
+    requested: Requested,
+    input: Buffer,
+    writer: Writer,
+    inbound: Inbound,
+    outbound: Outbound,
+    aliases: Aliases,
+    last_input: Millis,
+    last_packet: Millis,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Connect,
+    /// Paused until the driver accepts or refuses the CONNECT.
+    Login,
+    /// The driver accepted, but the client cannot receive the CONNACK. The next poll reports this.
+    ConnackTooLarge,
+    Packets(Version),
+    /// The client sent DISCONNECT.
+    Disconnected,
+    Stopped,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writing {
+    Connack,
+    Packets,
+    Closed,
+}
+
+/// Values from the client's CONNECT.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Requested {
+    pub keep_alive_secs: u16,
+    pub session_expiry_secs: u32,
+    pub receive_max: Option<NonZeroU16>,
+}
+
+impl Connection {
+    /// Creates a connection that expects CONNECT.
+    pub fn new(config: Config) -> Self {
+        Self {
+            config,
+            reading: Reading::Connect,
+            writing: Writing::Connack,
+            requested: Requested::default(),
+            input: Buffer::default(),
+            writer: Writer::new(),
+            inbound: Inbound::default(),
+            outbound: Outbound::default(),
+            aliases: Aliases::default(),
+            last_input: 0,
+            last_packet: 0,
+        }
+    }
+
+    /// Appends input.
+    ///
+    /// Call this only after [`poll_event`](Self::poll_event) returned `Ok(None)`, and not while a CONNECT awaits its
+    /// response. The buffer then holds at most one packet plus `bytes`.
+    pub fn receive(&mut self, bytes: &[u8], now: Millis) {
+        if matches!(self.reading, Reading::Disconnected | Reading::Stopped) {
+            return;
+        }
+        // `poll_event` reports an invalid header.
+        let header = Header::parse(self.input.pending()).ok().flatten();
+        self.input.append(bytes, header.map_or(0, Header::packet_len));
+        self.last_input = now;
+    }
+
+    /// Decodes the next packet.
+    ///
+    /// Returns `Ok(None)` if more input is needed, between CONNECT and [`accept`](Self::accept), and always after a
+    /// DISCONNECT, a violation or [`close`](Self::close).
+    ///
+    /// # Errors
+    /// A violation writes nothing. Send any outstanding acknowledgements, then call `close(violation.code)`.
+    pub fn poll_event(&mut self) -> Result<Option<Event>, Violation> {
+        let result = match self.reading {
+            Reading::Connect => self.read_connect(),
+            Reading::Packets(version) => self.read_packet(version),
+            Reading::ConnackTooLarge => {
+                Err(Violation::new(code::IMPLEMENTATION_SPECIFIC_ERROR, "CONNACK is too large for the client"))
+            }
+            Reading::Login | Reading::Disconnected | Reading::Stopped => Ok(None),
+        };
+        match result {
+            Ok(Some(_)) => self.touch(self.last_input),
+            Ok(None) => self.input.compact(),
+            Err(_) => self.stop_reading(Reading::Stopped),
+        }
+        result
+    }
+
+    /// Sends a successful CONNACK and starts the Keep Alive. Does nothing unless a CONNECT awaits its response.
+    ///
+    /// Poll afterwards: packets may have arrived with the CONNECT, and a Maximum Packet Size that is too small for the
+    /// CONNACK is reported as a violation.
+    pub fn accept(&mut self, accept: Accept, now: Millis) {
+        let (Reading::Login, Some(version)) = (self.reading, self.writer.version) else { return };
+        match connack::accept(&mut self.writer, accept, &self.config, self.requested) {
+            Ok(()) => (self.reading, self.writing) = (Reading::Packets(version), Writing::Packets),
+            Err(TooLarge) => self.reading = Reading::ConnackTooLarge,
+        }
+        self.touch(now);
+    }
+
+    /// Ends the connection with an MQTT 5 Reason Code. Later calls do nothing.
+    ///
+    /// Before [`accept`](Self::accept) this sends a refusing CONNACK if the client's version has one for `code`.
+    /// Afterwards it sends DISCONNECT to an MQTT 5 client that has not sent its own. A code that the packet cannot
+    /// carry becomes 0x80, except that 0x8B becomes 0x88 in CONNACK.
+    pub fn close(&mut self, code: u8) {
+        match self.writing {
+            Writing::Connack => connack::refuse(&mut self.writer, code),
+            Writing::Packets if self.reading != Reading::Disconnected => self.writer.disconnect(code),
+            Writing::Packets | Writing::Closed => {}
+        }
+        self.writing = Writing::Closed;
+        self.stop_reading(Reading::Stopped);
+    }
+
+    /// Sends PUBACK or PUBREC. A failure code frees a QoS 2 identifier, also in MQTT 3, which does not send the code.
+    pub fn acknowledge(&mut self, packet_id: NonZeroU16, qos: QoS, code: u8) {
+        match qos {
+            QoS::AtMostOnce => {}
+            QoS::AtLeastOnce => {
+                self.inbound.acknowledge();
+                self.send(|writer| writer.ack(first_byte::PUBACK, packet_id, code));
+            }
+            QoS::ExactlyOnce => {
+                if code::is_failure(code) {
+                    self.inbound.release(packet_id);
+                }
+                self.send(|writer| writer.ack(first_byte::PUBREC, packet_id, code));
+            }
+        }
+    }
+
+    /// Sends PUBCOMP, with 0x92 unless the identifier was `found`.
+    pub fn complete(&mut self, packet_id: NonZeroU16, found: bool) {
+        let code = if found { code::SUCCESS } else { code::PACKET_IDENTIFIER_NOT_FOUND };
+        self.send(|writer| writer.ack(first_byte::PUBCOMP, packet_id, code));
+    }
+
+    /// Sends SUBACK with one MQTT 5 code per filter. MQTT 3 gets 0x80 for every failure.
+    pub fn suback(&mut self, packet_id: NonZeroU16, codes: &[u8]) {
+        self.send(|writer| writer.filter_ack(first_byte::SUBACK, packet_id, codes));
+    }
+
+    /// Sends UNSUBACK with one MQTT 5 code per filter. MQTT 3 gets no codes.
+    pub fn unsuback(&mut self, packet_id: NonZeroU16, codes: &[u8]) {
+        self.send(|writer| writer.filter_ack(first_byte::UNSUBACK, packet_id, codes));
+    }
+
+    /// Sends PINGRESP.
+    pub fn pong(&mut self) {
+        self.send(|writer| writer.control(first_byte::PINGRESP, &[]));
+    }
+
+    /// The number of QoS 1 and QoS 2 messages that may be published now (§4.9).
+    pub fn send_quota(&self) -> usize {
+        let window = self.requested.receive_max.unwrap_or(NonZeroU16::MAX).min(self.config.receive_max);
+        usize::from(window.get()).saturating_sub(self.outbound.len())
+    }
+
+    /// Sends PUBLISH. At QoS 1 and 2, check [`send_quota`](Self::send_quota) first and use an identifier that is free.
+    ///
+    /// # Errors
+    /// If the packet is too large for the client, nothing is written and no exchange is opened.
+    ///
+    /// # Panics
+    /// If a QoS 1 or QoS 2 delivery has no Packet Identifier.
+    pub fn publish(&mut self, outgoing: Outgoing<'_>) -> Result<(), TooLarge> {
+        if self.writing != Writing::Packets {
+            return Ok(());
+        }
+        let next = match outgoing.qos {
+            QoS::AtMostOnce => return self.writer.publish(&Outgoing { dup: false, packet_id: None, ..outgoing }),
+            QoS::AtLeastOnce => Awaiting::Puback,
+            QoS::ExactlyOnce => Awaiting::Pubrec,
+        };
+        let packet_id = outgoing.packet_id.expect("a QoS 1 or QoS 2 delivery needs a packet identifier");
+        self.writer.publish(&outgoing)?;
+        self.outbound.set(packet_id, next);
+        Ok(())
+    }
+
+    /// Sends PUBREL. An exchange from an earlier connection is opened and counts against the quota, even if that is 0.
+    pub fn release(&mut self, packet_id: NonZeroU16) {
+        if self.writing == Writing::Packets {
+            self.outbound.set(packet_id, Awaiting::Pubcomp);
+            self.writer.ack(first_byte::PUBREL, packet_id, code::SUCCESS);
+        }
+    }
+
+    /// Sends PUBREL with 0x92, for an identifier that the session does not know. Opens no exchange; one that is
+    /// already open ends with the client's PUBCOMP.
+    pub fn release_unknown(&mut self, packet_id: NonZeroU16) {
+        self.outbound.released(packet_id);
+        self.send(|writer| writer.ack(first_byte::PUBREL, packet_id, code::PACKET_IDENTIFIER_NOT_FOUND));
+    }
+
+    /// The bytes to write to the socket. The driver limits their number by pausing reads and deliveries.
+    pub fn output(&self) -> &[u8] {
+        self.writer.buffer.pending()
+    }
+
+    /// Removes the first `written` bytes of the output, and frees the buffer once it is empty.
+    pub fn consume(&mut self, written: usize) {
+        self.writer.buffer.consume(written);
+    }
+
+    /// The time at which to close a silent connection: 1.5 times the Keep Alive after the last complete packet.
+    ///
+    /// `None` for a Keep Alive of 0, before [`accept`](Self::accept) and after [`close`](Self::close).
+    pub fn keep_alive_deadline(&self) -> Option<Millis> {
+        let timeout = Millis::from(self.requested.keep_alive_secs) * 1500;
+        (timeout > 0 && self.writing == Writing::Packets).then(|| self.last_packet.saturating_add(timeout))
+    }
+
+    /// Restarts the Keep Alive, so that time in which the driver does not read is not counted against the client.
+    pub fn touch(&mut self, now: Millis) {
+        self.last_packet = self.last_packet.max(now);
+    }
+
+    fn read_connect(&mut self) -> Result<Option<Event>, Violation> {
+        let first = decode::first_packet(self.input.pending(), &self.config).map_err(|refusal| {
+            self.writer.version = refusal.version;
+            refusal.violation
+        })?;
+        let Some(decode::FirstPacket { connect, version, bridge, len }) = first else { return Ok(None) };
+        self.input.consume(len);
+        self.input.compact();
+        self.reading = Reading::Login;
+        self.writer.version = Some(version);
+        match &connect {
+            Connect::V3(connect) => self.requested.keep_alive_secs = connect.keep_alive,
+            Connect::V5(connect) => {
+                self.writer.max_packet_size = connect.max_packet_size.map_or(u32::MAX, NonZeroU32::get);
+                self.requested = Requested {
+                    keep_alive_secs: connect.keep_alive,
+                    session_expiry_secs: connect.session_expiry_interval_secs,
+                    receive_max: connect.receive_max,
+                };
+            }
+        }
+        Ok(Some(Event::Connect { connect, bridge }))
+    }
+
+    fn read_packet(&mut self, version: Version) -> Result<Option<Event>, Violation> {
+        let Some((mut event, len)) = decode::packet(self.input.pending(), version, &self.config)? else {
+            return Ok(None);
+        };
+        self.input.consume(len);
+        match event {
+            Event::Publish(mut message) => {
+                self.aliases.resolve(&mut message, &self.config)?;
+                event = self.inbound.admit(message, version, self.config.receive_max)?;
+            }
+            Event::Release { packet_id, ref mut known } => *known = self.inbound.release(packet_id),
+            Event::Acknowledged(packet_id) => self.outbound.finish(packet_id, Awaiting::Puback)?,
+            Event::Received(packet_id) => self.outbound.received(packet_id)?,
+            Event::Rejected(packet_id) => self.outbound.finish(packet_id, Awaiting::Pubrec)?,
+            Event::Completed(packet_id) => self.outbound.finish(packet_id, Awaiting::Pubcomp)?,
+            Event::Disconnect { ref packet, .. } => {
+                let expiry_secs = packet.as_ref().and_then(|packet| packet.session_expiry_interval_secs);
+                if self.requested.session_expiry_secs == 0 && expiry_secs.is_some_and(|secs| secs > 0) {
+                    return Err(Violation::protocol("DISCONNECT sets a session expiry but CONNECT had none"));
+                }
+                self.stop_reading(Reading::Disconnected);
+            }
+            _ => {}
+        }
+        Ok(Some(event))
+    }
+
+    fn stop_reading(&mut self, state: Reading) {
+        self.reading = state;
+        self.input = Buffer::default();
+        self.aliases = Aliases::default();
+    }
+
+    fn send(&mut self, write: impl FnOnce(&mut Writer)) {
+        if self.writing == Writing::Packets {
+            write(&mut self.writer);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Writes packets to the output buffer, within the client's Maximum Packet Size.
+//!
+//! rmqtt-codec's encoder takes an owned packet, which would cost a clone of the message for each subscriber.
+
+use std::fmt;
+use std::num::NonZeroU16;
+
+use crate::buffer::Buffer;
+use crate::wire::{VARINT_MAX, Version, first_byte, property, varint_len};
+use crate::{Publish, QoS, code, v5};
+
+/// One delivery of a message.
+#[derive(Clone, Copy, Debug)]
+pub struct Outgoing<'a> {
+    /// Supplies the Topic Name, payload and properties. Its flags, Packet Identifier, Message Expiry Interval, Topic
+    /// Alias and Subscription Identifiers are ignored.
+    pub message: &'a Publish,
+    /// The QoS of this delivery.
+    pub qos: QoS,
+    /// The RETAIN flag.
+    pub retain: bool,
+    /// The DUP flag. Ignored at QoS 0.
+    pub dup: bool,
+    /// Required at QoS 1 and 2, ignored at QoS 0.
+    pub packet_id: Option<NonZeroU16>,
+    /// The Subscription Identifiers. Values outside 1 to 268,435,455 are omitted.
+    pub subscription_ids: &'a [u32],
+    /// The Message Expiry Interval.
+    pub expiry: Expiry,
+}
+
+/// The remaining lifetime of a message in seconds, which may be 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// The message does not expire.
+    None,
+    /// The publisher set an interval, so it must be sent (MQTT-3.3.2-6).
+    Publisher(u32),
+    /// The server's default applies. It is omitted if the packet fits only without it.
+    Server(u32),
+}
+
+/// A packet exceeds the client's Maximum Packet Size, or one of its fields exceeds the limits of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooLarge;
+
+impl fmt::Display for TooLarge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("packet is too large for the client")
+    }
+}
+
+impl std::error::Error for TooLarge {}
+
+pub(crate) struct Writer {
+    pub buffer: Buffer,
+    /// `None` until a CONNECT has been decoded or refused.
+    pub version: Option<Version>,
+    /// The client's limit, including the fixed header.
+    pub max_packet_size: u32,
+}
+
+impl Writer {
+    pub fn new() -> Self {
+        Self { buffer: Buffer::default(), version: None, max_packet_size: u32::MAX }
+    }
+
+    pub fn is_v5(&self) -> bool {
+        self.version == Some(Version::V5)
+    }
+
+    /// Writes a packet that already has its fixed header.
+    pub fn encoded(&mut self, packet: &[u8]) -> Result<(), TooLarge> {
+        self.reserve(packet.len())?.put(packet);
+        Ok(())
+    }
+
+    /// Writes a packet, or discards it if it is too large (MQTT-3.1.2-25).
+    pub fn control(&mut self, first_byte: u8, body: &[u8]) {
+        if let Ok(out) = self.begin(first_byte, body.len()) {
+            out.put(body);
+        }
+    }
+
+    /// Writes PUBACK, PUBREC, PUBREL or PUBCOMP.
+    pub fn ack(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8) {
+        let [high, low] = packet_id.get().to_be_bytes();
+        if self.is_v5() && code != code::SUCCESS {
+            self.control(first_byte, &[high, low, code]);
+        } else {
+            self.control(first_byte, &[high, low]);
+        }
+    }
+
+    /// Writes SUBACK or UNSUBACK.
+    pub fn filter_ack(&mut self, first_byte: u8, packet_id: NonZeroU16, codes: &[u8]) {
+        let mut body = packet_id.get().to_be_bytes().to_vec();
+        if self.is_v5() {
+            body.varint(0);
+            body.put(codes);
+        } else if first_byte == first_byte::SUBACK {
+            body.extend(codes.iter().map(|&code| code.min(code::UNSPECIFIED_ERROR)));
+        }
+        self.control(first_byte, &body);
+    }
+
+    pub fn disconnect(&mut self, code: u8) {
+        if self.is_v5() {
+            let valid = code != code::DISCONNECT_WITH_WILL_MESSAGE && v5::DisconnectReasonCode::try_from(code).is_ok();
+            self.control(first_byte::DISCONNECT, &[if valid { code } else { code::UNSPECIFIED_ERROR }, 0]);
+        }
+    }
+
+    pub fn publish(&mut self, outgoing: &Outgoing<'_>) -> Result<(), TooLarge> {
+        match outgoing.expiry {
+            Expiry::None => self.publish_with(outgoing, None),
+            Expiry::Publisher(secs) => self.publish_with(outgoing, Some(secs)),
+            Expiry::Server(secs) => {
+                self.publish_with(outgoing, Some(secs)).or_else(|_| self.publish_with(outgoing, None))
+            }
+        }
+    }
+
+    fn publish_with(&mut self, outgoing: &Outgoing<'_>, expiry_secs: Option<u32>) -> Result<(), TooLarge> {
+        let Outgoing { message, qos, retain, dup, packet_id, .. } = *outgoing;
+        let v5 = self.is_v5();
+        let mut length = Length(0);
+        if v5 {
+            put_properties(&mut length, outgoing, expiry_secs);
+        }
+        let properties_len = length.0;
+        if v5 {
+            length.varint(properties_len);
+        }
+        length.binary(message.topic.as_bytes());
+        length.add(if packet_id.is_some() { 2 } else { 0 });
+        length.put(&message.payload);
+
+        let flags = (u8::from(dup) << 3) | (qos.value() << 1) | u8::from(retain);
+        let out = self.begin(first_byte::PUBLISH | flags, length.0)?;
+        out.binary(message.topic.as_bytes());
+        if let Some(packet_id) = packet_id {
+            out.put(&packet_id.get().to_be_bytes());
+        }
+        if v5 {
+            out.varint(properties_len);
+            put_properties(out, outgoing, expiry_secs);
+        }
+        out.put(&message.payload);
+        Ok(())
+    }
+
+    /// Writes the fixed header if the whole packet fits.
+    fn begin(&mut self, first_byte: u8, body_len: usize) -> Result<&mut Vec<u8>, TooLarge> {
+        if body_len > VARINT_MAX {
+            return Err(TooLarge);
+        }
+        let out = self.reserve(1 + varint_len(body_len) + body_len)?;
+        out.push(first_byte);
+        out.varint(body_len);
+        Ok(out)
+    }
+
+    fn reserve(&mut self, packet_len: usize) -> Result<&mut Vec<u8>, TooLarge> {
+        if packet_len > self.max_packet_size as usize { Err(TooLarge) } else { Ok(self.buffer.reserve(packet_len)) }
+    }
+}
+
+fn put_properties(out: &mut impl Sink, outgoing: &Outgoing<'_>, expiry_secs: Option<u32>) {
+    if let Some(secs) = expiry_secs {
+        out.put(&[property::MESSAGE_EXPIRY]);
+        out.put(&secs.to_be_bytes());
+    }
+    for id in outgoing.subscription_ids.iter().map(|&id| id as usize).filter(|id| (1..=VARINT_MAX).contains(id)) {
+        out.put(&[property::SUBSCRIPTION_ID]);
+        out.varint(id);
+    }
+    let Some(properties) = &outgoing.message.properties else { return };
+    if properties.is_utf8_payload {
+        out.put(&[property::PAYLOAD_FORMAT, 1]);
+    }
+    for (id, value) in [
+        (property::CONTENT_TYPE, properties.content_type.as_deref().map(str::as_bytes)),
+        (property::RESPONSE_TOPIC, properties.response_topic.as_deref().map(str::as_bytes)),
+        (property::CORRELATION_DATA, properties.correlation_data.as_deref()),
+    ] {
+        if let Some(value) = value {
+            out.put(&[id]);
+            out.binary(value);
+        }
+    }
+    for (name, value) in &properties.user_properties {
+        out.put(&[property::USER_PROPERTY]);
+        out.binary(name.as_bytes());
+        out.binary(value.as_bytes());
+    }
+}
+
+/// A target for fields, so that the same code measures and writes them.
+trait Sink {
+    fn put(&mut self, bytes: &[u8]);
+    /// A string or Binary Data, with its length prefix.
+    fn binary(&mut self, bytes: &[u8]);
+    fn varint(&mut self, value: usize);
+}
+
+impl Sink for Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn binary(&mut self, bytes: &[u8]) {
+        self.put(&(bytes.len() as u16).to_be_bytes());
+        self.put(bytes);
+    }
+
+    fn varint(&mut self, mut value: usize) {
+        while value >= 0x80 {
+            self.push(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.push(value as u8);
+    }
+}
+
+/// Counts bytes. A field that is too long for its length prefix counts as `usize::MAX`, which fits no packet.
+struct Length(usize);
+
+impl Length {
+    fn add(&mut self, len: usize) {
+        self.0 = self.0.saturating_add(len);
+    }
+}
+
+impl Sink for Length {
+    fn put(&mut self, bytes: &[u8]) {
+        self.add(bytes.len());
+    }
+
+    fn binary(&mut self, bytes: &[u8]) {
+        self.add(if bytes.len() > usize::from(u16::MAX) { usize::MAX } else { 2 + bytes.len() });
+    }
+
+    fn varint(&mut self, value: usize) {
+        self.add(varint_len(value));
+    }
+}

@@ -1,0 +1,112 @@
+//! Open QoS 1 and QoS 2 exchanges in both directions (§4.3, §4.9).
+//!
+//! A B-tree shrinks as exchanges end. It keeps its root node when it becomes empty, so it is cleared then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
+
+use crate::wire::Version;
+use crate::{Event, Publish, QoS, Violation, code};
+
+/// Exchanges that the client started.
+#[derive(Default)]
+pub struct Inbound {
+    /// QoS 1 messages without a PUBACK.
+    unacknowledged: usize,
+    /// QoS 2 messages without a PUBREL.
+    unreleased: BTreeSet<NonZeroU16>,
+}
+
+impl Inbound {
+    pub fn admit(&mut self, message: Box<Publish>, version: Version, max: NonZeroU16) -> Result<Event, Violation> {
+        let Some(packet_id) = message.packet_id else { return Ok(Event::Publish(message)) };
+        let exactly_once = message.qos == QoS::ExactlyOnce;
+        if exactly_once && self.unreleased.contains(&packet_id) {
+            return Ok(Event::DuplicatePublish(packet_id));
+        }
+        // An MQTT 3 client is not told the limit, so it applies only to the identifiers that must be stored.
+        let open = match version {
+            Version::V5 => self.unacknowledged + self.unreleased.len(),
+            _ if exactly_once => self.unreleased.len(),
+            _ => 0,
+        };
+        if open >= usize::from(max.get()) {
+            return Err(Violation::new(code::RECEIVE_MAXIMUM_EXCEEDED, "too many messages in flight"));
+        }
+        if exactly_once {
+            self.unreleased.insert(packet_id);
+        } else {
+            self.unacknowledged += 1;
+        }
+        Ok(Event::Publish(message))
+    }
+
+    /// Ends one QoS 1 exchange.
+    pub fn acknowledge(&mut self) {
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+    }
+
+    /// Ends a QoS 2 exchange and returns whether it was open.
+    pub fn release(&mut self, packet_id: NonZeroU16) -> bool {
+        let known = self.unreleased.remove(&packet_id);
+        if self.unreleased.is_empty() {
+            self.unreleased.clear();
+        }
+        known
+    }
+}
+
+/// The next packet of an outbound exchange.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Awaiting {
+    Puback,
+    Pubrec,
+    Pubrel,
+    Pubcomp,
+}
+
+/// Exchanges that the server started.
+#[derive(Default)]
+pub struct Outbound(BTreeMap<NonZeroU16, Awaiting>);
+
+const WRONG_ACK: Violation = Violation::protocol("acknowledgement does not match the open exchange");
+
+impl Outbound {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn set(&mut self, packet_id: NonZeroU16, next: Awaiting) {
+        self.0.insert(packet_id, next);
+    }
+
+    /// Records a successful PUBREC. MQTT 3 clients may repeat it while they wait for PUBREL.
+    pub fn received(&mut self, packet_id: NonZeroU16) -> Result<(), Violation> {
+        match self.0.get_mut(&packet_id) {
+            Some(Awaiting::Puback) => return Err(WRONG_ACK),
+            Some(next @ Awaiting::Pubrec) => *next = Awaiting::Pubrel,
+            Some(Awaiting::Pubrel | Awaiting::Pubcomp) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Records a PUBREL for an exchange that awaits one.
+    pub fn released(&mut self, packet_id: NonZeroU16) {
+        if let Some(next @ Awaiting::Pubrel) = self.0.get_mut(&packet_id) {
+            *next = Awaiting::Pubcomp;
+        }
+    }
+
+    /// Ends an exchange with `packet`.
+    pub fn finish(&mut self, packet_id: NonZeroU16, packet: Awaiting) -> Result<(), Violation> {
+        match self.0.remove(&packet_id) {
+            Some(next) if next != packet => {
+                self.set(packet_id, next);
+                return Err(WRONG_ACK);
+            }
+            Some(_) if self.0.is_empty() => self.0.clear(),
+            _ => {}
+        }
+        Ok(())
+    }
+}

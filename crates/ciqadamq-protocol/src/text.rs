@@ -1,0 +1,25 @@
+//! Checks on the characters of a string.
+
+use crate::Publish;
+
+/// Whether the Topic Name or a string property contains a control character or a Unicode non-character.
+///
+/// A subscriber may treat such a message as malformed and disconnect each time it is delivered (§1.5.4, §5.4.9).
+pub fn has_control_characters(message: &Publish) -> bool {
+    is_disallowed(&message.topic)
+        || message.properties.as_ref().is_some_and(|properties| {
+            properties.content_type.as_deref().is_some_and(is_disallowed)
+                || properties.response_topic.as_deref().is_some_and(is_disallowed)
+                || properties.user_properties.iter().any(|(name, value)| is_disallowed(name) || is_disallowed(value))
+        })
+}
+
+/// Whether `text` is not empty and has no wildcard (§4.7).
+pub(crate) fn is_topic_name(text: &str) -> bool {
+    !text.is_empty() && !text.bytes().any(|byte| matches!(byte, b'+' | b'#'))
+}
+
+fn is_disallowed(text: &str) -> bool {
+    // The last two code points of every plane are non-characters.
+    text.chars().map(u32::from).any(|c| matches!(c, 0..=0x1F | 0x7F..=0x9F | 0xFDD0..=0xFDEF) || c & 0xFFFE == 0xFFFE)
+}
