@@ -10,7 +10,7 @@ use tokio_rustls::rustls::ServerConfig;
 /// What is spoken on a listener, under the MQTT bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
-    /// Plain TCP. Only useful behind a load balancer that sends PROXY headers: other clients go to the engine directly.
+    /// Plain TCP.
     Tcp,
     /// WebSocket over TCP, on any path.
     WebSocket,
@@ -76,20 +76,23 @@ pub struct GateListener {
 pub struct GateConfig {
     /// What to listen on.
     pub listeners: Vec<GateListener>,
-    /// From accept until the first MQTT packet, which must be a CONNECT, is complete and handed to the engine: the PROXY
+    /// From accept until the first MQTT packet, which must be a CONNECT, is complete and handed over: the PROXY
     /// header, the TLS handshake and the HTTP upgrade all fall into it.
     pub connect_timeout: Duration,
     /// How long a client may take none of the bytes that wait for it before its connection is cut. Its buffers and the
     /// kernels' are full then, and the engine is stopped by back-pressure; that the engine gives it up cannot be seen from
     /// here, as it would come after those bytes. Should not be below the engine's send timeout.
+    /// Only [`Gate::serve`](crate::Gate::serve) uses it.
     pub stall_timeout: Duration,
     /// Connections that have not sent their CONNECT yet, over all listeners. `0` is unlimited. One more is closed at once.
+    ///
+    /// With [`Gate::serve_with`](crate::Gate::serve_with), TCP listeners without PROXY protocol have a count of their own.
+    /// It covers only connections older than a second, and at the limit the oldest one is closed.
     pub max_pending: usize,
     /// The same for one client address (for IPv6 one /64 network, which is what a single host can choose from). `0` is
     /// unlimited. Behind PROXY protocol the announced address counts, not the load balancer's.
     pub max_pending_per_ip: usize,
-    /// The largest MQTT packet, in bytes, as the engine is configured. Here it bounds the CONNECT, which is collected, and
-    /// the length a WebSocket message may have (never below 64 KiB, as one message may hold many packets).
+    /// The largest Remaining Length of a CONNECT, in bytes. The MQTT layer limits all later packets.
     pub max_packet_size: u32,
     /// Connections the kernel completes before they are accepted. The kernel has its own limit too (`somaxconn`).
     pub backlog: i32,

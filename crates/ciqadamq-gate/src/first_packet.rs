@@ -1,11 +1,16 @@
-//! The first MQTT packet: the engine is bothered only by a connection that has sent a whole CONNECT.
+//! Reads the first MQTT packet. A connection leaves the gate only after it has sent a CONNECT.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use std::future::poll_fn;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
-use crate::io::ClientIo;
+use tokio::io::{AsyncRead, ReadBuf};
+
 use crate::metrics::Failure;
 use crate::pending::Permit;
-use crate::ws::{Decoder, End, close_frame, code};
+use crate::stream::{CloseReason, Stream};
 
 /// CONNECT's packet type, with the flags that the standard fixes (MQTT 5.0 §3.1.1).
 const CONNECT: u8 = 0x10;
@@ -13,85 +18,56 @@ const CONNECT: u8 = 0x10;
 const CHUNK: usize = 2048;
 /// What each pending connection may use before it counts against the memory of all.
 const UNCOUNTED_BYTES: usize = 2 * CHUNK;
+/// Covers the fixed header, the protocol name and the protocol version, which decides the format of the CONNACK.
+const OVERSIZED_PREFIX_BYTES: usize = 16;
 
-/// What the client sent until its CONNECT was complete.
-#[derive(Debug)]
-pub(crate) struct FirstBytes {
-    /// The CONNECT, and what came in the same read after it.
-    pub(crate) bytes: Vec<u8>,
-    /// The client ended the stream in the same read.
-    pub(crate) end: Option<End>,
+/// How to treat a CONNECT over the packet size limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Oversized {
+    Refuse,
+    /// Read only its start, so that the handler can refuse it with a CONNACK.
+    HandOver,
 }
 
-/// No CONNECT came.
-#[derive(Debug)]
-pub(crate) struct NoConnect {
-    pub(crate) reason: Failure,
-    /// What to send before closing.
-    pub(crate) answer: Vec<u8>,
-}
-
-/// Reads until the first packet is complete. `rest` are bytes that were read before. The caller sets the time limit.
+/// Appends to `bytes` until they hold the first packet. The caller sets the time limit.
 ///
-/// Memory grows with what has come, not with what the packet says it will be.
+/// Memory grows with the bytes received, not with the length that the packet declares.
 pub(crate) async fn collect(
-    io: &mut ClientIo,
-    mut frames: Option<&mut Decoder>,
-    rest: Vec<u8>,
+    stream: &mut Stream,
+    bytes: &mut Vec<u8>,
     max_packet_size: u32,
+    oversized: Oversized,
     permit: &mut Permit,
-) -> Result<FirstBytes, NoConnect> {
-    let mut bytes = Vec::new();
-    let mut chunk = rest;
+) -> Result<(), Failure> {
     loop {
-        let mut end = None;
-        let mut data = chunk.len();
-        if let Some(decoder) = &mut frames {
-            let mut replies = Vec::new();
-            let decoded = decoder.decode(&mut chunk, &mut replies);
-            (data, end) = (decoded.data, decoded.end);
-            if !replies.is_empty() && (io.write_all(&replies).await.is_err() || io.flush().await.is_err()) {
-                return Err(NoConnect { reason: Failure::Closed, answer: Vec::new() });
+        let done = match is_complete(bytes, max_packet_size) {
+            Err(Failure::TooLarge) if oversized == Oversized::HandOver => {
+                stream.set_close_reason(CloseReason::PacketTooLarge);
+                bytes.len() >= OVERSIZED_PREFIX_BYTES || is_complete(bytes, u32::MAX)?
             }
+            other => other?,
+        };
+        if done {
+            return Ok(());
         }
-        bytes.extend_from_slice(&chunk[..data]);
-        match is_complete(&bytes, max_packet_size) {
-            Ok(true) => return Ok(FirstBytes { bytes, end }),
-            Ok(false) if bytes.capacity() <= UNCOUNTED_BYTES => {}
-            Ok(false) => {
-                if let Err(refusal) = permit.occupy(bytes.capacity()) {
-                    let reason = Failure::Refused(refusal);
-                    return Err(NoConnect { reason, answer: answer(reason, frames.is_some()) });
-                }
-            }
-            Err(reason) => return Err(NoConnect { reason, answer: answer(reason, frames.is_some()) }),
+        if bytes.capacity() > UNCOUNTED_BYTES {
+            permit.occupy(bytes.capacity()).map_err(Failure::Refused)?;
         }
-        if let Some(end) = end {
-            let reason = if matches!(end, End::Close(_)) { Failure::Closed } else { Failure::WebSocket };
-            return Err(NoConnect { reason, answer: end.answer() });
-        }
-        chunk.resize(CHUNK, 0);
-        match io.read(&mut chunk).await {
-            Ok(0) | Err(_) => return Err(NoConnect { reason: Failure::Closed, answer: Vec::new() }),
-            Ok(n) => chunk.truncate(n),
+        match poll_fn(|cx| poll_append(stream, cx, bytes)).await {
+            Ok(1..) => {}
+            Err(_) if stream.websocket_end().is_some() => return Err(Failure::WebSocket),
+            Ok(0) | Err(_) => return Err(Failure::Closed),
         }
     }
 }
 
-/// The last words to a client for whose failure there is a WebSocket close code, if it speaks WebSocket.
-pub(crate) fn answer(reason: Failure, websocket: bool) -> Vec<u8> {
-    if !websocket {
-        return Vec::new();
-    }
-    match reason {
-        Failure::Timeout => close_frame(code::POLICY, "no CONNECT in time"),
-        Failure::NotConnect => close_frame(code::PROTOCOL, "the first packet must be CONNECT"),
-        Failure::Refused(_) => close_frame(code::POLICY, "too many connections"),
-        Failure::TooLarge => close_frame(code::TOO_BIG, "packet too large"),
-        Failure::Engine => close_frame(code::INTERNAL, ""),
-        Failure::Shutdown => close_frame(code::AWAY, ""),
-        _ => Vec::new(),
-    }
+/// Reads through the stack, so that a silent connection holds no buffer.
+fn poll_append(stream: &mut Stream, cx: &mut Context<'_>, bytes: &mut Vec<u8>) -> Poll<io::Result<usize>> {
+    let mut chunk = [MaybeUninit::uninit(); CHUNK];
+    let mut buf = ReadBuf::uninit(&mut chunk);
+    ready!(Pin::new(stream).poll_read(cx, &mut buf))?;
+    bytes.extend_from_slice(buf.filled());
+    Poll::Ready(Ok(buf.filled().len()))
 }
 
 /// Whether `bytes` hold a whole CONNECT; an error as soon as they cannot become one.

@@ -10,16 +10,17 @@ use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::{error, info, warn};
 
 use crate::config::{GateConfig, GateListener};
-use crate::connection::{Door, Shared, serve};
+use crate::connection::{Destination, Door, NewConnection, Shared, TcpClosed, serve};
 use crate::engine::Engine;
+use crate::loopback::Loopback;
 use crate::metrics::Metrics;
 use crate::peers::EnginePeers;
-use crate::pending::Pending;
+use crate::stream::Handler;
 
 /// Pause after an accept that failed for want of files or memory, which a retry at once would not find either.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -85,11 +86,13 @@ pub(crate) async fn reached(receiver: &mut watch::Receiver<Stage>, wanted: Stage
     let _ = receiver.wait_for(|stage| *stage >= wanted).await;
 }
 
-/// A gate whose listeners are bound: clients may connect, but nobody is served until [`Gate::serve`].
+/// A gate whose listeners are bound: clients may connect, but nobody is served until [`Gate::serve_with`] or
+/// [`Gate::serve`].
 pub struct Gate {
     config: GateConfig,
     listeners: Vec<(TcpListener, Arc<Door>)>,
     metrics: Metrics,
+    on_tcp_closed: Option<TcpClosed>,
     peers: EnginePeers,
 }
 
@@ -134,7 +137,7 @@ impl Gate {
                 (bound, Arc::new(door))
             })
             .collect();
-        Ok(Self { config, listeners, metrics, peers: EnginePeers::default() })
+        Ok(Self { config, listeners, metrics, on_tcp_closed: None, peers: EnginePeers::default() })
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.
@@ -151,20 +154,33 @@ impl Gate {
         self.peers.clone()
     }
 
+    /// Reports each plain TCP connection that [`Gate::serve_with`] closes for lack of a CONNECT. The argument is `timeout`,
+    /// `unauthenticated` (over `max_pending`) or `unauthenticated_per_address` (over `max_pending_per_ip`). The gate's own
+    /// refusal and failure counters then leave these connections out.
+    pub fn on_tcp_closed(&mut self, f: Arc<dyn Fn(&'static str) + Send + Sync>) {
+        self.on_tcp_closed = Some(f);
+    }
+
+    /// Starts accepting, and calls `handler` for each connection that has sent its CONNECT. The handler then owns the
+    /// stream: stopping the gate does not affect it. Must be called within a tokio runtime.
+    pub fn serve_with(self, handler: Handler) -> GateHandle {
+        self.start(Destination::Handler(handler))
+    }
+
     /// Begins to accept, and pipes to the engine's listener at `upstream`, which must have proxy protocol switched on. To be
     /// called within a tokio runtime.
     pub fn serve(self, upstream: SocketAddr) -> GateHandle {
-        let (stage, _) = watch::channel(Stage::Open);
-        let shared = Arc::new(Shared {
-            connect_timeout: self.config.connect_timeout,
-            nodelay: self.config.nodelay,
-            stall_timeout: self.config.stall_timeout,
-            max_packet_size: self.config.max_packet_size,
-            pending: Pending::new(self.config.max_pending, self.config.max_pending_per_ip),
-            peers: self.peers.clone(),
-            metrics: self.metrics,
+        let loopback = Loopback {
             engine: Engine::new(upstream),
-        });
+            peers: self.peers.clone(),
+            stall_timeout: self.config.stall_timeout,
+        };
+        self.start(Destination::Loopback(loopback))
+    }
+
+    fn start(self, destination: Destination) -> GateHandle {
+        let (stage, _) = watch::channel(Stage::Open);
+        let shared = Arc::new(Shared::new(self.config, destination, self.metrics, self.on_tcp_closed));
         for (listener, door) in self.listeners {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
             tokio::spawn(accept(listener, door, shared.clone(), stage.subscribe()));
@@ -174,6 +190,7 @@ impl Gate {
 }
 
 /// A gate that serves. All clones are one gate; when the last is dropped, the gate and its connections end at once.
+/// Streams that a handler has taken over are not the gate's connections.
 #[derive(Debug, Clone)]
 #[must_use = "the gate ends when its last handle is dropped"]
 pub struct GateHandle {
@@ -182,7 +199,7 @@ pub struct GateHandle {
 }
 
 impl GateHandle {
-    /// Closes the listeners; connections go on.
+    /// Closes the listeners; connections go on. With [`Gate::serve_with`] it also ends unfinished handshakes.
     pub fn stop_accepting(&self) {
         self.advance(Stage::Closed);
     }
@@ -235,12 +252,12 @@ async fn accept(listener: TcpListener, door: Arc<Door>, shared: Arc<Shared>, mut
             () = reached(&mut stage, Stage::Closed) => break,
             Some(ended) = tasks.join_next(), if !tasks.is_empty() => note_panic(&door, ended),
             accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
+                Ok((socket, peer)) => {
                     door.metrics.accepted.inc();
-                    // Behind a load balancer the address is not known yet: all connections would count as one client's.
-                    match shared.pending.admit((!door.proxy_protocol.expects(peer.ip())).then_some(peer.ip())) {
+                    match shared.admit(&door, peer.ip()) {
                         Ok(permit) => {
-                            tasks.spawn(serve(shared.clone(), door.clone(), stream, peer, permit, connections.clone()));
+                            let new = NewConnection { socket, peer, permit, accepted_at: Instant::now() };
+                            tasks.spawn(serve(shared.clone(), door.clone(), new, connections.clone()));
                         }
                         Err(refusal) => shared.metrics.refused(door.name, refusal),
                     }

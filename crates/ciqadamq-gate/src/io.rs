@@ -23,32 +23,58 @@ pub(crate) enum ClientIo {
 }
 
 impl ClientIo {
-    /// Sends `bytes` as the last of the connection and ends it so that the client can read them: closing a socket that has
-    /// unread input makes the kernel send a reset, and the client's kernel may then drop what it had for the client.
-    pub(crate) async fn finish(&mut self, bytes: &[u8]) {
-        let last_words = async {
-            self.write_all(bytes).await?;
-            self.shutdown().await?;
-            let mut buf = [0; 512];
-            let mut read = 0;
-            while read < LAST_READ_BYTES_MAX {
-                match self.read(&mut buf).await? {
-                    0 => break,
-                    n => read += n,
-                }
-            }
-            io::Result::Ok(())
-        };
-        // A courtesy to the client: if it cannot be reached, the connection ends all the same.
-        let _ = timeout(LAST_WORDS, last_words).await;
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(tcp) => tcp,
+            Self::Tls(tls) => tls.get_ref().0,
+        }
     }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn unsent_bytes(&self) -> Option<usize> {
+        use std::os::fd::AsRawFd;
+
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the socket is open while `self` is borrowed, and TIOCOUTQ (the same request as SIOCOUTQ) writes one int.
+        let result = unsafe { libc::ioctl(self.tcp().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+        usize::try_from(bytes).ok().filter(|_| result == 0)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn unsent_bytes(&self) -> Option<usize> {
+        None
+    }
+}
+
+/// Sends `bytes` as the last of the connection and ends it so that the client can read them: closing a socket that has
+/// unread input makes the kernel send a reset, and the client's kernel may then drop what it had for the client.
+pub(crate) async fn finish(client: &mut (impl AsyncRead + AsyncWrite + Unpin), bytes: &[u8]) {
+    let last_words = async {
+        client.write_all(bytes).await?;
+        client.shutdown().await?;
+        let mut buf = vec![0; 512];
+        let mut read = 0;
+        while read < LAST_READ_BYTES_MAX {
+            match client.read(&mut buf).await? {
+                0 => break,
+                n => read += n,
+            }
+        }
+        io::Result::Ok(())
+    };
+    // A courtesy to the client: if it cannot be reached, the connection ends all the same.
+    let _ = timeout(LAST_WORDS, last_words).await;
 }
 
 impl AsyncRead for ClientIo {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
-            Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
+            Self::Tls(tls) => match Pin::new(tls).poll_read(cx, buf) {
+                // Many clients close without a close_notify. MQTT packets carry their length, so truncation still shows.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+                other => other,
+            },
         }
     }
 }
@@ -59,6 +85,21 @@ impl AsyncWrite for ClientIo {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
             Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
         }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
+            Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,41 +1,40 @@
-//! The front door for WebSocket, TLS and PROXY protocol: hands plain byte streams to the engine.
+//! Accepts TCP, TLS and WebSocket connections, with or without PROXY protocol, and yields MQTT byte streams.
 //!
-//! **Why.** The engine's own listeners cannot be trusted with these: they take only a single WebSocket subprotocol, feed a
-//! ping's payload to the MQTT decoder, read an empty ping as the end, and wait for a PROXY header in the accept loop, where
-//! one silent client stops everybody. Plain MQTT over TCP goes to the engine directly; everything else enters here.
+//! A connection is *pending* until it has sent a complete CONNECT. The PROXY header, the TLS handshake, the WebSocket
+//! upgrade and the CONNECT share one time limit, and pending connections are limited in number and memory. After the
+//! CONNECT, [`Gate::serve_with`] gives the [`Stream`] to a handler in this process. [`Gate::serve`] instead copies the
+//! stream to a loopback listener of the engine (rmqtt), behind a PROXY v2 header with the client's address.
 //!
-//! **The model in one paragraph.** A connection is *pending* until it has sent a whole CONNECT: PROXY header, TLS,
-//! upgrade and CONNECT share one time limit and count against the bounds on pending connections. Then the gate connects
-//! to an internal listener of the engine, writes a PROXY v2 header with the client's real address, and from there on only
-//! carries bytes, understanding no more MQTT. Each side's bytes are delivered before its end is passed on, and a side that
-//! does not take its bytes stops the other.
-//!
-//! | file | holds |
+//! | module | job |
 //! | --- | --- |
-//! | `gate` | binding, accepting, stopping |
-//! | `connection` | one connection from accept to its end |
-//! | `proxy`, `tls`, `ws` | what is terminated here |
-//! | `first_packet` | the CONNECT that lets a connection through |
-//! | `engine`, `peers` | the way to the engine, and finding it again |
-//! | `pump`, `outgoing` | carrying bytes |
-//! | `pending`, `metrics` | bounds and counts |
+//! | `gate`, `connection` | binding, accepting, stopping; the task of one connection |
+//! | `handshake`, `first_packet` | the steps up to the CONNECT |
+//! | `proxy`, `tls`, `ws` | the transport protocols |
+//! | `stream`, `io` | the byte stream and the socket under it |
+//! | `pending`, `eviction`, `metrics` | limits and counters |
+//! | `loopback`, `engine`, `peers`, `pump`, `outgoing` | used only by [`Gate::serve`] |
 
 mod config;
 mod connection;
 mod engine;
+mod eviction;
 mod first_packet;
 mod gate;
+mod handshake;
 mod io;
+mod loopback;
 mod metrics;
 mod outgoing;
 mod peers;
 mod pending;
 mod proxy;
 mod pump;
+mod stream;
 mod tls;
 mod ws;
 
 pub use config::{GateConfig, GateListener, ProxyProtocol, Transport};
 pub use gate::{Gate, GateError, GateHandle};
 pub use peers::EnginePeers;
+pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::{TlsError, tls_config};

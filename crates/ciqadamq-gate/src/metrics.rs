@@ -183,6 +183,22 @@ pub(crate) struct ListenerMetrics {
     pub(crate) accepted: IntCounter,
 }
 
+/// Counts an open connection while it lives.
+pub(crate) struct OpenGuard(IntGauge);
+
+impl OpenGuard {
+    pub(crate) fn new(gauge: &IntGauge) -> Self {
+        gauge.inc();
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for OpenGuard {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
 /// Lets one log line a second through, which says how many events it stands for.
 #[derive(Debug, Default)]
 struct Brake {

@@ -45,20 +45,13 @@ impl Outgoing {
         self.state == State::Closed
     }
 
-    /// How many bytes wait.
-    pub(crate) fn waiting(&self) -> usize {
-        self.kept.len() - self.written
-    }
-
     pub(crate) fn take_progress(&mut self) -> bool {
         std::mem::take(&mut self.progress)
     }
 
-    /// Appends to what waits. For what is small; the caller bounds it.
-    pub(crate) fn queue(&mut self, bytes: &[u8]) {
-        if self.is_open() {
-            self.kept.extend_from_slice(bytes);
-        }
+    /// Notes that the stream has queued bytes of its own.
+    pub(crate) fn needs_flush(&mut self) {
+        self.unflushed |= self.is_open();
     }
 
     /// Writes what the socket takes now and keeps the rest. The caller reads no more for this side until

@@ -115,7 +115,7 @@ impl Drop for Permit {
 }
 
 /// What one host is known by: its IPv4 address, or the /64 network from which it can choose IPv6 addresses at will.
-fn network(ip: IpAddr) -> IpAddr {
+pub(crate) fn network(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(v6) if !v6.is_loopback() => {
             let [a, b, c, d, ..] = v6.segments();

@@ -20,14 +20,11 @@ use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 
 use crate::gate::{Stage, reached};
-use crate::io::ClientIo;
 use crate::outgoing::Outgoing;
-use crate::ws::{Decoder, End, HEADER_ROOM, close_frame, code, put_data_header};
+use crate::stream::{CloseReason, Stream};
 
 /// Read at a time, from either side.
 const CHUNK: usize = 16 * 1024;
-/// Pongs waiting for a client that sends pings and does not read: beyond this it is not read either.
-const WAITING_REPLIES_MAX: usize = CHUNK + 4 * 1024;
 /// How long the second side may take to end after the first.
 const LINGER: Duration = Duration::from_secs(5);
 /// At the gate's end, how long the engine may take to end its side before WebSockets are closed without waiting for it.
@@ -36,8 +33,8 @@ const DRAIN_GRACE: Duration = Duration::from_millis(100);
 const ROUNDS_MAX: usize = 16;
 
 thread_local! {
-    /// Room for a frame header, then a chunk. Never borrowed across a return to the runtime.
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; HEADER_ROOM + CHUNK].into_boxed_slice());
+    /// Never borrowed across a return to the runtime.
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; CHUNK].into_boxed_slice());
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,10 +48,8 @@ enum Incoming {
 /// A client that has sent its CONNECT, and its connection to the engine.
 #[derive(Debug)]
 pub(crate) struct Pump {
-    client: ClientIo,
+    client: Stream,
     engine: TcpStream,
-    /// Set if the client speaks WebSocket.
-    frames: Option<Decoder>,
     from_client: Incoming,
     from_engine: Incoming,
     to_client: Outgoing,
@@ -80,11 +75,10 @@ enum Wait {
 
 impl Pump {
     /// `stall_timeout` is how long the client may take nothing while something waits for it.
-    pub(crate) fn new(client: ClientIo, frames: Option<Decoder>, engine: TcpStream, stall_timeout: Duration) -> Self {
+    pub(crate) fn new(client: Stream, engine: TcpStream, stall_timeout: Duration) -> Self {
         Self {
             client,
             engine,
-            frames,
             from_client: Incoming::Open,
             from_engine: Incoming::Open,
             to_client: Outgoing::new(),
@@ -94,15 +88,6 @@ impl Pump {
             wait: Wait::Nothing,
             timer: None,
         }
-    }
-
-    /// The client ended the WebSocket: its end is answered, and the engine sees the end of the stream.
-    pub(crate) fn client_ended(&mut self, end: End) {
-        self.to_client.queue(&end.answer());
-        self.to_client.finish();
-        self.to_engine.finish();
-        // Nothing may follow a close frame, so there is no need to wait for more (RFC 6455 §7.1.1).
-        self.from_client = if matches!(end, End::Close(_)) { Incoming::Ended } else { Incoming::Discard };
     }
 
     /// Runs until both sides have ended, or one takes too long. At [`Stage::Drain`] it delivers what the engine has sent
@@ -124,6 +109,10 @@ impl Pump {
             let _ = self.to_engine.poll_drain(cx, &mut self.engine);
             let _ = self.to_client.poll_drain(cx, &mut self.client);
             let moved_up = self.poll_from_client(cx).is_ready();
+            if self.client.has_queued_frames() {
+                // The stall timeout also applies to pongs.
+                self.to_client.needs_flush();
+            }
             let moved_down = self.poll_from_engine(cx).is_ready();
             if self.is_done() {
                 return Poll::Ready(());
@@ -146,41 +135,37 @@ impl Pump {
     /// Reads once from the client and hands it on. Ready if something happened.
     fn poll_from_client(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let may_read = match self.from_client {
-            Incoming::Open => self.to_engine.is_idle() && self.to_client.waiting() <= WAITING_REPLIES_MAX,
-            Incoming::Discard => true,
+            Incoming::Open => self.to_engine.is_idle(),
+            // After an invalid frame the stream repeats its error until it is shut down.
+            Incoming::Discard => self.client.websocket_end().is_none() || self.to_client.is_closed(),
             Incoming::Ended => false,
         };
         if !may_read {
             return Poll::Pending;
         }
         SCRATCH.with_borrow_mut(|scratch| {
-            let mut buf = ReadBuf::new(&mut scratch[..CHUNK]);
+            let mut buf = ReadBuf::new(scratch);
             let result = ready!(Pin::new(&mut self.client).poll_read(cx, &mut buf));
-            let data = buf.filled_mut();
-            if result.is_err() || data.is_empty() {
-                self.from_client = Incoming::Ended;
-                self.to_engine.finish();
-                // TLS clients often leave without saying so; that is an end like any other.
-                if result.is_err_and(|e| e.kind() != std::io::ErrorKind::UnexpectedEof) {
-                    self.to_client.fail();
-                }
+            if result.is_err() || buf.filled().is_empty() {
+                self.client_ended(result.is_err());
             } else if self.from_client == Incoming::Open {
-                self.take_from_client(cx, data);
+                self.to_engine.send(cx, &mut self.engine, buf.filled());
             }
             Poll::Ready(())
         })
     }
 
-    fn take_from_client(&mut self, cx: &mut Context<'_>, data: &mut [u8]) {
-        let Some(decoder) = &mut self.frames else {
-            return self.to_engine.send(cx, &mut self.engine, data);
-        };
-        let mut replies = Vec::new();
-        let decoded = decoder.decode(data, &mut replies);
-        self.to_engine.send(cx, &mut self.engine, &data[..decoded.data]);
-        self.to_client.queue(&replies);
-        if let Some(end) = decoded.end {
-            self.client_ended(end);
+    fn client_ended(&mut self, broken: bool) {
+        self.from_client = Incoming::Ended;
+        self.to_engine.finish();
+        if self.client.websocket_end().is_some() && !self.to_client.is_closed() {
+            self.to_client.finish();
+            // More input can follow an invalid frame, but not a close frame.
+            if broken {
+                self.from_client = Incoming::Discard;
+            }
+        } else if broken {
+            self.to_client.fail();
         }
     }
 
@@ -190,27 +175,23 @@ impl Pump {
             return Poll::Pending;
         }
         SCRATCH.with_borrow_mut(|scratch| {
-            let mut buf = ReadBuf::new(&mut scratch[HEADER_ROOM..]);
+            let mut buf = ReadBuf::new(scratch);
             let result = ready!(Pin::new(&mut self.engine).poll_read(cx, &mut buf));
-            let len = buf.filled().len();
-            if result.is_err() || len == 0 {
+            if result.is_err() || buf.filled().is_empty() {
                 self.engine_ended(result.is_err());
                 return Poll::Ready(());
             }
-            let chunk = &mut scratch[..HEADER_ROOM + len];
-            let start = if self.frames.is_some() { put_data_header(chunk) } else { HEADER_ROOM };
-            self.to_client.send(cx, &mut self.client, &chunk[start..]);
+            self.to_client.send(cx, &mut self.client, buf.filled());
             Poll::Ready(())
         })
     }
 
     fn engine_ended(&mut self, broken: bool) {
         self.from_engine = Incoming::Ended;
-        self.end_client(match (self.going_away, broken) {
-            (true, _) => code::AWAY,
-            (false, true) => code::INTERNAL,
-            (false, false) => code::NORMAL,
-        });
+        if broken && !self.going_away {
+            self.client.set_close_reason(CloseReason::InternalError);
+        }
+        self.end_client();
         if broken {
             self.to_engine.fail();
         }
@@ -220,16 +201,16 @@ impl Pump {
     /// some of which may not have been seen here yet.
     fn go_away(&mut self) {
         self.going_away = true;
+        if self.to_client.is_open() {
+            self.client.set_close_reason(CloseReason::GoingAway);
+        }
         self.to_engine.finish();
         if self.from_client == Incoming::Open {
             self.from_client = Incoming::Discard;
         }
     }
 
-    fn end_client(&mut self, close_code: u16) {
-        if self.frames.is_some() {
-            self.to_client.queue(&close_frame(close_code, ""));
-        }
+    fn end_client(&mut self) {
         self.to_client.finish();
         self.to_engine.finish();
         if self.from_client == Incoming::Open {
@@ -279,7 +260,7 @@ impl Pump {
                 Wait::Stall if self.to_client.is_idle() => self.start_wait(Wait::Nothing),
                 Wait::Stall if self.to_client.take_progress() => self.start_wait(Wait::Stall),
                 Wait::Grace => {
-                    self.end_client(code::AWAY);
+                    self.end_client();
                     self.start_wait(Wait::Linger);
                     // The close frame is written in the next round.
                     cx.waker().wake_by_ref();

@@ -15,8 +15,6 @@ use super::code;
 const HEADER_BYTES_MAX: usize = 14;
 /// The longest payload of a control frame.
 const CONTROL_BYTES_MAX: u64 = 125;
-/// The bytes to leave free in front of a payload of up to 64 KiB for [`put_data_header`].
-pub(crate) const HEADER_ROOM: usize = 4;
 
 /// Why no more MQTT comes from the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,13 +66,11 @@ pub(crate) struct Decoder {
     /// The payload of the current control frame. Empty, and without memory, between control frames.
     control: Vec<u8>,
     in_message: bool,
-    message_bytes: u64,
-    message_bytes_max: u64,
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream that refuses messages of more than `message_bytes_max`.
-    pub(crate) fn new(message_bytes_max: u64) -> Self {
+    /// A decoder at the start of a stream. Frames and messages may have any length.
+    pub(crate) fn new() -> Self {
         Self {
             part: Part::Header,
             header: [0; HEADER_BYTES_MAX],
@@ -83,8 +79,6 @@ impl Decoder {
             mask: [0; 4],
             control: Vec::new(),
             in_message: false,
-            message_bytes: 0,
-            message_bytes_max,
         }
     }
 
@@ -156,9 +150,9 @@ impl Decoder {
                 if (kind == Data::Continue) != self.in_message {
                     return Err(protocol("fragments out of order"));
                 }
-                self.message_bytes = self.message_bytes.saturating_add(len);
-                if self.message_bytes > self.message_bytes_max {
-                    return Err(End::Violation(code::TOO_BIG, "message too big"));
+                // RFC 6455 §5.2.
+                if len >> 63 != 0 {
+                    return Err(protocol("highest bit of the length set"));
                 }
                 self.in_message = true;
                 self.part = Part::Data { last: header.is_final };
@@ -174,7 +168,6 @@ impl Decoder {
         self.part = Part::Header;
         if last {
             self.in_message = false;
-            self.message_bytes = 0;
         }
     }
 
@@ -248,20 +241,10 @@ fn control_frame(out: &mut Vec<u8>, first: u8, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// Writes the header of a binary message in front of its payload and returns where the frame begins.
-///
-/// `buf` is [`HEADER_ROOM`] free bytes and then the payload, of at most 65,535 bytes.
-pub(crate) fn put_data_header(buf: &mut [u8]) -> usize {
-    let len = buf.len() - HEADER_ROOM;
-    debug_assert!(len <= usize::from(u16::MAX));
-    if len < 126 {
-        buf[2..HEADER_ROOM].copy_from_slice(&[0x82, len as u8]);
-        2
-    } else {
-        buf[..2].copy_from_slice(&[0x82, 126]);
-        buf[2..HEADER_ROOM].copy_from_slice(&(len as u16).to_be_bytes());
-        0
-    }
+/// The header of a binary message of `len` bytes, and how many bytes of the array it uses.
+pub(crate) fn data_header(len: u16) -> ([u8; 4], usize) {
+    let [high, low] = len.to_be_bytes();
+    if len < 126 { ([0x82, low, 0, 0], 2) } else { ([0x82, 126, high, low], 4) }
 }
 
 #[cfg(test)]

@@ -15,6 +15,11 @@ pub const CONNACK: &[u8] = b"\x20\x02\0\0";
 /// The mask of [`frame`]. Any will do, but zero would hide a missing unmasking.
 const MASK: [u8; 4] = [0x5a, 0x01, 0xc3, 0x7e];
 
+/// A PUBLISH with a Remaining Length of 600,000 bytes.
+pub fn large_publish() -> Vec<u8> {
+    b"\x30\xc0\xcf\x24\0\x01t".iter().copied().chain((0..=250).cycle()).take(4 + 600_000).collect()
+}
+
 /// Fails the test if `step` takes longer than any step of these tests should.
 pub async fn soon<T>(step: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), step).await.expect("takes too long")

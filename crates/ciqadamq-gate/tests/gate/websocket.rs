@@ -1,6 +1,6 @@
 //! WebSocket as browsers, libraries and curious strangers do it.
 
-use ciqadamq_gate::{GateConfig, Transport};
+use ciqadamq_gate::Transport;
 use futures::{SinkExt, StreamExt};
 use tokio::io::AsyncWriteExt;
 use tokio_tungstenite::connect_async;
@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
 use super::support::{
-    CONNACK, CONNECT, frame, http, listener, read, read_close, read_frame, read_to_end, site, site_with, soon,
+    CONNACK, CONNECT, frame, http, large_publish, read, read_close, read_frame, read_to_end, site, soon,
     upgrade_request,
 };
 
@@ -138,18 +138,28 @@ async fn text_frame_is_refused_before_and_after_connect() {
 }
 
 #[tokio::test]
-async fn broken_framing_and_oversized_messages_are_closed_with_their_code() {
-    let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
-    config.max_packet_size = 100_000;
-    let site = site_with(config).await;
+async fn two_large_packets_in_one_frame_reach_the_engine() {
+    let site = site(Transport::WebSocket, false).await;
+    let mut client = site.websocket().await;
+    client.write_all(&frame(0x82, CONNECT)).await.unwrap();
+    let mut engine = site.engine.accept_client().await;
+    let packets = large_publish().repeat(2);
+    let bytes = frame(0x82, &packets);
+    let (sent, received) = tokio::join!(client.write_all(&bytes), read(&mut engine.stream, packets.len()));
+    sent.unwrap();
+    assert!(received == packets);
+}
+
+#[tokio::test]
+async fn broken_framing_is_closed_with_1002() {
+    let site = site(Transport::WebSocket, false).await;
     let lie = [&b"\x82\xff"[..], &u64::MAX.to_be_bytes(), b"mask"].concat();
-    let too_big = frame(0x82, &[0xc0; 100_006]);
-    for (bytes, code) in [(&b"\x82\x01\0"[..], 1002), (&frame(0xf2, b"x"), 1002), (&lie, 1009), (&too_big, 1009)] {
+    for bytes in [&b"\x82\x01\0"[..], &frame(0xf2, b"x"), &frame(0xf2, &[0; 100_000]), &lie] {
         let mut client = site.websocket().await;
         client.write_all(&frame(0x82, CONNECT)).await.unwrap();
         let engine = site.engine.accept_client().await;
         client.write_all(bytes).await.unwrap();
-        assert_eq!(read_frame(&mut client).await.1[..2], u16::to_be_bytes(code));
+        assert_eq!(read_frame(&mut client).await.1[..2], u16::to_be_bytes(1002));
         drop(engine);
     }
 }

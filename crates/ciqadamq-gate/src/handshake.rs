@@ -1,0 +1,143 @@
+//! The steps from an accepted socket to an MQTT byte stream: PROXY header, TLS, WebSocket upgrade and CONNECT.
+
+use std::net::SocketAddr;
+
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsAcceptor;
+use tracing::debug;
+
+use crate::config::GateConfig;
+use crate::connection::{Door, NewConnection};
+use crate::first_packet::{self, Oversized};
+use crate::gate::{Stage, reached};
+use crate::io::{ClientIo, finish};
+use crate::metrics::{Failure, OpenGuard};
+use crate::peers::canonical;
+use crate::pending::Permit;
+use crate::proxy::{self, Announced};
+use crate::stream::{Accepted, CloseReason, Stream};
+use crate::ws::{self, WebSocket, code};
+
+/// Ends a handshake at its deadline or when the gate stops.
+pub(crate) struct Limits {
+    pub(crate) deadline: Instant,
+    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) ends_at: Stage,
+}
+
+impl Limits {
+    pub(crate) async fn keep<T>(&mut self, step: impl Future<Output = T>) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            result = timeout_at(self.deadline, step) => result.map_err(|_| Failure::Timeout),
+            () = reached(&mut self.stage, self.ends_at) => Err(Failure::Shutdown),
+        }
+    }
+}
+
+/// Runs all steps. The connection counts as pending until the returned permit is dropped.
+pub(crate) async fn handshake(
+    config: &GateConfig,
+    door: &Door,
+    new: NewConnection,
+    limits: &mut Limits,
+    oversized: Oversized,
+) -> Result<(Accepted, Permit), Failure> {
+    let open = OpenGuard::new(&door.metrics.connections);
+    let NewConnection { mut socket, peer, mut permit, .. } = new;
+    if config.nodelay {
+        // Fails only on a closed socket, which the next read reports.
+        let _ = socket.set_nodelay(true);
+    }
+    let (peer, local) = limits.keep(addresses(door, &mut socket, peer)).await??;
+    permit.assign(peer.ip()).map_err(Failure::Refused)?;
+
+    let mut io = match &door.tls {
+        // Boxed so that connections without TLS do not pay for its state.
+        Some(acceptor) => limits.keep(Box::pin(secure(acceptor, socket))).await??,
+        None => ClientIo::Plain(socket),
+    };
+    let (websocket, mut first_bytes) = if door.transport.is_websocket() {
+        let mut received = upgrade(&mut io, limits).await?;
+        let mut websocket = Box::new(WebSocket::new());
+        let payload = websocket.decode(&mut received);
+        received.truncate(payload);
+        (Some(websocket), received)
+    } else {
+        (None, Vec::new())
+    };
+
+    let mut stream = Stream::new(io, websocket, open);
+    let connect = first_packet::collect(&mut stream, &mut first_bytes, config.max_packet_size, oversized, &mut permit);
+    if let Err(reason) = limits.keep(connect).await.flatten() {
+        drop(first_bytes);
+        reject(&mut stream, reason).await;
+        return Err(reason);
+    }
+    debug!(listener = door.name, client = %peer, "handshake complete");
+    Ok((Accepted { stream, first_bytes, peer, local, transport: door.transport }, permit))
+}
+
+/// Tells a WebSocket client why its connection is closed. The other transports have no way to say so.
+pub(crate) async fn reject(stream: &mut Stream, reason: Failure) {
+    if !stream.is_websocket() {
+        return;
+    }
+    match reason {
+        _ if stream.websocket_end().is_some() => {}
+        Failure::Timeout => stream.set_close_frame(code::POLICY, "no CONNECT in time"),
+        Failure::NotConnect => stream.set_close_frame(code::PROTOCOL, "the first packet must be CONNECT"),
+        Failure::Refused(_) => stream.set_close_frame(code::POLICY, "too many connections"),
+        Failure::TooLarge => stream.set_close_reason(CloseReason::PacketTooLarge),
+        Failure::Engine => stream.set_close_reason(CloseReason::InternalError),
+        Failure::Shutdown => stream.set_close_reason(CloseReason::GoingAway),
+        _ => return,
+    }
+    finish(stream, &[]).await;
+}
+
+/// The client's address, and the one it connected to.
+async fn addresses(door: &Door, stream: &mut TcpStream, peer: SocketAddr) -> Result<(SocketAddr, SocketAddr), Failure> {
+    let announced = match door.proxy_protocol.expects(peer.ip()) {
+        true => proxy::read_header(stream).await?,
+        false => Announced::Own,
+    };
+    let (source, destination) = match announced {
+        Announced::Proxied { source, destination } => (source, destination),
+        Announced::Own => (peer, stream.local_addr().map_err(|_| Failure::Closed)?),
+    };
+    Ok((canonical(source), canonical(destination)))
+}
+
+async fn secure(acceptor: &TlsAcceptor, stream: TcpStream) -> Result<ClientIo, Failure> {
+    match acceptor.accept(stream).await {
+        Ok(tls) => Ok(ClientIo::Tls(Box::new(tls))),
+        Err(e) => {
+            debug!(error = %e, "TLS handshake failed");
+            Err(Failure::Tls)
+        }
+    }
+}
+
+/// Makes it a WebSocket, and returns the first bytes that came after the request.
+async fn upgrade(io: &mut ClientIo, limits: &mut Limits) -> Result<Vec<u8>, Failure> {
+    match limits.keep(ws::upgrade(io)).await? {
+        Ok(granted) => {
+            let answer = async {
+                io.write_all(&granted.answer).await?;
+                io.flush().await
+            };
+            limits.keep(answer).await?.map_err(|_| Failure::Closed)?;
+            Ok(granted.rest)
+        }
+        Err(refused) => {
+            if !refused.answer.is_empty() {
+                finish(io, &refused.answer).await;
+            }
+            Err(refused.reason)
+        }
+    }
+}
