@@ -104,3 +104,22 @@ impl Drop for Entry<'_> {
         self.table.lock().remove(self.key);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oldest_connection_under_the_exceeded_limit_is_evicted() {
+        let eviction = Eviction::new(&GateConfig { max_pending: 3, max_pending_per_ip: 2, ..GateConfig::new(vec![]) });
+        let start = Instant::now();
+        // Timers may fire out of order, so the third entry is older than the second.
+        let mut entries = [(0, 1), (2, 2), (1, 2), (3, 2), (4, 3)]
+            .map(|(secs, host)| eviction.insert(start + Duration::from_secs(secs), [10, 0, 0, host].into()));
+        let evicted = entries.each_mut().map(|entry| entry.evicted.try_recv().ok());
+        assert_eq!(evicted, [Some(Refusal::Total), None, Some(Refusal::PerIp), None, None]);
+        drop(entries);
+        let table = eviction.table.lock();
+        assert!(table.by_age.is_empty() && table.by_network.is_empty());
+    }
+}

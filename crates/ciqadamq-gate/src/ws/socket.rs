@@ -176,3 +176,7 @@ fn poll_write_all(io: &mut impl Io, cx: &mut Context<'_>, queue: &mut Vec<u8>) -
     *queue = Vec::new();
     Pin::new(io).poll_flush(cx)
 }
+
+#[cfg(test)]
+#[path = "socket_tests.rs"]
+mod tests;

@@ -4,8 +4,10 @@
 mod binding;
 mod carrying;
 mod limits;
+mod plain_tcp;
 mod proxy;
 mod shutdown;
+mod stream;
 mod support;
 mod tls;
 mod websocket;

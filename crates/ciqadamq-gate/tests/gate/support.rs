@@ -1,12 +1,14 @@
 //! A gate on free ports, an engine that records, and clients that speak in bytes.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_gate::{Gate, GateConfig, GateHandle, GateListener, ProxyProtocol, Transport};
+use ciqadamq_gate::{Accepted, Gate, GateConfig, GateHandle, GateListener, ProxyProtocol, Transport};
 use prometheus::Registry;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 
 /// A CONNECT of MQTT 3.1.1 with the client id `test`.
 pub const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04test";
@@ -26,9 +28,9 @@ pub async fn soon<T>(step: impl Future<Output = T>) -> T {
 }
 
 /// A gate that serves, and the engine behind it.
-pub struct Site {
+pub struct Site<E = Engine> {
     pub gate: GateHandle,
-    pub engine: Engine,
+    pub engine: E,
     pub registry: Registry,
     addrs: Vec<(&'static str, SocketAddr)>,
 }
@@ -52,7 +54,30 @@ pub async fn site_with(config: GateConfig) -> Site {
     Site { gate: gate.serve(engine.addr()), engine, registry, addrs }
 }
 
-impl Site {
+/// Records the callbacks of a gate that serves in process.
+pub struct Inbox {
+    accepted: mpsc::Receiver<Accepted>,
+    pub tcp_closed: mpsc::Receiver<&'static str>,
+}
+
+pub fn in_process(config: GateConfig) -> Site<Inbox> {
+    let registry = Registry::new();
+    let mut gate = Gate::bind(config, &registry).unwrap();
+    let addrs = gate.local_addrs();
+    let (report, tcp_closed) = mpsc::channel(16);
+    gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
+    let (hand_over, accepted) = mpsc::channel(16);
+    let gate = gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()));
+    Site { gate, engine: Inbox { accepted, tcp_closed }, registry, addrs }
+}
+
+impl Site<Inbox> {
+    pub async fn accepted(&mut self) -> Accepted {
+        soon(self.engine.accepted.recv()).await.unwrap()
+    }
+}
+
+impl<E> Site<E> {
     pub fn addr(&self, listener: &str) -> SocketAddr {
         self.addrs.iter().find(|(name, _)| *name == listener).unwrap().1
     }

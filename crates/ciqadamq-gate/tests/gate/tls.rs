@@ -14,20 +14,20 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::support::{
     CONNECT, Site, frame, listener, read, read_close, read_frame, read_to_end, site_with, soon, upgrade,
 };
 
 /// An authority, and a certificate it signed, in files.
-struct Files {
+pub struct Files {
     dir: TempDir,
     ca: CertifiedIssuer<'static, KeyPair>,
 }
 
 impl Files {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
@@ -56,9 +56,13 @@ impl Files {
         self.write(&format!("{name}.key"), &key.serialize_pem(), 0o600);
     }
 
-    async fn site(&self, transport: Transport, client_ca: bool) -> Site {
+    pub fn server(&self, client_ca: bool) -> Arc<ServerConfig> {
         let ca = self.path("ca.pem");
-        let tls = tls_config(&self.path("server.pem"), &self.path("server.key"), client_ca.then_some(&ca)).unwrap();
+        tls_config(&self.path("server.pem"), &self.path("server.key"), client_ca.then_some(&ca)).unwrap()
+    }
+
+    async fn site(&self, transport: Transport, client_ca: bool) -> Site {
+        let tls = self.server(client_ca);
         let door = GateListener { tls: Some(tls), ..listener("door", transport, false) };
         let mut config = GateConfig::new(vec![door]);
         config.connect_timeout = Duration::from_secs(3);
@@ -67,6 +71,10 @@ impl Files {
 
     /// A client that trusts the authority, and shows the certificate called `identity`.
     async fn connect(&self, site: &Site, identity: Option<&str>) -> std::io::Result<TlsStream<TcpStream>> {
+        self.secure(site.connect().await, identity).await
+    }
+
+    pub async fn secure(&self, socket: TcpStream, identity: Option<&str>) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.ca.der().clone()).unwrap();
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -82,7 +90,7 @@ impl Files {
             None => builder.with_no_client_auth(),
         };
         let connector = TlsConnector::from(Arc::new(config));
-        soon(connector.connect(ServerName::try_from("localhost").unwrap(), site.connect().await)).await
+        soon(connector.connect(ServerName::try_from("localhost").unwrap(), socket)).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! WebSocket as browsers, libraries and curious strangers do it.
 
-use ciqadamq_gate::Transport;
+use ciqadamq_gate::{GateConfig, Transport};
 use futures::{SinkExt, StreamExt};
 use tokio::io::AsyncWriteExt;
 use tokio_tungstenite::connect_async;
@@ -8,8 +8,8 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
 use super::support::{
-    CONNACK, CONNECT, frame, http, large_publish, read, read_close, read_frame, read_to_end, site, soon,
-    upgrade_request,
+    CONNACK, CONNECT, frame, http, large_publish, listener, read, read_close, read_frame, read_to_end, site, site_with,
+    soon, upgrade_request,
 };
 
 #[tokio::test]
@@ -193,18 +193,14 @@ async fn what_the_engine_sends_comes_in_binary_messages() {
 }
 
 #[tokio::test]
-async fn client_that_pings_and_never_reads_is_no_longer_read() {
-    let site = site(Transport::WebSocket, false).await;
+async fn client_that_pings_and_never_reads_is_closed_as_stalled() {
+    let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
+    config.stall_timeout = std::time::Duration::from_millis(200);
+    let site = site_with(config).await;
     let mut client = site.websocket().await;
     client.write_all(&frame(0x82, CONNECT)).await.unwrap();
     let _engine = site.engine.accept_client().await;
     let pings = frame(0x89, &[7; 125]).repeat(1000);
-    // Far more than the gate and the kernels' buffers hold: at some point nothing is taken any more.
-    let flood = async {
-        for _ in 0..1000 {
-            client.write_all(&pings).await.unwrap();
-        }
-    };
-    let stalled = tokio::time::timeout(std::time::Duration::from_secs(1), flood).await.is_err();
-    assert!(stalled, "over 100 MB of pings were taken without a pong being read");
+    soon(async { while client.write_all(&pings).await.is_ok() {} }).await;
+    site.wait_for_open(0.0).await;
 }
