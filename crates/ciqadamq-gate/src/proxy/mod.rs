@@ -1,7 +1,8 @@
 //! PROXY protocol: reading what a load balancer sends, writing what the engine reads.
 //!
-//! Own code, since the crates at hand want the whole header at once and would have to be fed by guessing: here the header
-//! may arrive byte by byte, and not one byte of what follows it is taken from the socket.
+//! A header may arrive byte by byte, and no byte after it is taken from the socket. The `ppp` crate (2.3) does not fit: it
+//! needs the whole header in memory, with up to 64 KiB of TLVs. It also rejects input that a receiver must ignore: an
+//! unknown address family in a LOCAL header, and more than four words after UNKNOWN.
 //! Format: <https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt>.
 
 mod parse;
