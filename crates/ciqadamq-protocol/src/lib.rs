@@ -27,3 +27,7 @@ pub use decode::{Filters, UnsubscribeFilters};
 pub use encode::{Expiry, Outgoing, TooLarge};
 pub use event::{Connect, Event, Violation};
 pub use text::has_control_characters;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
