@@ -167,7 +167,7 @@ pub fn machine() -> String {
             .find(|line| line.starts_with(name))
             .and_then(|line| Some(line.split_once(':')?.1.trim().to_owned()))
     };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = crate::process::core_count();
     let cpu = field(&read("/proc/cpuinfo"), "model name").unwrap_or_else(|| std::env::consts::ARCH.into());
     let memory = field(&read("/proc/meminfo"), "MemTotal")
         .and_then(|kb| kb.split_whitespace().next()?.parse::<u64>().ok())

@@ -89,7 +89,7 @@ impl Common {
     }
 
     fn cores(&self) -> Option<(Vec<usize>, Vec<usize>)> {
-        let all = std::thread::available_parallelism().map_or(1, usize::from);
+        let all = process::core_count();
         if all < 2 || !cfg!(target_os = "linux") {
             return None;
         }

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// Ticks in which Linux accounts CPU time, on every platform we know.
@@ -168,6 +169,12 @@ pub fn descendants(pid: u32) -> Vec<u32> {
     all
 }
 
+/// The number of cores available at the first call. It is cached because the system reports only the pinned cores after [`pin`].
+pub fn core_count() -> usize {
+    static COUNT: OnceLock<usize> = OnceLock::new();
+    *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from))
+}
+
 /// Binds the calling thread, and what it starts from now on, to some cores. `false` where that is not possible.
 #[cfg(target_os = "linux")]
 pub fn pin(cores: &[usize]) -> bool {
@@ -191,6 +198,17 @@ mod tests {
         let stat = "77 (a b) c) S 1 1 1 0 -1 4194304 1 0 0 0 30 12 0 0 20 0 3 0 1 1 1";
         assert_eq!(parse_cpu(stat), Some(Duration::from_millis(420)));
         assert_eq!(parse_cpu("77 (x) S 1"), None);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn pinning_does_not_change_the_core_count() {
+        let before = core_count();
+        let pinned = std::thread::spawn(|| {
+            assert!(pin(&[nix::sched::sched_getcpu().unwrap()]));
+            core_count()
+        });
+        assert_eq!(pinned.join().unwrap(), before);
     }
 
     /// A launcher that stays, as a script, over a program of its own.
