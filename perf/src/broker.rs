@@ -1,7 +1,6 @@
 //! The brokers that can be measured: how each is started, alone or as several nodes, on free ports, in a directory that is gone afterwards.
 
 use std::fs::{self, File};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
@@ -12,10 +11,12 @@ use clap::ValueEnum;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
+use crate::api::{self, Api};
 use crate::config::{Place, configure};
 use crate::mqtt::Connection;
 use crate::process::{self, Started};
 use crate::rabbitmq;
+use crate::transport::{Listeners, Transport};
 use crate::users::{self, Users};
 
 /// How long a start may take; RabbitMQ needs half of it on a busy machine.
@@ -101,6 +102,11 @@ impl Kind {
         self.has_users() || self == Self::Rmqttd
     }
 
+    /// Whether this tool can configure a WebSocket listener for it.
+    pub fn has_websocket(self) -> bool {
+        self.has_users() || self == Self::Mosquitto
+    }
+
     fn has_users(self) -> bool {
         self.is_own() || self == Self::Ciqadamq
     }
@@ -125,6 +131,8 @@ pub struct Setup {
     pub mqtt: String,
     /// what stands at the end of our broker's `[cluster]`
     pub cluster: String,
+    /// the subscribers' transport
+    pub transport: Transport,
 }
 
 impl Setup {
@@ -139,6 +147,7 @@ impl Setup {
             nodes: 1,
             mqtt: String::new(),
             cluster: String::new(),
+            transport: Transport::Tcp,
         }
     }
 }
@@ -149,7 +158,7 @@ pub struct Broker {
     /// what it says about its version
     pub version: String,
     /// where the nodes take MQTT clients
-    pub addrs: Vec<SocketAddr>,
+    pub listeners: Listeners,
     pub users: Rc<Users>,
     running: Vec<Started>,
     // ended after what runs, which needs it
@@ -172,7 +181,10 @@ impl Broker {
         let mut broker = Self {
             kind,
             version: version(kind, &program),
-            addrs: places.iter().map(|place| place.mqtt).collect(),
+            listeners: Listeners {
+                tcp: places.iter().map(|place| place.mqtt).collect(),
+                websocket: places.iter().map(|place| place.ws).collect(),
+            },
             users: Rc::new(Users::anonymous(setup.devices_per_user)),
             running: Vec::new(),
             epmd: None,
@@ -202,8 +214,8 @@ impl Broker {
             broker.wait(node, place).await?;
         }
         if kind.has_users() {
-            let api = places[0].api;
-            broker.users = Rc::new(Users::provision(api, &token, setup.devices_per_user, setup.users).await?);
+            let api = Api { addr: places[0].api, token };
+            broker.users = Rc::new(Users::anonymous(setup.devices_per_user).create(&api, setup.users).await?);
         }
         Ok(broker)
     }
@@ -240,11 +252,11 @@ impl Broker {
     async fn takes_clients(&self, place: &Place) -> bool {
         let probe = async {
             if self.kind.is_own() {
-                return users::is_fine(place.api, "/ready").await;
+                return api::is_ok(place.api, "/ready").await;
             }
             if self.kind == Kind::Ciqadamq {
                 // It does not say when it is ready.
-                return users::is_fine(place.api, "/health").await && TcpStream::connect(place.mqtt).await.is_ok();
+                return api::is_ok(place.api, "/health").await && TcpStream::connect(place.mqtt).await.is_ok();
             }
             Connection::open(place.mqtt, "perf-probe", self.users.backend()).await.is_ok()
         };
@@ -321,7 +333,7 @@ mod tests {
             let broker = Broker {
                 kind,
                 version: String::new(),
-                addrs: vec![addr],
+                listeners: Listeners { tcp: vec![addr], websocket: Vec::new() },
                 users: users.clone(),
                 running: vec![child],
                 epmd: None,

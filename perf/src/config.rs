@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anyhow::Context as _;
 
 use crate::broker::{Kind, Setup};
+use crate::transport::Transport;
 use crate::{rabbitmq, users};
 
 /// What one node listens on.
@@ -104,7 +105,11 @@ pub fn configure(
         Kind::Mosquitto => {
             let text = format!("listener {} {}\nallow_anonymous true\n", mqtt.port(), mqtt.ip());
             // Its own bounds are for a few clients; the others have these, or more.
-            let text = text + "max_queued_messages 1000\nmax_inflight_messages 0\nlog_type error\n";
+            let mut text = text + "max_queued_messages 1000\nmax_inflight_messages 0\nlog_type error\n";
+            // Only on request, because some builds lack WebSocket. Without `socket_domain` it may listen on all addresses.
+            if setup.transport == Transport::WebSocket {
+                text += &format!("listener {} {}\nprotocol websockets\nsocket_domain ipv4\n", ws.port(), ws.ip());
+            }
             command.arg("-c").arg(write("mosquitto.conf", text)?);
         }
         Kind::Rmqttd => {

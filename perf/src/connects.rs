@@ -120,7 +120,7 @@ async fn measure(kind: Kind, args: &Args, rows: &mut Vec<Vec<String>>) -> anyhow
     let idle = idle.into_iter().flatten().max_by(f64::total_cmp);
     println!("{}", HEAD.join("  "));
     // The first login of a user on a node costs a password hash, and is not what is measured.
-    let load = Load { nodes: &broker.addrs, users: &broker.users, leave: args.leave, most: args.clients };
+    let load = Load { nodes: &broker.listeners.tcp, users: &broker.users, leave: args.leave, most: args.clients };
     load.come(16, Duration::from_secs(2)).await?;
     for at_once in &args.at_once {
         quiet(&broker, all_idle).await;

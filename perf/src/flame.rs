@@ -48,7 +48,7 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     let progress = bar(1)?;
     progress.set_prefix("flamegraph");
     let broker = Broker::start(Kind::Own, &args.common.setup(args.subs)).await?;
-    let mut fleet = Fleet::new(&broker.addrs, &broker.users, args.qos)?;
+    let mut fleet = Fleet::new(&broker.listeners, &broker.users, args.common.clients(args.qos))?;
     fleet.grow(args.subs, &progress).await?;
     let dir = tempfile::tempdir()?;
     let data = dir.path().join("perf.data");

@@ -10,24 +10,37 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hdrhistogram::Histogram;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinHandle, spawn_local};
 
-use crate::mqtt::{self, Connection};
+use crate::mqtt::{self, Connection, Session};
+use crate::transport::{Listeners, Transport};
 use crate::users::Users;
 
 /// CONNECTs under way at once.
 const CONNECT_PARALLEL: usize = 64;
 /// Bytes of a payload that are ours: time and phase.
 pub const PAYLOAD_MIN: usize = 12;
-/// Messages that may be unacknowledged (QoS 1 and 2) of one publisher.
-const WINDOW: usize = 64;
 /// Deliveries that may be outstanding. At QoS 0 nothing else holds a publisher back, and a broker that drops what it
 /// cannot keep up with would be measured dropping.
 const BEHIND_MAX: u64 = 20_000;
 /// A phase in which nothing arrives for so long has ended.
 const SILENCE: Duration = Duration::from_secs(10);
+
+/// How a fleet's clients behave. Publishers always use TCP and clean sessions, as a backend does.
+#[derive(Debug, Clone, Copy)]
+pub struct Clients {
+    /// The subscribers' transport.
+    pub transport: Transport,
+    /// The subscribers' session type.
+    pub session: Session,
+    /// The QoS of the subscriptions.
+    pub qos: u8,
+    /// The limit on each publisher's unacknowledged QoS 1 and 2 messages.
+    pub window: usize,
+}
 
 /// What is published in a phase.
 #[derive(Debug, Clone)]
@@ -92,9 +105,9 @@ impl Tally {
 
 /// Connected, subscribed clients.
 pub struct Fleet {
-    addrs: Vec<SocketAddr>,
+    listeners: Listeners,
     users: Rc<Users>,
-    qos: u8,
+    clients: Clients,
     size: usize,
     tally: Rc<RefCell<Tally>>,
     epoch: Instant,
@@ -108,12 +121,12 @@ pub struct Fleet {
 
 impl Fleet {
     /// An empty one.
-    pub fn new(addrs: &[SocketAddr], users: &Rc<Users>, qos: u8) -> anyhow::Result<Self> {
+    pub fn new(listeners: &Listeners, users: &Rc<Users>, clients: Clients) -> anyhow::Result<Self> {
         let tally = Tally::new(0, 0)?;
         Ok(Self {
-            addrs: addrs.to_vec(),
+            listeners: listeners.clone(),
             users: users.clone(),
-            qos,
+            clients,
             size: 0,
             tally: Rc::new(RefCell::new(tally)),
             epoch: Instant::now(),
@@ -131,12 +144,12 @@ impl Fleet {
         let (done, mut results) = mpsc::unbounded_channel();
         let new = self.size..size;
         for n in new.clone() {
-            let addr = self.addrs[n % self.addrs.len()];
+            let addr = self.listeners.for_client(self.clients.transport, n)?;
             let (users, permits, done) = (self.users.clone(), permits.clone(), done.clone());
-            let (tally, lost, epoch, qos) = (self.tally.clone(), self.lost.clone(), self.epoch, self.qos);
+            let (tally, lost, epoch, clients) = (self.tally.clone(), self.lost.clone(), self.epoch, self.clients);
             self.tasks.push(spawn_local(async move {
                 let permit = permits.acquire().await;
-                let connected = subscriber(addr, &users, n, qos).await;
+                let connected = subscriber(addr, &users, n, clients).await;
                 drop(permit);
                 match connected {
                     Ok(mut connection) => {
@@ -170,7 +183,8 @@ impl Fleet {
         let publishers: Vec<_> = (0..phase.publishers)
             .map(|publisher| {
                 let job = Job {
-                    addr: self.addrs[publisher % self.addrs.len()],
+                    addr: self.listeners.for_client(Transport::Tcp, publisher)?,
+                    window: self.clients.window,
                     users: self.users.clone(),
                     devices: devices.clone(),
                     tally: self.tally.clone(),
@@ -179,9 +193,9 @@ impl Fleet {
                     number,
                     phase: phase.clone(),
                 };
-                spawn_local(async move { job.run().await })
+                Ok(spawn_local(job.run()))
             })
-            .collect();
+            .collect::<io::Result<_>>()?;
         loop {
             let failed = publishers.iter().any(JoinHandle::is_finished);
             {
@@ -212,6 +226,19 @@ impl Fleet {
         })
     }
 
+    /// Disconnects the subscribers and removes their persistent sessions, by connecting once more with a clean session.
+    pub async fn end_sessions(self) -> io::Result<()> {
+        self.tasks.iter().for_each(JoinHandle::abort);
+        if self.clients.session == Session::Clean {
+            return Ok(());
+        }
+        let end = async |n| {
+            let addr = self.listeners.for_client(Transport::Tcp, n)?;
+            Connection::open(addr, &self.users.name(n), self.users.login(self.users.of_device(n))).await.map(drop)
+        };
+        stream::iter(0..self.tasks.len()).map(end).buffered(CONNECT_PARALLEL).try_collect().await
+    }
+
     /// How many devices each user has that has one.
     fn devices(&self) -> Vec<usize> {
         let mut devices = vec![0; self.users.with_devices(self.size)];
@@ -226,9 +253,10 @@ impl Drop for Fleet {
     }
 }
 
-async fn subscriber(addr: SocketAddr, users: &Users, n: usize, qos: u8) -> anyhow::Result<Connection> {
+async fn subscriber(addr: SocketAddr, users: &Users, n: usize, clients: Clients) -> anyhow::Result<Connection> {
+    let Clients { transport, session, qos, .. } = clients;
     let user = users.of_device(n);
-    let mut connection = Connection::open(addr, &format!("perf-{n}"), users.login(user)).await?;
+    let mut connection = Connection::open_with(addr, transport, session, &users.name(n), users.login(user)).await?;
     connection.subscribe(&users.topic(user), qos).await?;
     Ok(connection)
 }
@@ -273,6 +301,7 @@ fn count(payload: &[u8], tally: &RefCell<Tally>, epoch: Instant) {
 
 struct Job {
     addr: SocketAddr,
+    window: usize,
     users: Rc<Users>,
     devices: Rc<Vec<usize>>,
     tally: Rc<RefCell<Tally>>,
@@ -286,7 +315,7 @@ impl Job {
     /// One publisher: every `publishers`-th message is its own.
     async fn run(self) -> io::Result<()> {
         let Phase { messages, qos, rate, publishers, .. } = self.phase;
-        let id = format!("perf-p{}-{}", self.publisher, self.number);
+        let id = self.users.name(format!("p{}-{}", self.publisher, self.number));
         let mut connection = Connection::open(self.addr, &id, self.users.backend()).await?;
         let (me, all) = (self.publisher as u64, publishers as u64);
         let mut mine = messages / all + u64::from(me < messages % all);
@@ -318,7 +347,10 @@ impl Job {
                 connection.send(&out).await?;
                 out.clear();
             }
-            if qos > 0 && open > 0 && (rate == 0 || sent == mine || open >= WINDOW) {
+            if qos > 0 && sent < due && self.has_room(open) {
+                // The window is larger than one write: fill it before waiting for an acknowledgement.
+                tokio::task::yield_now().await;
+            } else if qos > 0 && open > 0 && (rate == 0 || sent == mine || open >= self.window) {
                 read_acknowledgement(&mut connection, &mut open, &mut out).await?;
                 while connection.has_next() {
                     read_acknowledgement(&mut connection, &mut open, &mut out).await?;
@@ -348,7 +380,7 @@ impl Job {
 
     fn has_room(&self, open: usize) -> bool {
         let tally = self.tally.borrow();
-        if self.phase.qos > 0 { open < WINDOW } else { tally.owed.saturating_sub(tally.delivered) < BEHIND_MAX }
+        if self.phase.qos > 0 { open < self.window } else { tally.owed.saturating_sub(tally.delivered) < BEHIND_MAX }
     }
 }
 

@@ -3,10 +3,12 @@
 //! A workspace of its own: what draws charts must not change what the broker is built from. A broker and the load run on this machine,
 //! each on cores of its own where there are two; the results are CSV files, and charts that need no caption.
 
+mod api;
 mod broker;
 mod chart;
 mod config;
 mod connects;
+mod external;
 mod flame;
 mod load;
 mod mqtt;
@@ -17,14 +19,20 @@ mod soak;
 mod stacks;
 mod sweep;
 mod table;
+mod target;
+mod transport;
 mod users;
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use broker::{Kind, Setup};
+use load::Clients;
+use mqtt::Session;
+use transport::Transport;
 
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", about = "Measures the broker", disable_version_flag = true)]
@@ -36,7 +44,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Task {
     /// Throughput, latency and CPU of deliveries for growing numbers of subscribers
-    Perf(sweep::Args),
+    Perf(Box<sweep::Args>),
     /// CPU and memory for growing numbers of clients: idle, and with QoS 1 and QoS 2 messages
     PerfResources(resources::Args),
     /// How long clients wait to get in and to subscribe, on a cluster
@@ -71,9 +79,37 @@ struct Common {
     /// Nodes of a cluster, clients and publishers spread over all; not for Mosquitto and RabbitMQ. Their CPU time is all nodes' together
     #[arg(long, env = "PERF_NODES", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
+    /// Subscribers use persistent sessions (Clean Session 0)
+    #[arg(long, env = "PERF_PERSISTENT", value_parser = BoolishValueParser::new())]
+    persistent: bool,
+    /// Subscribers connect over WebSocket; publishers stay on TCP
+    #[arg(long, env = "PERF_WEBSOCKET", value_parser = BoolishValueParser::new())]
+    websocket: bool,
+    /// Limit on each publisher's unacknowledged QoS 1 and 2 messages
+    #[arg(long, env = "PERF_WINDOW", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
+    window: u16,
 }
 
 impl Common {
+    fn clients(&self, qos: u8) -> Clients {
+        let session = if self.persistent { Session::Persistent } else { Session::Clean };
+        Clients { transport: self.transport(), session, qos, window: self.window.into() }
+    }
+
+    fn transport(&self) -> Transport {
+        if self.websocket { Transport::WebSocket } else { Transport::Tcp }
+    }
+
+    fn check_transport(&self, kinds: &[Kind]) -> anyhow::Result<()> {
+        if let Some(kind) = kinds.iter().find(|kind| self.websocket && !kind.has_websocket()) {
+            bail!(
+                "--websocket is not supported with --peer {}; start it yourself and use `perf --external`",
+                kind.name()
+            );
+        }
+        Ok(())
+    }
+
     fn setup(&self, clients: usize) -> Setup {
         let devices_per_user = usize::from(self.devices_per_user);
         Setup {
@@ -85,6 +121,7 @@ impl Common {
             nodes: self.nodes,
             mqtt: lines(&self.mqtt),
             cluster: String::new(),
+            transport: self.transport(),
         }
     }
 

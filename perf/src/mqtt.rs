@@ -1,12 +1,11 @@
-//! As much of MQTT 3.1.1 as a load needs, on a raw socket: a client library would be measured along with the broker.
+//! As much of MQTT 3.1.1 as a load needs: a client library would be measured along with the broker.
 
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use crate::transport::{Stream, Transport};
 
 /// How long a broker may take for an answer that everything waits for, on a machine whose every core is busy.
 pub const ANSWER: Duration = Duration::from_secs(30);
@@ -21,15 +20,22 @@ const CONNACK: u8 = 2;
 const SUBACK: u8 = 9;
 
 /// User name and password.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Login {
     pub username: String,
     pub password: String,
 }
 
+/// Whether a session outlives its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Session {
+    Clean,
+    Persistent,
+}
+
 /// One client.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     input: Vec<u8>,
     // where the unread packets begin in `input`
     at: usize,
@@ -71,19 +77,31 @@ impl Packet<'_> {
 }
 
 impl Connection {
-    /// Connects, with a clean session and a keep-alive of ten minutes: runs are shorter, so nobody pings.
+    /// Connects over TCP with a clean session.
     pub async fn open(addr: SocketAddr, client_id: &str, login: Option<&Login>) -> io::Result<Self> {
-        within(ANSWER, Self::try_open(addr, client_id, login)).await
+        Self::open_with(addr, Transport::Tcp, Session::Clean, client_id, login).await
     }
 
-    async fn try_open(addr: SocketAddr, client_id: &str, login: Option<&Login>) -> io::Result<Self> {
-        let stream = TcpStream::connect(addr).await?;
-        stream.set_nodelay(true)?;
+    /// Connects with a keep-alive of ten minutes. No client is idle for that long, so none sends PINGREQ.
+    pub async fn open_with(
+        addr: SocketAddr,
+        transport: Transport,
+        session: Session,
+        client_id: &str,
+        login: Option<&Login>,
+    ) -> io::Result<Self> {
+        let open = async { Self::log_in(Stream::connect(addr, transport).await?, session, client_id, login).await };
+        within(ANSWER, open).await
+    }
+
+    async fn log_in(stream: Stream, session: Session, client_id: &str, login: Option<&Login>) -> io::Result<Self> {
         let mut connection = Self { stream, input: Vec::with_capacity(1024), at: 0 };
         let mut body = Vec::new();
         put(&mut body, b"MQTT");
         body.push(4);
-        body.push(if login.is_some() { 0xC2 } else { 0x02 });
+        let login_flags = if login.is_some() { 0xC0 } else { 0 };
+        let clean_flag = if session == Session::Clean { 0x02 } else { 0 };
+        body.push(login_flags | clean_flag);
         body.extend_from_slice(&600u16.to_be_bytes());
         put(&mut body, client_id.as_bytes());
         if let Some(login) = login {
@@ -95,6 +113,9 @@ impl Connection {
         let answer = connection.ask(&packet).await?;
         match (answer.kind(), answer.body) {
             (CONNACK, [_, 0]) => Ok(connection),
+            (CONNACK, [_, code]) => {
+                Err(io::Error::other(format!("the broker refused CONNECT with return code {code}")))
+            }
             (kind, body) => Err(io::Error::other(format!("CONNECT was answered with type {kind}, {body:?}"))),
         }
     }
@@ -120,7 +141,7 @@ impl Connection {
 
     /// Writes whole packets.
     pub async fn send(&mut self, packets: &[u8]) -> io::Result<()> {
-        self.stream.write_all(packets).await
+        self.stream.write(packets).await
     }
 
     /// The next packet; may be cancelled.
@@ -131,9 +152,7 @@ impl Connection {
             }
             self.input.drain(..self.at);
             self.at = 0;
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+            self.stream.read(&mut self.input).await?;
         };
         self.at = body.end;
         Ok(Packet { first, body: &self.input[body] })

@@ -127,11 +127,17 @@ pub fn output(command: &mut Command, within: Duration) -> io::Result<String> {
 
 /// CPU time of these processes together since they began, user and system. `None` where the system does not tell.
 pub fn cpu(pids: &[u32]) -> Option<Duration> {
+    if pids.is_empty() {
+        return None;
+    }
     pids.iter().map(|pid| cpu_of(*pid)).sum()
 }
 
 /// Resident memory of these processes together. KiB.
 pub fn resident_kb(pids: &[u32]) -> Option<u64> {
+    if pids.is_empty() {
+        return None;
+    }
     pids.iter().map(|pid| resident_of(*pid)).sum()
 }
 

@@ -93,6 +93,7 @@ const HEAD: [&str; 8] =
 /// Measures, and writes a CSV and a chart for each workload.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
     let kinds = kinds(&args.peer, args.only_peers);
+    args.common.check_transport(&kinds)?;
     anyhow::ensure!(args.payload >= PAYLOAD_MIN, "--payload: at least {PAYLOAD_MIN} bytes");
     anyhow::ensure!(
         args.publishers > 0 && args.samples > 0 && args.sample_secs > 0 && args.rate > 0,
@@ -127,7 +128,7 @@ async fn ramp(args: &Args, kind: Kind, progress: &ProgressBar) -> anyhow::Result
     progress.set_message("starts");
     let broker = Broker::start(kind, &args.common.setup(most.max(1))).await?;
     // At QoS 2 subscriptions a message arrives with the QoS it was sent with.
-    let mut fleet = Fleet::new(&broker.addrs, &broker.users, kind.qos_max())?;
+    let mut fleet = Fleet::new(&broker.listeners, &broker.users, args.common.clients(kind.qos_max()))?;
     let mut all = Vec::new();
     for subs in &args.subs {
         let place = || format!("{}, {subs} clients", kind.name());

@@ -54,7 +54,7 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     let progress = bar(args.secs)?;
     progress.set_message("connects");
     let broker = Broker::start(Kind::Own, &args.common.setup(args.subs)).await?;
-    let mut fleet = Fleet::new(&broker.addrs, &broker.users, args.qos)?;
+    let mut fleet = Fleet::new(&broker.listeners, &broker.users, args.common.clients(args.qos))?;
     fleet.grow(args.subs, &progress).await?;
     let (began, mut samples) = (Instant::now(), Vec::<Sample>::new());
     while began.elapsed() < Duration::from_secs(args.secs) {

@@ -1,17 +1,21 @@
 //! `cargo xtask perf`: messages to growing numbers of subscribers, as fast as they are taken and at a fixed rate.
 
+mod report;
+
 use std::time::Duration;
 
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::broker::{Broker, Kind};
-use crate::chart::{Chart, Line, Panel, machine};
+use crate::broker::Kind;
+use crate::external::ExternalArgs;
 use crate::load::{Fleet, Outcome, PAYLOAD_MIN, Phase};
+use crate::target::{Instance, Target};
 use crate::{Common, kinds, process, table};
 
 /// How to sweep.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("peers").multiple(true))]
 pub struct Args {
     #[command(flatten)]
     common: Common,
@@ -37,42 +41,21 @@ pub struct Args {
     #[arg(long, env = "PERF_ROUNDS", default_value_t = 1)]
     rounds: usize,
     /// The same work against another broker, drawn along; may be repeated
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, group = "peers")]
     peer: Vec<Kind>,
-    /// Leave our broker out
-    #[arg(long, requires = "peer")]
+    /// Measure only the brokers given with --peer and --external
+    #[arg(long, requires = "peers")]
     only_peers: bool,
+    #[command(flatten)]
+    external: ExternalArgs,
 }
-
-const HEAD: [&str; 21] = [
-    "broker",
-    "version",
-    "nodes",
-    "subscribers",
-    "devices_per_user",
-    "qos",
-    "pace",
-    "rate_per_s",
-    "round",
-    "payload_bytes",
-    "messages",
-    "expected",
-    "delivered",
-    "delivered_per_s",
-    "p50_ms",
-    "p95_ms",
-    "p99_ms",
-    "max_ms",
-    "cpu_us_per_delivery",
-    "connect_cpu_us",
-    "kb_per_connection",
-];
 
 /// One phase of one broker.
 #[derive(Debug)]
 struct Row {
-    kind: Kind,
+    broker: String,
     version: String,
+    nodes: usize,
     subs: usize,
     qos: u8,
     paced: bool,
@@ -85,43 +68,69 @@ struct Row {
 
 /// Measures, and writes `perf-results.csv` and `perf-results.svg`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    let kinds = kinds(&args.peer, args.only_peers);
+    let targets = targets(args)?;
     anyhow::ensure!(args.payload >= PAYLOAD_MIN, "--payload: at least {PAYLOAD_MIN} bytes");
     anyhow::ensure!(args.publishers > 0 && args.rounds > 0 && args.msgs > 0 && args.rate > 0, "0 is not enough");
     anyhow::ensure!(args.subs.iter().all(|n| *n > 0), "--subs: 0 subscribers receive nothing");
-    let runs: usize = args.qos.iter().map(|qos| with_qos(&kinds, *qos).count()).sum();
+    let runs: usize = args.qos.iter().map(|qos| targets.iter().filter(|target| target.grants(*qos)).count()).sum();
     anyhow::ensure!(runs > 0, "--qos: none of the brokers to measure grants it");
-    for (qos, kind) in args.qos.iter().flat_map(|qos| kinds.iter().map(move |kind| (*qos, *kind))) {
-        if qos > kind.qos_max() {
-            println!("{}: not measured at QoS {qos}, which it does not grant", kind.name());
+    for qos in &args.qos {
+        for target in targets.iter().filter(|target| !target.grants(*qos)) {
+            println!("{}: not measured at QoS {qos}, which it does not grant", target.name());
         }
     }
     let steps = args.subs.len() * args.rounds * runs;
     let progress = bar(steps as u64)?;
     let mut rows = Vec::new();
-    let whole = measure_all(args, &kinds, &progress, &mut rows).await;
+    let whole = measure_all(args, &targets, &progress, &mut rows).await;
     if rows.is_empty() {
         return whole;
     }
     progress.finish_and_clear();
     let cells: Vec<_> = rows.iter().map(|row| row.cells(args)).collect();
-    table::write(&args.common.result("perf-results.csv")?, &HEAD, &cells)?;
-    chart(args, &kinds, &rows).write(&args.common.result("perf-results.svg")?)?;
+    table::write(&args.common.result("perf-results.csv")?, &report::HEAD, &cells)?;
+    report::chart(args, &targets, &rows).write(&args.common.result("perf-results.svg")?)?;
     for row in rows.iter().filter(|row| row.outcome.delivered != row.outcome.expected) {
         let Outcome { delivered, expected, .. } = row.outcome;
-        println!("{}, {} subscribers, QoS {}: {delivered} of {expected} delivered", row.kind.name(), row.subs, row.qos);
+        println!("{}, {} subscribers, QoS {}: {delivered} of {expected} delivered", row.broker, row.subs, row.qos);
     }
     // What was measured before something failed is written all the same.
     whole
 }
 
-async fn measure_all(args: &Args, kinds: &[Kind], progress: &ProgressBar, rows: &mut Vec<Row>) -> anyhow::Result<()> {
-    for subs in &args.subs {
-        for qos in &args.qos {
+/// The brokers to measure, in the order of the charts.
+fn targets(args: &Args) -> anyhow::Result<Vec<Target>> {
+    let kinds = kinds(&args.peer, args.only_peers);
+    args.common.check_transport(&kinds)?;
+    let mut targets: Vec<_> = kinds.into_iter().map(Target::Managed).collect();
+    if let Some(external) = args.external.load(args.common.transport())? {
+        let taken = targets.iter().any(|target| target.name() == external.name);
+        anyhow::ensure!(!taken, "--external-name: another broker in this run is called `{}`", external.name);
+        targets.push(Target::External(external));
+    }
+    Ok(targets)
+}
+
+async fn measure_all(
+    args: &Args,
+    targets: &[Target],
+    progress: &ProgressBar,
+    rows: &mut Vec<Row>,
+) -> anyhow::Result<()> {
+    for &subs in &args.subs {
+        for &qos in &args.qos {
             for round in 1..=args.rounds {
-                for (_, kind) in with_qos(kinds, *qos) {
-                    progress.set_prefix(format!("{}, {subs} subscribers, QoS {qos}", kind.name()));
-                    rows.extend(measure(args, *kind, *subs, *qos, round, progress).await?);
+                for target in targets.iter().filter(|target| target.grants(qos)) {
+                    let name = target.name();
+                    let place = format!("{name}, {subs} subscribers, QoS {qos}");
+                    progress.set_prefix(place.clone());
+                    progress.set_message("starts");
+                    let reused = matches!(target, Target::External(_)) && rows.iter().any(|row| row.broker == name);
+                    let step = Step { name, subs, qos, round, reused };
+                    let work =
+                        async |broker: &Instance, fleet: &mut Fleet| measure(args, step, broker, fleet, progress).await;
+                    let setup = args.common.setup(subs);
+                    rows.extend(target.measure(&setup, args.common.clients(qos), work).await.context(place)?);
                     progress.inc(1);
                 }
             }
@@ -130,39 +139,54 @@ async fn measure_all(args: &Args, kinds: &[Kind], progress: &ProgressBar, rows: 
     Ok(())
 }
 
-/// A fresh broker, `subs` clients, the paced and then the unpaced messages.
-async fn measure(
-    args: &Args,
-    kind: Kind,
+/// One measurement of a sweep.
+struct Step<'a> {
+    name: &'a str,
     subs: usize,
     qos: u8,
     round: usize,
+    /// The process served an earlier step. It reuses that memory, so its growth understates the cost of a connection.
+    reused: bool,
+}
+
+/// Connects the subscribers, then publishes the paced and the unpaced messages.
+async fn measure(
+    args: &Args,
+    step: Step<'_>,
+    broker: &Instance,
+    fleet: &mut Fleet,
     progress: &ProgressBar,
 ) -> anyhow::Result<Vec<Row>> {
-    progress.set_message("starts");
-    let broker = Broker::start(kind, &args.common.setup(subs)).await?;
-    let pids = broker.pids();
-    let place = || format!("{}, {subs} subscribers, QoS {qos}", kind.name());
-    let before = (process::resident_kb(&pids), process::cpu(&pids));
-    let mut fleet = Fleet::new(&broker.addrs, &broker.users, qos)?;
-    fleet.grow(subs, progress).await.with_context(place)?;
+    let Step { name, subs, qos, round, reused } = step;
+    let pids = &broker.pids;
+    let before = (process::resident_kb(pids).filter(|_| !reused), process::cpu(pids));
+    fleet.grow(subs, progress).await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let kb = process::resident_kb(&pids).zip(before.0);
+    let kb = process::resident_kb(pids).zip(before.0);
     let kb = kb.map(|(now, then)| now.saturating_sub(then) as f64 / subs as f64);
-    let connect_cpu_us = each(cpu_between(before.1, process::cpu(&pids)), subs as u64);
+    let connect_cpu_us = each(cpu_between(before.1, process::cpu(pids)), subs as u64);
     let mut rows = Vec::new();
     for rate in [args.rate, 0] {
         // Paced, a few seconds say as much as many.
         let messages = if rate > 0 { args.msgs.min(rate * 5) } else { args.msgs };
         let phase = Phase { messages, payload: args.payload, qos, rate, publishers: args.publishers, limit: None };
-        let cpu = process::cpu(&pids);
-        let outcome = fleet.publish(&phase, progress).await.with_context(place)?;
-        let cpu_us = each(cpu_between(cpu, process::cpu(&pids)), outcome.delivered);
-        let version = broker.version.clone();
-        rows.push(Row { kind, version, subs, qos, paced: rate > 0, round, outcome, cpu_us, connect_cpu_us, kb });
+        let cpu = process::cpu(pids);
+        let outcome = fleet.publish(&phase, progress).await?;
+        let cpu_us = each(cpu_between(cpu, process::cpu(pids)), outcome.delivered);
+        rows.push(Row {
+            broker: name.into(),
+            version: broker.version.clone(),
+            nodes: broker.nodes,
+            subs,
+            qos,
+            paced: rate > 0,
+            round,
+            outcome,
+            cpu_us,
+            connect_cpu_us,
+            kb,
+        });
     }
-    drop(fleet);
-    broker.stop().await?;
     Ok(rows)
 }
 
@@ -186,97 +210,6 @@ pub fn bar(steps: u64) -> anyhow::Result<ProgressBar> {
     let progress = ProgressBar::new(steps).with_style(style);
     progress.enable_steady_tick(Duration::from_millis(500));
     Ok(progress)
-}
-
-impl Row {
-    fn cells(&self, args: &Args) -> Vec<String> {
-        let outcome = &self.outcome;
-        let rate = if self.paced { args.rate } else { 0 };
-        let ms = |quantile| table::number(Some(outcome.latency_ms(quantile)));
-        vec![
-            self.kind.name().into(),
-            self.version.clone(),
-            args.common.nodes.to_string(),
-            self.subs.to_string(),
-            args.common.devices_per_user.to_string(),
-            self.qos.to_string(),
-            if self.paced { "paced" } else { "unpaced" }.into(),
-            rate.to_string(),
-            self.round.to_string(),
-            args.payload.to_string(),
-            if self.paced { args.msgs.min(args.rate * 5) } else { args.msgs }.to_string(),
-            outcome.expected.to_string(),
-            outcome.delivered.to_string(),
-            table::number(Some(outcome.per_second())),
-            ms(0.5),
-            ms(0.95),
-            ms(0.99),
-            ms(1.0),
-            table::number(self.cpu_us),
-            table::number(self.connect_cpu_us),
-            table::number(self.kb),
-        ]
-    }
-}
-
-fn chart(args: &Args, kinds: &[Kind], rows: &[Row]) -> Chart {
-    let mut panels = Vec::new();
-    for qos in &args.qos {
-        let of = |kind: Kind, paced: bool, value: &dyn Fn(&Row) -> Option<f64>| -> Vec<(f64, f64)> {
-            let point = |subs: &usize| {
-                let same = rows.iter().filter(|r| (r.kind, r.subs, r.qos, r.paced) == (kind, *subs, *qos, paced));
-                Some((*subs as f64, table::median(same.filter_map(value))?))
-            };
-            args.subs.iter().filter_map(point).collect()
-        };
-        let lines = |paced: bool, value: &dyn Fn(&Row) -> Option<f64>| -> Vec<Line> {
-            let line = |(color, kind): (usize, &Kind)| Line {
-                name: kind.name().into(),
-                color,
-                dashed: false,
-                points: of(*kind, paced, value),
-            };
-            with_qos(kinds, *qos).map(line).collect()
-        };
-        let mut latency = Vec::new();
-        for (color, kind) in with_qos(kinds, *qos) {
-            for (quantile, name, dashed) in [(0.5, "p50", false), (0.99, "p99", true)] {
-                let points = of(*kind, true, &|row| Some(row.outcome.latency_ms(quantile)));
-                latency.push(Line { name: format!("{} {name}", kind.name()), color, dashed, points });
-            }
-        }
-        let x = "connected subscribers";
-        let rate = args.rate;
-        let panel = |title: String, lines| Panel { title, x: x.into(), lines };
-        panels.push(panel(
-            format!("QoS {qos}: deliveries per second, unpaced (higher is better)"),
-            lines(false, &|row| Some(row.outcome.per_second())),
-        ));
-        panels.push(panel(format!("QoS {qos}: latency in ms at {rate} messages/s (lower is better)"), latency));
-        panels.push(panel(
-            format!("QoS {qos}: broker CPU in µs per delivery, unpaced (lower is better)"),
-            lines(false, &|row| row.cpu_us),
-        ));
-        panels.push(panel(
-            format!("QoS {qos}: broker memory in KB per connection (lower is better)"),
-            lines(false, &|row| row.kb),
-        ));
-    }
-    let cores =
-        args.common.cores().map_or_else(String::new, |(broker, _)| format!(", broker on {} core(s)", broker.len()));
-    Chart {
-        title: "A backend publishes to its users' devices: what a broker delivers, and at what cost".into(),
-        subtitle: format!(
-            "{} node(s), {} messages of {} bytes, {} device(s) per user, median of {} round(s){cores}; {}",
-            args.common.nodes,
-            args.msgs,
-            args.payload,
-            args.common.devices_per_user,
-            args.rounds,
-            machine()
-        ),
-        panels,
-    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,19 @@
 //! Who the clients are: users with devices, and the backend that publishes to them.
 
-use std::net::SocketAddr;
+use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use serde_json::json;
 
-use anyhow::{Context as _, bail};
-use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-
-use crate::mqtt::{ANSWER, Login, within};
+use crate::api::Api;
+use crate::mqtt::Login;
 
 /// Requests under way at once: the broker writes users in groups.
 const PARALLEL: usize = 32;
 
 /// The users of a run.
-#[derive(Debug)]
 pub struct Users {
     devices_per_user: usize,
+    // part of every user name, user id and client id
+    namespace: String,
     // empty where the broker lets everybody in
     logins: Vec<Login>,
     backend: Option<Login>,
@@ -24,45 +22,63 @@ pub struct Users {
 impl Users {
     /// For a broker without logins.
     pub fn anonymous(devices_per_user: usize) -> Self {
-        Self { devices_per_user, logins: Vec::new(), backend: None }
+        Self { devices_per_user, namespace: String::new(), logins: Vec::new(), backend: None }
     }
 
-    /// Users, and a superuser who publishes, made over the REST API of ciqadamq. One password for all, which nobody knows
-    /// and which is gone with the directory of the run.
-    pub async fn provision(
-        api: SocketAddr,
-        token: &str,
-        devices_per_user: usize,
-        users: usize,
-    ) -> anyhow::Result<Self> {
+    /// Adds a random part to all names, so that they collide with no other client, user or topic on a shared broker.
+    pub fn with_unique_names(self) -> Self {
+        Self { namespace: format!("{}-", &random()[..8]), ..self }
+    }
+
+    /// Makes the publisher and `count` users log in with one existing account.
+    pub fn with_account(self, login: &Login, count: usize) -> Self {
+        Self { logins: vec![login.clone(); count], backend: Some(login.clone()), ..self }
+    }
+
+    /// Creates `count` users and a superuser for the publisher. They share a random password that is never stored.
+    /// On failure, deletes the users it has created.
+    pub async fn create(mut self, api: &Api, count: usize) -> anyhow::Result<Self> {
         let password = random();
-        let login = |username: String| Login { username, password: password.clone() };
-        let logins: Vec<_> = (0..users).map(|n| login(format!("perf-user-{n}"))).collect();
-        let backend = login("perf-backend".into());
-        let mut bodies = vec![json!({"username": backend.username, "userid": "backend", "password": password,
-            "superuser": true})];
-        bodies.extend(
-            logins
-                .iter()
-                .enumerate()
-                .map(|(n, login)| json!({"username": login.username, "userid": userid(n), "password": password})),
-        );
-        let bodies = std::rc::Rc::new(bodies);
-        let workers: Vec<_> = (0..PARALLEL)
-            .map(|worker| {
-                let (bodies, token) = (bodies.clone(), token.to_owned());
-                tokio::task::spawn_local(async move {
-                    for body in bodies.iter().skip(worker).step_by(PARALLEL) {
-                        create(api, &token, body).await?;
-                    }
-                    anyhow::Ok(())
-                })
-            })
-            .collect();
-        for worker in workers {
-            worker.await??;
+        let login = |name: &str| Login { username: self.name(name), password: password.clone() };
+        let backend = login("backend");
+        self.logins = (0..count).map(|n| login(&format!("user-{n}"))).collect();
+        // This request goes first and alone, so that a wrong token does not trigger the API's throttling.
+        let userid = format!("{}backend", self.namespace);
+        api.create_user(
+            json!({"username": backend.username, "userid": userid, "password": password, "superuser": true}),
+        )
+        .await?;
+        self.backend = Some(backend);
+        let create = |n: usize| {
+            api.create_user(
+                json!({"username": self.logins[n].username, "userid": self.userid(n), "password": password}),
+            )
+        };
+        for first in (0..count).step_by(PARALLEL) {
+            // The whole batch completes even after an error; a cancelled request could create its user after the cleanup.
+            let results = future::join_all((first..count).take(PARALLEL).map(create)).await;
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                self.delete(api).await.unwrap_or_else(|error| self.warn_of_leftovers(&error));
+                return Err(error);
+            }
         }
-        Ok(Self { devices_per_user, logins, backend: Some(backend) })
+        Ok(self)
+    }
+
+    /// Deletes the users that [`Self::create`] made, the superuser first.
+    pub async fn delete(&self, api: &Api) -> anyhow::Result<()> {
+        let logins = stream::iter(self.backend.iter().chain(&self.logins));
+        logins.map(|login| api.delete_user(&login.username)).buffered(PARALLEL).try_collect().await
+    }
+
+    /// Tells the operator what a failed cleanup may have left on the broker.
+    pub fn warn_of_leftovers(&self, error: &anyhow::Error) {
+        eprintln!("warning: users or sessions named `{}` may remain on the broker: {error:#}", self.name("*"));
+    }
+
+    /// A user name or client id of this measurement.
+    pub fn name(&self, suffix: impl std::fmt::Display) -> String {
+        format!("perf-{}{suffix}", self.namespace)
     }
 
     /// The user that a client belongs to.
@@ -87,47 +103,12 @@ impl Users {
 
     /// The topic of a user's devices.
     pub fn topic(&self, user: usize) -> String {
-        format!("chat/{}/m/all", userid(user))
+        format!("chat/{}/m/all", self.userid(user))
     }
-}
 
-fn userid(user: usize) -> String {
-    format!("u{user}")
-}
-
-async fn create(api: SocketAddr, token: &str, body: &Value) -> anyhow::Result<()> {
-    let body = body.to_string();
-    let request = format!(
-        "POST /api/v1/users HTTP/1.1\r\nHost: {api}\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    );
-    let answer = exchange(api, &request).await.context("POST /api/v1/users")?;
-    match status(&answer) {
-        Some(201) => Ok(()),
-        _ => bail!("a user cannot be created: {}", answer.lines().next().unwrap_or("no answer")),
+    fn userid(&self, user: usize) -> String {
+        format!("{}u{user}", self.namespace)
     }
-}
-
-/// Whether a path that needs no token, such as `/ready`, says 200.
-pub async fn is_fine(api: SocketAddr, path: &str) -> bool {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {api}\r\nConnection: close\r\n\r\n");
-    exchange(api, &request).await.is_ok_and(|answer| status(&answer) == Some(200))
-}
-
-async fn exchange(api: SocketAddr, request: &str) -> std::io::Result<String> {
-    within(ANSWER, async {
-        let mut stream = TcpStream::connect(api).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(64 * 1024).read_to_end(&mut answer).await?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
-    })
-    .await
-}
-
-fn status(answer: &str) -> Option<u16> {
-    answer.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// 32 hexadecimal digits that nobody guesses.
@@ -148,5 +129,13 @@ mod tests {
         assert_eq!(users.with_devices(5), 3);
         assert_eq!(users.topic(7), "chat/u7/m/all");
         assert!(users.login(3).is_none() && users.backend().is_none());
+    }
+
+    #[test]
+    fn measurements_on_a_shared_broker_use_different_topics_and_client_ids() {
+        let [first, second] = [(); 2].map(|()| Users::anonymous(1).with_unique_names());
+        assert_ne!(first.topic(0), second.topic(0));
+        assert_ne!(first.name(0), second.name(0));
+        assert!(first.name(999_999).len() <= 23, "a broker may refuse longer client ids");
     }
 }

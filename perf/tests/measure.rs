@@ -1,42 +1,13 @@
 //! The measurements against the real binary, small: what they write, and that nothing is lost on the way.
 #![allow(clippy::unwrap_used)]
 
+mod common;
+
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// What is measured: whoever starts these tests says so, as `cargo xtask test` does. A binary that happens to lie about may be of
-/// yesterday.
-fn broker() -> PathBuf {
-    let path = std::env::var_os("CIQADAMQ_BIN").map(PathBuf::from);
-    let path =
-        path.expect("CIQADAMQ_BIN is not set: name the broker's binary, or run `cargo xtask test`, which builds it");
-    assert!(path.is_file(), "CIQADAMQ_BIN: there is no file `{}`", path.display());
-    path
-}
-
-/// Runs a measurement and gives the rows of a CSV that it wrote, by column.
-fn measure(task: &str, args: &[&str], dir: &Path) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ciqadamq-perf"));
-    command.arg(task).args(args).arg("--out").arg(dir).arg("--binary").arg(broker());
-    // The machine that runs the tests has other things to do on every core.
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    let output = command.output().unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
-}
-
-fn rows(path: &Path) -> Vec<Vec<(String, String)>> {
-    let text = fs::read_to_string(path).unwrap();
-    let mut lines = text.lines().map(|line| line.split(',').map(String::from).collect::<Vec<_>>());
-    let head = lines.next().unwrap();
-    lines.map(|line| head.iter().cloned().zip(line).collect()).collect()
-}
-
-fn cell<'a>(row: &'a [(String, String)], name: &str) -> &'a str {
-    &row.iter().find(|(head, _)| head == name).unwrap().1
-}
+use common::{broker, cell, measure, rows};
 
 #[test]
 fn a_sweep_delivers_everything_and_draws_it() {
@@ -56,6 +27,20 @@ fn a_sweep_delivers_everything_and_draws_it() {
     let svg = fs::read_to_string(dir.path().join("perf-results.svg")).unwrap();
     for text in ["connected subscribers", "QoS 2: deliveries per second", "ciqadamq"] {
         assert!(svg.contains(text), "{text} is missing in the chart");
+    }
+}
+
+#[test]
+fn persistent_websocket_subscribers_receive_every_message() {
+    let dir = tempfile::tempdir().unwrap();
+    // The payload is larger than the WebSocket read buffer.
+    let args = "--subs 4 --msgs 30 --qos 0,1,2 --payload 5000 --persistent --websocket --window 256";
+    measure("perf", &args.split(' ').collect::<Vec<_>>(), dir.path());
+    let rows = rows(&dir.path().join("perf-results.csv"));
+    assert_eq!(rows.len(), 6);
+    for row in &rows {
+        let cells = ["delivered", "session", "transport", "publishers", "window"].map(|name| cell(row, name));
+        assert_eq!(cells, ["60", "persistent", "websocket", "1", "256"]);
     }
 }
 
@@ -132,6 +117,9 @@ fn what_cannot_be_measured_is_refused_with_the_reason() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(run(&["perf", "--payload", "3"]).contains("--payload"));
+    assert!(run(&["perf", "--window", "0"]).contains("--window"));
+    assert!(run(&["perf", "--only-peers"]).contains("--external"));
+    assert!(run(&["perf", "--websocket", "--peer", "rabbitmq"]).contains("--websocket"));
     assert!(run(&["perf", "--subs", "0"]).contains("--subs"));
     assert!(run(&["perf", "--binary", "/nowhere/ciqadamq"]).contains("/nowhere/ciqadamq"));
     assert!(run(&["perf-resources", "--subs", "9,3"]).contains("rise"));

@@ -1,0 +1,59 @@
+//! A client for the parts of ciqadamq's REST API that a benchmark needs.
+
+use std::io;
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::mqtt::{ANSWER, within};
+
+/// The API's address and management token.
+pub struct Api {
+    pub addr: SocketAddr,
+    pub token: String,
+}
+
+impl Api {
+    /// Creates a user. An existing user is an error.
+    pub async fn create_user(&self, user: Value) -> anyhow::Result<()> {
+        self.call("POST /api/v1/users", &user.to_string(), &[201]).await
+    }
+
+    /// Deletes a user if it exists. The name must need no percent-encoding.
+    pub async fn delete_user(&self, username: &str) -> anyhow::Result<()> {
+        self.call(&format!("DELETE /api/v1/users/{username}"), "", &[204, 404]).await
+    }
+
+    async fn call(&self, route: &str, body: &str, expected: &[u16]) -> anyhow::Result<()> {
+        let Self { addr, token } = self;
+        let request = format!(
+            "{route} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+            body.len()
+        );
+        let status = status(*addr, &request).await.with_context(|| format!("{route} on {addr}"))?;
+        ensure!(expected.contains(&status), "{route} on {addr} returned status {status}");
+        Ok(())
+    }
+}
+
+/// Whether a path that needs no token, such as `/ready`, returns 200.
+pub async fn is_ok(addr: SocketAddr, path: &str) -> bool {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+    status(addr, &request).await.is_ok_and(|status| status == 200)
+}
+
+async fn status(addr: SocketAddr, request: &str) -> io::Result<u16> {
+    within(ANSWER, async {
+        let mut stream = TcpStream::connect(addr).await?;
+        stream.write_all(request.as_bytes()).await?;
+        let mut response = Vec::new();
+        stream.take(64 * 1024).read_to_end(&mut response).await?;
+        let status = String::from_utf8_lossy(&response).split_whitespace().nth(1).and_then(|code| code.parse().ok());
+        status.ok_or_else(|| io::Error::other("the response is not HTTP"))
+    })
+    .await
+}
