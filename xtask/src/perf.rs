@@ -17,15 +17,11 @@ pub struct Args {
     rest: Vec<OsString>,
 }
 
-/// Builds what is needed and measures. With `--binary` or `CIQADAMQ_BIN`, that broker is measured and none is built.
+/// Runs a measurement. Builds the broker only if the measurement starts it and no binary is given.
 pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
-    let given = |names: [&str; 2]| {
-        let same = |arg: &str| names.iter().any(|name| arg == *name || arg.starts_with(&format!("{name}=")));
-        args.rest.iter().any(|arg| same(&arg.to_string_lossy()))
-    };
     let mut measure = cargo(&["run", "--quiet", "--release", "--locked"])?;
     measure.args(package()?).args(["--", task]).args(&args.rest);
-    if !given(["--binary", "--only-peers"]) && !given(["--help", "-h"]) && std::env::var_os("CIQADAMQ_BIN").is_none() {
+    if needs_broker(&args.rest) && std::env::var_os("CIQADAMQ_BIN").is_none() {
         measure.env("CIQADAMQ_BIN", build(task == "flamegraph")?);
     }
     execute(&mut measure)
@@ -35,6 +31,14 @@ pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
 pub fn package() -> anyhow::Result<[OsString; 4]> {
     let target = target_directory()?.join("perf");
     Ok(["--manifest-path".into(), "perf/Cargo.toml".into(), "--target-dir".into(), target.into()])
+}
+
+fn needs_broker(args: &[OsString]) -> bool {
+    let words = || args.iter().filter_map(|arg| arg.to_str()).flat_map(|arg| arg.splitn(2, '='));
+    let given = |flag| words().any(|word| word == flag);
+    // This peer is our own broker with another setting.
+    let own_peer = words().zip(words().skip(1)).any(|pair| pair == ("--peer", "own-nodelay"));
+    (own_peer || !given("--only-peers")) && !["--binary", "--help", "-h"].into_iter().any(given)
 }
 
 /// The optimised build; for a profile with names and frame pointers, in a directory of its own.
@@ -51,4 +55,26 @@ fn build(for_profile: bool) -> anyhow::Result<PathBuf> {
     let mut build = cargo(&["build", "--profile", "profiling", "--package", "ciqadamq", "--target-dir"])?;
     execute(build.arg(&dir).env("RUSTFLAGS", "-C force-frame-pointers=yes")).context("flame graph build")?;
     Ok(dir.join("profiling").join(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_broker_is_built_only_when_the_measurement_starts_it() {
+        for (line, expected) in [
+            ("", true),
+            ("--external host:1883", true),
+            ("--external host:1883 --only-peers", false),
+            ("--only-peers --peer mosquitto", false),
+            ("--only-peers --peer own-nodelay", true),
+            ("--only-peers --peer=own-nodelay", true),
+            ("--binary=broker --peer own-nodelay", false),
+            ("--help", false),
+        ] {
+            let args: Vec<OsString> = line.split_whitespace().map(Into::into).collect();
+            assert_eq!(needs_broker(&args), expected, "{line}");
+        }
+    }
 }
