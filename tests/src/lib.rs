@@ -9,6 +9,7 @@
 //! | [`Rest`] | the REST API, and raw HTTP for what no proper client sends |
 //! | [`Detour`] | a way to a port that can be closed without a word |
 //! | [`Front`] | a real HAProxy in front of brokers |
+//! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`vault`] | vaults: a small one that can misbehave, and a real OpenBao |
 //! | [`programs`] | other people's clients and servers, where they are installed |
 //!
@@ -21,6 +22,7 @@ mod cluster;
 mod detour;
 mod haproxy;
 mod http;
+pub mod mosquitto;
 pub mod mqtt;
 mod options;
 pub mod programs;

@@ -105,6 +105,13 @@ impl Publish {
         self
     }
 
+    /// With one more property (v5).
+    #[must_use]
+    pub fn with(mut self, id: u8, value: super::Value) -> Self {
+        self.properties = self.properties.with(id, value);
+        self
+    }
+
     /// With a Message Expiry Interval in seconds.
     #[must_use]
     pub fn expiring(mut self, secs: u32) -> Self {

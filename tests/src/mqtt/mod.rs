@@ -4,6 +4,7 @@ mod client;
 mod connect;
 mod decode;
 mod encode;
+mod exchange;
 mod properties;
 mod stream;
 

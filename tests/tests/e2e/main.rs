@@ -6,6 +6,8 @@
 //! | `access_rule`, `filters`, `names`, `wills`, `refusals` | who may subscribe and publish what |
 //! | `credentials`, `ownership`, `withdrawal`, `changes` | who may connect, and for how long |
 //! | `expiry`, `queue`, `qos`, `fanout`, `websocket` | how messages travel |
+//! | `protocol` | requirements of the MQTT standards, with and without logins, ACL and session store |
+//! | `flow_control` | bursts, backlogs, slow clients and pipelined publishing |
 //! | `durable`, `resumed`, `crash`, `disk`, `size` | what survives the end of the process, and what that costs |
 //! | `rest`, `rest_misuse`, `metrics`, `plugins` | what operators and backends use |
 //! | `secrets`, `openbao` | where tokens and pepper come from |
@@ -37,6 +39,7 @@ mod expiry;
 mod failover;
 mod fanout;
 mod filters;
+mod flow_control;
 mod haproxy;
 mod hostile;
 mod lifecycle;
@@ -51,6 +54,7 @@ mod nodes;
 mod openbao;
 mod ownership;
 mod plugins;
+mod protocol;
 mod publisher_moves;
 mod qos;
 mod queue;
