@@ -8,7 +8,9 @@ use rmqtt::codec::types::MQTT_LEVEL_5;
 use rmqtt::context::ServerContext;
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::{AuthResult, ConnectInfo, LastWill};
+use tokio::sync::Notify;
 
+use crate::admission::Authenticator;
 use crate::farewell::Word;
 use crate::login::{Login, Refusal, WillOf};
 use crate::ownership::{Ownership, QUOTA_EXCEEDED, tag_of};
@@ -51,16 +53,7 @@ impl Hooks {
     async fn authenticate(&self, connect: &ConnectInfo, acc: Option<HookResult>) -> ReturnType {
         let judging = self.0.judging(connect.id());
         let will = connect.last_will();
-        let login = Login {
-            username: connect.username().map(|name| &**name),
-            password: connect.password().map(|password| &**password),
-            client_id: connect.client_id(),
-            address: connect.ipaddress().map(|address| address.ip()),
-            will: will.as_ref().map(will_of),
-            user_properties: user_properties(connect),
-            tag: tag_of(connect.id()),
-            gone: &judging.gone,
-        };
+        let login = login_of(connect, will.as_ref(), &judging.gone);
         let is_v5 = connect.proto_ver() == MQTT_LEVEL_5;
         let username = login.username.unwrap_or_default();
         let is_foreign = async |client_id: &str, userid: &str| self.0.is_foreign(client_id, username, userid).await;
@@ -90,6 +83,43 @@ impl Hooks {
             Err(refusal) if refusal.is_credentials() => refuse(AuthResult::BadUsernameOrPassword),
             Err(_) => refuse(AuthResult::NotAuthorized),
         }
+    }
+}
+
+/// Adds the one hook that is needed beside `ciqadamq-connection`. `None` accepts everybody as a superuser.
+pub(crate) async fn add_admission(register: &dyn Register, authenticator: Option<Arc<Authenticator>>) {
+    register.add_priority(Type::ClientAuthenticate, PRIORITY, Box::new(Authenticate(authenticator))).await;
+}
+
+struct Authenticate(Option<Arc<Authenticator>>);
+
+#[async_trait]
+impl Handler for Authenticate {
+    async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
+        let Parameter::ClientAuthenticate(connect) = param else { return (true, acc) };
+        let Some(authenticator) = &self.0 else {
+            return (false, Some(HookResult::AuthResult(AuthResult::Allow(true, None))));
+        };
+        let (will, gone) = (connect.last_will(), authenticator.begin(tag_of(connect.id())));
+        match authenticator.authenticate(&login_of(connect, will.as_ref(), &gone)).await {
+            Ok(()) => allow(),
+            Err(Refusal::UnknownUser | Refusal::MissingCredentials) if authenticator.defer_unknown => (true, acc),
+            Err(refusal) if refusal.is_credentials() => refuse(AuthResult::BadUsernameOrPassword),
+            Err(_) => refuse(AuthResult::NotAuthorized),
+        }
+    }
+}
+
+fn login_of<'a>(connect: &'a ConnectInfo, will: Option<&'a LastWill<'_>>, gone: &'a Notify) -> Login<'a> {
+    Login {
+        username: connect.username().map(|name| &**name),
+        password: connect.password().map(|password| &**password),
+        client_id: connect.client_id(),
+        address: connect.ipaddress().map(|address| address.ip()),
+        will: will.map(will_of),
+        user_properties: user_properties(connect),
+        tag: tag_of(connect.id()),
+        gone,
     }
 }
 

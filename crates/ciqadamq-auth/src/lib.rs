@@ -1,5 +1,8 @@
 //! Who may connect, with which client id; and the end of sessions whose user lost the right to them.
 //!
+//! Beside `ciqadamq-connection` the plugin is [`admission`] alone. The rest of this page describes [`register`], which
+//! serves rmqtt's own listeners, as in cluster mode.
+//!
 //! A CONNECT is judged once, in [`login`]: credentials, Will, client id. What comes out is a
 //! [`ciqadamq_core::Principal`], which waits for the engine to make the session and then stands behind its client id
 //! until the session ends. A wrapper around the engine's session table ([`guard`]) asks about ownership a second time
@@ -9,6 +12,7 @@
 //! withdrawn at once, which refuses everything its session still tries; the session is then ended in the background,
 //! online or offline, without its Will.
 
+mod admission;
 mod asked;
 mod brake;
 mod config;
@@ -37,6 +41,8 @@ mod sockets;
 mod verifiers;
 mod wills;
 
+pub use admission::Authenticator;
+pub use admission::plugin::{AdmissionDeps, register_admission, register_open_admission};
 pub use config::AuthConfig;
 pub use farewell::Connection;
 pub use hooks::PRIORITY;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
     AUDIT, AccessRules, Command, DirectoryError, HashError, LogBudget, PASSWORD_BYTES_MAX, PasswordHash,
-    PasswordHashing, Principal, PublishRefusal, Revision, Secret, Subject, USER_PROPERTIES_MAX, User, UserDirectory,
-    Username, excerpt,
+    PasswordHashing, Principal, Principals, PublishRefusal, Revision, Secret, Subject, USER_PROPERTIES_MAX, User,
+    UserDirectory, Username, excerpt,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -371,9 +371,33 @@ impl Judge {
         self.directory.get(username)
     }
 
-    /// The person behind a user name.
-    pub fn userid_of(&self, username: &str) -> Option<String> {
-        Some(self.directory.get(username).ok()??.userid.to_string())
+    /// The userid behind a user name. Any other name gets a prefix that no userid can have.
+    pub fn person(&self, username: &str) -> String {
+        self.user(username).ok().flatten().map_or_else(|| format!("/{username}"), |user| user.userid.to_string())
+    }
+
+    /// Rebuilds the principal of a stored session and adds it to `principals`. `None` if the login is revoked.
+    pub fn restore(
+        &self,
+        principals: &Principals,
+        client_id: &str,
+        tag: u64,
+        username: &str,
+        userid: &str,
+        login: Revision,
+    ) -> Result<Option<Arc<Principal>>, DirectoryError> {
+        let user = self.user(username)?.filter(|user| user.userid.as_str() == userid && user.admits(login));
+        let Some(user) = user else { return Ok(None) };
+        let principal =
+            Principal::new(username, user.userid.clone(), client_id, tag, login, user.superuser, user.admin);
+        let principal = Arc::new(principal);
+        // Insert first, then confirm: a concurrent change of the user either finds the principal or is seen here.
+        principals.insert(principal.clone());
+        let is_valid = self.confirm(&principal);
+        if !matches!(is_valid, Ok(true)) {
+            principals.remove(client_id, tag);
+        }
+        Ok(is_valid?.then_some(principal))
     }
 
     /// Whether the user of that name may do all that `held` may, as `covers` compares them.
@@ -391,6 +415,11 @@ impl Judge {
     pub fn flush(&self) {
         self.fast.flush();
     }
+}
+
+/// Whether whoever is `new` may do all that `old` may: several login names may stand for one person.
+pub(crate) fn covers(new: &Subject<'_>, old: &Subject<'_>) -> bool {
+    new.superuser || (!old.superuser && (new.admin || !old.admin))
 }
 
 fn admit(user: &User, login: &Login<'_>, revision: Revision) -> Principal {

@@ -39,6 +39,19 @@ pub struct AuthMetrics {
 impl AuthMetrics {
     /// Registers the metrics.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
+        let metrics = Self::for_logins(registry)?;
+        registry.register(Box::new(metrics.silent.clone()))?;
+        registry.register(Box::new(metrics.throttled.clone()))?;
+        registry.register(Box::new(metrics.laggards.clone()))?;
+        registry.register(Box::new(metrics.too_many_sessions.clone()))?;
+        registry.register(Box::new(metrics.orphans.clone()))?;
+        registry.register(Box::new(metrics.received.clone()))?;
+        registry.register(Box::new(metrics.delivered.clone()))?;
+        Ok(metrics)
+    }
+
+    /// Registers only those of logins and revocation. `ciqadamq-connection` exports the other names.
+    pub fn for_logins(registry: &Registry) -> prometheus::Result<Self> {
         let metrics = Self {
             logins: IntCounterVec::new(
                 Opts::new("ciqadamq_auth_logins_total", "Logins by result: ok or the reason of the refusal"),
@@ -98,13 +111,6 @@ impl AuthMetrics {
         registry.register(Box::new(metrics.withdrawn.clone()))?;
         registry.register(Box::new(metrics.unkept.clone()))?;
         registry.register(Box::new(metrics.contested.clone()))?;
-        registry.register(Box::new(metrics.silent.clone()))?;
-        registry.register(Box::new(metrics.throttled.clone()))?;
-        registry.register(Box::new(metrics.laggards.clone()))?;
-        registry.register(Box::new(metrics.too_many_sessions.clone()))?;
-        registry.register(Box::new(metrics.orphans.clone()))?;
-        registry.register(Box::new(metrics.received.clone()))?;
-        registry.register(Box::new(metrics.delivered.clone()))?;
         Ok(metrics)
     }
 }

@@ -2,7 +2,6 @@
 //! loses the right to it.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, DirectoryError, LocalOwners, LogBudget, Principal, Principals, RemoteOwners, Revision, Subject,
-    TooManySessions, UserChange, UserObserver,
+    AUDIT, DirectoryError, LocalOwners, LogBudget, Principal, Principals, RemoteOwners, Revision, TooManySessions,
+    UserChange, UserObserver, login_tag,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -24,7 +23,7 @@ use tracing::{info, warn};
 use crate::config::AuthConfig;
 use crate::farewell::{Connection, Farewells, Word};
 use crate::inherited::MaySubscribe;
-use crate::login::Judge;
+use crate::login::{Judge, covers};
 use crate::metrics::AuthMetrics;
 use crate::sessions::{ADMINISTRATIVE_ACTION, CONNACK_BY, Ending, Sessions};
 
@@ -137,16 +136,9 @@ impl Drop for Judging<'_> {
     }
 }
 
-/// Whether whoever is `new` may do all that `old` may: several login names may stand for one person.
-fn covers(new: &Subject<'_>, old: &Subject<'_>) -> bool {
-    new.superuser || (!old.superuser && (new.admin || !old.admin))
-}
-
 /// Tells one login from another.
 pub(crate) fn tag_of(id: &Id) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    id.hash(&mut hasher);
-    hasher.finish()
+    login_tag(id)
 }
 
 impl Ownership {
@@ -302,7 +294,7 @@ impl Ownership {
     }
 
     fn person_of(&self, username: &str) -> String {
-        self.judge.userid_of(username).unwrap_or_else(|| format!("/{username}"))
+        self.judge.person(username)
     }
 
     pub(crate) fn principal_of(&self, id: &Id) -> Option<Arc<Principal>> {
@@ -468,18 +460,7 @@ impl Ownership {
         login: Revision,
     ) -> Result<bool, DirectoryError> {
         let Some(userid) = userid else { return Ok(true) };
-        let user = self.judge.user(username)?.filter(|user| user.userid.as_str() == userid && user.admits(login));
-        let Some(user) = user else { return Ok(false) };
-        let (tag, userid) = (tag_of(id), user.userid.clone());
-        let principal = Principal::new(username, userid, &id.client_id, tag, login, user.superuser, user.admin);
-        let principal = Arc::new(principal);
-        // As at a login: first into the map, then the look at the directory.
-        self.principals.insert(principal.clone());
-        let still_admits = self.judge.confirm(&principal);
-        if !matches!(still_admits, Ok(true)) {
-            self.principals.remove(&principal.client_id, principal.tag);
-        }
-        still_admits
+        Ok(self.judge.restore(&self.principals, &id.client_id, tag_of(id), username, userid, login)?.is_some())
     }
 
     /// The session `id` is over.

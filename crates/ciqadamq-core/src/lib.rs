@@ -9,7 +9,9 @@
 //! | [`UserDirectory`] | `ciqadamq-user-store` | auth, REST |
 //! | [`UserObserver`] | auth | the user store, on every change |
 //! | [`PasswordHashing`] | auth | REST |
-//! | [`SessionControl`] | auth | REST |
+//! | [`SessionControl`] | `ciqadamq-connection`; in a cluster, auth | REST |
+//! | [`Admission`] | auth | `ciqadamq-connection` |
+//! | [`SessionOwners`] | `ciqadamq-connection` | auth |
 //! | [`RetainedQuota`] | `ciqadamq-retain` | topic-acl |
 //! | [`Principals`] | a plain map, filled by auth | topic-acl, REST |
 //! | [`InternalService`] | whoever answers other nodes | REST, which mounts it |
@@ -30,6 +32,7 @@
 //! user inherits nothing, and a node that was away needs no list of what it missed.
 
 mod access;
+mod admission;
 mod arrivals;
 mod budget;
 mod causes;
@@ -63,6 +66,7 @@ pub use access::{
     AccessRules, AccessRulesError, Grant, LEVELS_MAX, PREFIXES_MAX, PUBLISH_TOPICS_MAX, PublishRefusal, Subject,
     SubscribeRefusal, TopicTemplate,
 };
+pub use admission::{Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
 pub use arrivals::{Arrival, Arrivals, Known, Origin};
 pub use budget::LogBudget;
 pub use causes::with_causes;

@@ -117,6 +117,17 @@ pub enum FilterPrefix<'a> {
     Limit(usize),
 }
 
+impl<'a> FilterPrefix<'a> {
+    /// The prefix of a subscription that has this Share Name or this limit of subscribers.
+    pub fn of(share_name: Option<&'a str>, limit: Option<usize>) -> Option<Self> {
+        match (share_name, limit) {
+            (Some(name), _) => Some(Self::Share(name)),
+            (None, Some(1)) => Some(Self::Exclusive),
+            (None, limit) => limit.map(Self::Limit),
+        }
+    }
+}
+
 const PREFIXES: [&str; 3] = ["$share", "$exclusive", "$limit"];
 
 /// Takes a subscription prefix off a filter. The rest is not checked, except that it must not begin with a prefix.

@@ -1,0 +1,189 @@
+//! Logins, client-id ownership and revocation for sessions that another plugin runs. No sockets, Wills or queues.
+
+pub(crate) mod plugin;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ciqadamq_core::{
+    AUDIT, AccessRules, Admission, Claim, DirectoryError, FilterPrefix, Identity, LogBudget, LoginVerdict, Principal,
+    Principals, Revision, SessionOwners, Subject, UserChange, UserObserver, excerpt,
+};
+use dashmap::DashMap;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::login::{Judge, Login, Refusal, covers};
+use crate::metrics::AuthMetrics;
+use crate::pool::HashPool;
+
+/// With fewer passwords waiting, a login is completed even if its client has closed the sending side.
+const ABANDON_LOAD: usize = 8;
+/// How long start-up waits for the user directory.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The running plugin, as [`crate::register_admission`] returns it.
+pub struct Authenticator {
+    judge: Judge,
+    rules: Option<Arc<AccessRules>>,
+    principals: Arc<Principals>,
+    pool: Arc<HashPool>,
+    sessions: Arc<dyn SessionOwners>,
+    metrics: Arc<AuthMetrics>,
+    pub(crate) defer_unknown: bool,
+    /// By tag. One entry for each connection that is being authenticated.
+    logins: DashMap<u64, PendingLogin>,
+    /// The user store reports changes from a thread of its own.
+    runtime: Handle,
+    log: LogBudget,
+}
+
+#[derive(Default)]
+struct PendingLogin {
+    gone: Arc<Notify>,
+    verdict: Option<LoginVerdict>,
+}
+
+impl Authenticator {
+    /// Writes the fast verifiers to disk. Call it at shutdown.
+    pub fn flush(&self) {
+        self.judge.flush();
+    }
+
+    /// Records a login, and returns the signal that its client has left.
+    pub(crate) fn begin(&self, tag: u64) -> Arc<Notify> {
+        self.logins.entry(tag).or_default().gone.clone()
+    }
+
+    pub(crate) async fn authenticate(&self, login: &Login<'_>) -> Result<(), Refusal> {
+        let is_foreign = async |client_id: &str, userid: &str| {
+            let is_taken = || self.sessions.owner(client_id).is_some_and(|owner| self.person(&owner) != userid);
+            if !is_taken() {
+                return false;
+            }
+            self.sessions.wait_if_ending(client_id).await;
+            is_taken()
+        };
+        let outcome = self.judge.judge(login, is_foreign).await;
+        if let Some(mut pending) = self.logins.get_mut(&login.tag) {
+            pending.verdict = match &outcome {
+                Ok(principal) => Some(LoginVerdict::Accepted(principal.clone())),
+                Err(Refusal::Busy | Refusal::DirectoryUnavailable | Refusal::Gone) => Some(LoginVerdict::Unavailable),
+                Err(Refusal::TooManyProperties) => Some(LoginVerdict::QuotaExceeded),
+                Err(_) => None,
+            };
+        }
+        outcome.map(drop)
+    }
+
+    fn person(&self, who: &Identity) -> String {
+        who.principal.as_ref().map_or_else(|| self.judge.person(&who.username), |known| known.userid.to_string())
+    }
+}
+
+#[async_trait]
+impl Admission for Authenticator {
+    fn abandon(&self, tag: u64) {
+        if self.pool.load() >= ABANDON_LOAD {
+            self.begin(tag).notify_one();
+        }
+    }
+
+    fn take_verdict(&self, tag: u64) -> Option<LoginVerdict> {
+        self.logins.remove(&tag)?.1.verdict
+    }
+
+    fn claim(&self, login: &Identity, owner: &Identity) -> Claim {
+        if owner.principal.as_ref().is_some_and(|principal| principal.is_withdrawn()) {
+            return Claim::Replace;
+        }
+        if self.person(login) == self.person(owner) {
+            let both = login.principal.as_ref().zip(owner.principal.as_ref());
+            let is_covered = both.is_some_and(|(new, old)| covers(&new.subject(), &old.subject()));
+            return if login.username == owner.username || is_covered { Claim::Resume } else { Claim::Replace };
+        }
+        self.metrics.contested.inc();
+        if let Some(suppressed) = self.log.spend() {
+            warn!(
+                target: AUDIT,
+                event = "session_refused",
+                reason = "foreign_client_id",
+                username = login.username,
+                client_id = login.client_id,
+                address = login.address.map(tracing::field::display),
+                suppressed,
+                "session refused"
+            );
+        }
+        Claim::Refuse
+    }
+
+    fn confirm(&self, principal: &Principal) -> bool {
+        self.judge.confirm(principal).unwrap_or(false)
+    }
+
+    async fn restore(
+        &self,
+        owner: &Identity,
+        userid: &str,
+        login: Revision,
+        tag: u64,
+    ) -> Result<Option<Arc<Principal>>, DirectoryError> {
+        let deadline = Instant::now() + DIRECTORY_WAIT;
+        loop {
+            match self.judge.restore(&self.principals, &owner.client_id, tag, &owner.username, userid, login) {
+                Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn may_keep(&self, owner: &Identity, prefix: Option<FilterPrefix<'_>>, filter: &str) -> bool {
+        let Some(rules) = &self.rules else { return true };
+        let allows = |subject: &Subject<'_>| rules.may_subscribe_split(subject, prefix, filter).is_ok();
+        let is_allowed = match (&owner.principal, self.judge.user(&owner.username)) {
+            (Some(principal), _) => allows(&principal.subject()),
+            // The built-in user of that name can resume the session.
+            (None, Ok(Some(user))) => allows(&Subject::of(&user, &owner.client_id)),
+            // Another plugin decides for its own users.
+            (None, _) => true,
+        };
+        if !is_allowed {
+            self.metrics.unkept.inc();
+            if let Some(suppressed) = self.log.spend() {
+                warn!(
+                    target: AUDIT,
+                    event = "subscription_withdrawn",
+                    username = owner.username,
+                    client_id = owner.client_id,
+                    topic = excerpt(filter),
+                    suppressed,
+                    "stored subscription removed: the ACL no longer allows it"
+                );
+            }
+        }
+        is_allowed
+    }
+}
+
+impl UserObserver for Authenticator {
+    fn user_changed(&self, change: &UserChange) {
+        self.judge.forget(change.username.as_str(), change.after.as_ref().map(|user| user.valid_from));
+        // A revoked session neither sends nor receives from here on. One task each removes them.
+        for principal in self.principals.follow(change) {
+            let (sessions, metrics) = (self.sessions.clone(), self.metrics.clone());
+            self.runtime.spawn(async move {
+                metrics.withdrawn.inc();
+                let Principal { username, client_id, .. } = &*principal;
+                info!(target: AUDIT, event = "session_withdrawn", username, client_id, "session revoked");
+                while !sessions.end_if_revoked(client_id).await {
+                    sleep(RETRY_INTERVAL).await;
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The plugin beside `ciqadamq-connection`. It is one hook, and wraps nothing.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ciqadamq_core::{AccessRules, Principals, SessionOwners, UserDirectory};
+use prometheus::Registry;
+use rmqtt::Result;
+use rmqtt::context::ServerContext;
+use rmqtt::hook::Register;
+use rmqtt::macros::Plugin;
+use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
+use tokio::runtime::Handle;
+use tracing::{info, warn};
+
+use super::Authenticator;
+use crate::config::AuthConfig;
+use crate::hooks;
+use crate::login::Judge;
+use crate::metrics::{AuthMetrics, HashLoad};
+use crate::pool::HashPool;
+
+const NAME: &str = env!("CARGO_PKG_NAME");
+
+/// What [`register_admission`] works with.
+pub struct AdmissionDeps {
+    /// The users.
+    pub directory: Arc<dyn UserDirectory>,
+    /// For Wills and stored subscriptions. `None` if the ACL is off.
+    pub rules: Option<Arc<AccessRules>>,
+    /// The principals of this node's sessions.
+    pub principals: Arc<Principals>,
+    /// The hashing threads, shared with the REST API.
+    pub pool: Arc<HashPool>,
+    /// The plugin that runs the sessions.
+    pub sessions: Arc<dyn SessionOwners>,
+}
+
+/// Registers and starts the plugin for a node on which `deps.sessions` runs the connections. That plugin must be given
+/// the result, and enforces the connection and session limits itself. With rmqtt's own listeners, use [`crate::register`].
+pub async fn register_admission(
+    scx: &ServerContext,
+    config: &AuthConfig,
+    deps: AdmissionDeps,
+    registry: &Registry,
+) -> Result<Arc<Authenticator>> {
+    let AdmissionDeps { directory, rules, principals, pool, sessions } = deps;
+    let metrics = Arc::new(AuthMetrics::for_logins(registry)?);
+    registry.register(Box::new(HashLoad::new(pool.clone())?))?;
+    let authenticator = Arc::new(Authenticator {
+        judge: Judge::new(config, directory.clone(), rules.clone(), pool.clone(), metrics.clone()).await?,
+        rules,
+        principals,
+        pool,
+        sessions,
+        metrics,
+        defer_unknown: config.defer_unknown,
+        logins: Default::default(),
+        runtime: Handle::current(),
+        log: Default::default(),
+    });
+    directory.observe(authenticator.clone());
+    register(scx, Some(authenticator.clone())).await?;
+    Ok(authenticator)
+}
+
+/// Like [`register_admission`], but accepts every client as a superuser. For tests only.
+pub async fn register_open_admission(scx: &ServerContext) -> Result<()> {
+    warn!(plugin = NAME, "AUTHENTICATION IS SWITCHED OFF: everybody may connect, as a superuser");
+    register(scx, None).await
+}
+
+async fn register(scx: &ServerContext, authenticator: Option<Arc<Authenticator>>) -> Result<()> {
+    let context = scx.clone();
+    let factory = move || -> DynPluginResult {
+        let plugin =
+            AdmissionPlugin { authenticator: authenticator.clone(), hooks: context.extends.hook_mgr().register() };
+        Box::pin(async move { Ok(Box::new(plugin) as DynPlugin) })
+    };
+    scx.plugins.register(NAME, true, false, factory).await
+}
+
+#[derive(Plugin)]
+struct AdmissionPlugin {
+    authenticator: Option<Arc<Authenticator>>,
+    hooks: Box<dyn Register>,
+}
+
+#[async_trait]
+impl Plugin for AdmissionPlugin {
+    async fn init(&mut self) -> Result<()> {
+        hooks::add_admission(&*self.hooks, self.authenticator.clone()).await;
+        Ok(())
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        self.hooks.start().await;
+        info!(plugin = NAME, "started");
+        Ok(())
+    }
+
+    async fn stop(&mut self) -> Result<bool> {
+        warn!(plugin = NAME, "stays active: without it nobody could log in; disable it in the configuration instead");
+        Ok(false)
+    }
+
+    async fn attrs(&self) -> serde_json::Value {
+        serde_json::json!({ "hashing": self.authenticator.as_ref().map_or(0, |authenticator| authenticator.pool.load()) })
+    }
+}

@@ -1,0 +1,95 @@
+//! The contract between the plugin that authenticates clients and the plugin that runs their sessions.
+//!
+//! rmqtt's authentication hook carries a yes or a no. These traits carry the rest: who logged in, and who may have
+//! which session.
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use crate::{DirectoryError, FilterPrefix, Principal, Revision};
+
+/// The client behind a login or a session.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// The Client Identifier.
+    pub client_id: String,
+    /// Empty if the client sent none.
+    pub username: String,
+    /// The client's address, for the audit log.
+    pub address: Option<SocketAddr>,
+    /// `None` if the login is not a built-in user's.
+    pub principal: Option<Arc<Principal>>,
+}
+
+/// The part of an authentication result that rmqtt's hook cannot express.
+#[derive(Debug)]
+pub enum LoginVerdict {
+    /// A built-in user has logged in.
+    Accepted(Arc<Principal>),
+    /// The credentials could not be checked. The client should try again.
+    Unavailable,
+    /// The CONNECT exceeds a limit.
+    QuotaExceeded,
+}
+
+/// What a login may do with the session that has its Client Identifier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// Resume it, or end it with Clean Start.
+    Resume,
+    /// End it and start an empty one, because it may hold messages that this login may not read.
+    Replace,
+    /// Nothing: it belongs to another person.
+    Refuse,
+}
+
+/// Decides who may have a session.
+#[async_trait]
+pub trait Admission: Send + Sync {
+    /// Reports that the client of a login in progress has closed its connection. See [`login_tag`].
+    fn abandon(&self, tag: u64);
+
+    /// Removes the record of a login. Call it once after the authentication hooks, whatever their result.
+    fn take_verdict(&self, tag: u64) -> Option<LoginVerdict>;
+
+    /// Decides on a takeover. The caller holds the lock of the Client Identifier.
+    fn claim(&self, login: &Identity, owner: &Identity) -> Claim;
+
+    /// Updates a principal from the user directory. `false` if it is revoked, or if the directory is unavailable.
+    fn confirm(&self, principal: &Principal) -> bool;
+
+    /// Rebuilds the principal of a stored session and adds it to [`crate::Principals`]. `None` if it is revoked.
+    async fn restore(
+        &self,
+        owner: &Identity,
+        userid: &str,
+        login: Revision,
+        tag: u64,
+    ) -> Result<Option<Arc<Principal>>, DirectoryError>;
+
+    /// Whether the ACL still allows a stored subscription.
+    fn may_keep(&self, owner: &Identity, prefix: Option<FilterPrefix<'_>>, filter: &str) -> bool;
+}
+
+/// The sessions of a node, as authentication needs them.
+#[async_trait]
+pub trait SessionOwners: Send + Sync {
+    /// The owner of a Client Identifier. A session that has expired or is revoked has none.
+    fn owner(&self, client_id: &str) -> Option<Identity>;
+
+    /// Waits briefly for the end of a clean session, whose DISCONNECT may not have been read yet.
+    async fn wait_if_ending(&self, client_id: &str);
+
+    /// Ends the session, without its Will, if its principal is revoked. `false` means that the caller must try again.
+    async fn end_if_revoked(&self, client_id: &str) -> bool;
+}
+
+/// Identifies a login by the id of its connection. See [`Principal::tag`].
+pub fn login_tag(connection: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    connection.hash(&mut hasher);
+    hasher.finish()
+}
