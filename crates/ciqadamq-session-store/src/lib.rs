@@ -17,6 +17,7 @@ mod journal;
 mod moves;
 mod open;
 mod outbox;
+mod queues;
 mod records;
 mod state;
 mod store;
@@ -28,8 +29,9 @@ mod writer;
 pub use config::{Durability, StoreConfig};
 pub use error::{OpenError, Refusal};
 pub use outbox::Shelves;
+pub use queues::Appended;
 pub use records::{
     Heard, Inbound, Leaving, MessageId, Millis, Owed, Owner, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord,
-    SessionState, Stage,
+    SessionState, Stage, packet_id,
 };
 pub use store::{Arrived, BEAT_EVERY, Commit, Notes, Recipient, Status, Store};

@@ -217,7 +217,8 @@ impl Owed {
     }
 }
 
-pub(crate) fn packet_id(seq: Seq) -> u16 {
+/// The Packet Identifier of the message at this position of a queue.
+pub fn packet_id(seq: Seq) -> u16 {
     (seq % PACKET_IDS + 1) as u16
 }
 

@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use crate::base::Base;
 use crate::command::Command;
 use crate::core::{Core, now};
 use crate::journal::{Journal, Segments};
+use crate::queues::Appended;
 use crate::records::{
     Heard, Inbound, MessageId, Millis, Owed, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord, SessionState, Stage,
 };
@@ -64,7 +67,7 @@ pub struct Notes {
 
 /// A change on its way to the disk.
 #[must_use = "what is not waited for is not promised"]
-pub struct Commit(Option<oneshot::Receiver<Result<(), Refusal>>>);
+pub struct Commit(pub(crate) Option<oneshot::Receiver<Result<(), Refusal>>>);
 
 impl Commit {
     fn refused(refusal: Refusal) -> Self {
@@ -80,6 +83,12 @@ impl Commit {
             None => Ok(()),
             Some(answer) => answer.await.unwrap_or(Err(Refusal::Closed)),
         }
+    }
+
+    /// Polls for the same outcome. Do not poll again after it is ready.
+    pub fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
+        let Some(answer) = &mut self.0 else { return Poll::Ready(Ok(())) };
+        Pin::new(answer).poll(cx).map(|answer| answer.unwrap_or(Err(Refusal::Closed)))
     }
 
     /// The same, for a thread that may block.
@@ -217,6 +226,11 @@ impl Store {
     pub fn filters(&self, no: SessionNo) -> Vec<String> {
         let core = self.inner.core.lock();
         core.state.sessions.get(&no).map_or_else(Vec::new, |session| session.subscriptions.keys().cloned().collect())
+    }
+
+    /// The options of one subscription.
+    pub fn subscription(&self, no: SessionNo, filter: &str) -> Option<Vec<u8>> {
+        self.inner.core.lock().state.sessions.get(&no)?.subscriptions.get(filter).cloned()
     }
 
     /// The number of the next message.
@@ -396,6 +410,17 @@ impl Store {
         recipients: &[Recipient],
         notes: Notes,
     ) -> Result<(MessageId, Commit), Refusal> {
+        self.append(message, expires_at, recipients, notes).map(|appended| (appended.id, appended.commit))
+    }
+
+    /// Like [`publish_with`](Self::publish_with), and returns the message's position in each queue.
+    pub fn append(
+        &self,
+        message: &[u8],
+        expires_at: Millis,
+        recipients: &[Recipient],
+        notes: Notes,
+    ) -> Result<Appended, Refusal> {
         let Notes { inbound, will_of, heard, origin } = notes;
         let mut core = self.inner.core.lock();
         // What nobody is owed takes no room: all there is to note is that it was sent.
@@ -408,9 +433,12 @@ impl Store {
         };
         let id = core.state.next_message;
         let mut owed: Vec<(SessionNo, Owed)> = Vec::with_capacity(recipients.len());
+        let mut positions = Vec::with_capacity(recipients.len());
         for recipient in recipients {
             let no = recipient.session;
-            let Some(seq) = core.state.reserve_seq(no, &HashSet::new()) else {
+            let position = core.state.reserve_seq(no, &HashSet::new());
+            positions.push(position);
+            let Some(seq) = position else {
                 self.count_unkept(&core, no);
                 continue;
             };
@@ -437,7 +465,7 @@ impl Store {
         }
         let answer = core.wait();
         self.notify(core);
-        Ok((id, Commit(answer)))
+        Ok(Appended { id, positions, commit: Commit(answer) })
     }
 
     /// Whether a message of another node was stored, by the node, its process, and the message's number. The last thousand

@@ -43,7 +43,7 @@ mod serde_bytes_like {
 }
 
 /// A message with its origin and its age.
-pub(super) fn encode_message(from: &From, publish: &Publish) -> postcard::Result<Vec<u8>> {
+pub fn encode_message(from: &From, publish: &Publish) -> postcard::Result<Vec<u8>> {
     let from = postcard::to_stdvec(from)?;
     let mut out = Vec::with_capacity(64 + from.len() + publish.topic.len() + publish.payload.len());
     let (from, created) = (serde_bytes_like::Bytes(&from), publish.create_time);
@@ -53,13 +53,13 @@ pub(super) fn encode_message(from: &From, publish: &Publish) -> postcard::Result
 
 /// Decodes messages, and shares what they have in common.
 #[derive(Default)]
-pub(super) struct Decoder {
+pub struct Decoder {
     origins: HashMap<Vec<u8>, From>,
 }
 
 impl Decoder {
     /// `None` if it was written by another version.
-    pub(super) fn message(&mut self, bytes: &[u8]) -> Option<(From, Publish)> {
+    pub fn message(&mut self, bytes: &[u8]) -> Option<(From, Publish)> {
         let read: Read<'_> = postcard::from_bytes(bytes).ok()?;
         if read.version != VERSION {
             return None;
@@ -80,7 +80,7 @@ impl Decoder {
 }
 
 /// How a client connected: without password, certificate, and what else may be secret.
-pub(super) fn encode_connection(connection: &ConnectInfo) -> postcard::Result<Vec<u8>> {
+pub fn encode_connection(connection: &ConnectInfo) -> postcard::Result<Vec<u8>> {
     let mut connection = connection.clone();
     match &mut connection {
         ConnectInfo::V3(_, connect) => {
@@ -97,23 +97,26 @@ pub(super) fn encode_connection(connection: &ConnectInfo) -> postcard::Result<Ve
     postcard::to_stdvec(&(VERSION, connection))
 }
 
-pub(super) fn decode_connection(bytes: &[u8]) -> Option<ConnectInfo> {
+/// `None` if it was written by another version.
+pub fn decode_connection(bytes: &[u8]) -> Option<ConnectInfo> {
     let (version, connection): (u8, ConnectInfo) = postcard::from_bytes(bytes).ok()?;
     (version == VERSION).then_some(connection)
 }
 
-pub(super) fn encode_options(options: &SubscriptionOptions) -> postcard::Result<Vec<u8>> {
+/// The options of a subscription.
+pub fn encode_options(options: &SubscriptionOptions) -> postcard::Result<Vec<u8>> {
     postcard::to_stdvec(&(VERSION, options))
 }
 
-pub(super) fn decode_options(bytes: &[u8]) -> Option<SubscriptionOptions> {
+/// `None` if they were written by another version.
+pub fn decode_options(bytes: &[u8]) -> Option<SubscriptionOptions> {
     let (version, options): (u8, SubscriptionOptions) = postcard::from_bytes(bytes).ok()?;
     (version == VERSION).then_some(options)
 }
 
 /// Tells a message that is sent again from another one under the same Packet Identifier ([`is_same`]), and when it was published first
 /// ([`published_at`]).
-pub(super) fn fingerprint(publish: &Publish) -> u64 {
+pub fn fingerprint(publish: &Publish) -> u64 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(publish.topic.as_bytes());
     hasher.update(&[0, publish.retain.into()]);
@@ -123,7 +126,7 @@ pub(super) fn fingerprint(publish: &Publish) -> u64 {
 }
 
 /// Whether two fingerprints are those of the same message.
-pub(super) fn is_same(one: u64, other: u64) -> bool {
+pub fn is_same(one: u64, other: u64) -> bool {
     one >> 32 == other >> 32
 }
 

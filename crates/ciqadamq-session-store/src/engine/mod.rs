@@ -1,6 +1,7 @@
 //! The adapter: the store behind the engine's sessions, queues and Retained Messages.
 //!
-//! Where it stands in the engine:
+//! Beside `ciqadamq-connection`, only [`register_storage`], [`retained`] and [`codec`] are used. With rmqtt's own
+//! listeners, [`register`] puts it into the engine like this:
 //!
 //! * **The session table** is wrapped ([`shared`], [`entry`]): a message for persistent sessions is committed before it is routed, a
 //!   subscription before it is acknowledged; a session is begun, resumed and ended in the store as it is in the engine. One that
@@ -20,7 +21,7 @@
 mod awaiting;
 mod begun;
 mod bequest;
-mod codec;
+pub mod codec;
 mod collecting;
 mod dormant;
 mod entry;
@@ -42,6 +43,7 @@ mod unreleased;
 mod window;
 
 pub use keeper::{Arrange, Cut, Elsewhere, NotThere};
-pub use plugin::{Deps, SessionKeeper, register};
+pub use plugin::{Deps, SessionKeeper, register, register_storage};
 pub use restore::{Adopt, Restored};
+pub use retained::defer_commit;
 pub use strays::{Judge, Whose};

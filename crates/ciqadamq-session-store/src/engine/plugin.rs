@@ -124,17 +124,28 @@ pub async fn register(scx: &ServerContext, deps: Deps, registry: &Registry) -> R
     let (store, health, keeps_retained) = (deps.store.clone(), deps.health.clone(), deps.retained);
     let keeper = Arc::new(Keeper::new(scx.clone(), deps));
     let is_clustered = keeper.other_moves.is_some();
-    let retained = keeps_retained.then(|| Retained::load(store, is_clustered.then(|| scx.clone())));
+    let retained = keeps_retained.then(|| Retained::load(store.clone(), is_clustered.then(|| scx.clone())));
     let copies = retained.clone();
-    let parts = (scx.clone(), keeper.clone(), retained, health);
-    scx.plugins
-        .register(NAME, true, false, move || -> DynPluginResult {
-            let (scx, keeper, retained, health) = parts.clone();
-            Box::pin(async move { Ok(Box::new(SessionStorePlugin { scx, keeper, retained, health }) as DynPlugin) })
-        })
-        .await?;
+    SessionStorePlugin { scx: scx.clone(), store, keeper: Some(keeper.clone()), retained, health }.register().await?;
     let (arrivals, lines) = (AtomicU32::new(0), Lines::default());
     Ok(Arc::new(SessionKeeper { keeper, retained: copies, shelves, arrivals, lines }))
+}
+
+/// Registers and starts the plugin for a node on which `ciqadamq-connection` writes the sessions to `store`.
+///
+/// It reports the store's metrics and health, removes what has expired, and keeps the Retained Messages if `retained` is set.
+pub async fn register_storage(
+    scx: &ServerContext,
+    store: Arc<Store>,
+    health: Arc<Health>,
+    retained: bool,
+    registry: &Registry,
+) -> Result<()> {
+    // For their metrics only: a single node keeps nothing for other nodes.
+    let shelves = Arc::new(Shelves::new(store.clone(), Duration::ZERO));
+    registry.register(Box::new(StoreMetrics::new(store.clone(), shelves)?))?;
+    let retained = retained.then(|| Retained::load(store.clone(), None));
+    SessionStorePlugin { scx: scx.clone(), store, keeper: None, retained, health }.register().await
 }
 
 impl Arrivals for SessionKeeper {
@@ -171,38 +182,51 @@ impl Waiting for SessionKeeper {
     }
 }
 
-#[derive(Plugin)]
+#[derive(Clone, Plugin)]
 struct SessionStorePlugin {
     scx: ServerContext,
-    keeper: Arc<Keeper>,
+    store: Arc<Store>,
+    /// `None` unless rmqtt runs the sessions.
+    keeper: Option<Arc<Keeper>>,
     retained: Option<Retained>,
     health: Arc<Health>,
+}
+
+impl SessionStorePlugin {
+    async fn register(self) -> Result<()> {
+        let scx = self.scx.clone();
+        let factory = move || -> DynPluginResult {
+            let plugin = self.clone();
+            Box::pin(async move { Ok(Box::new(plugin) as DynPlugin) })
+        };
+        scx.plugins.register(NAME, true, false, factory).await
+    }
 }
 
 #[async_trait]
 impl Plugin for SessionStorePlugin {
     async fn start(&mut self) -> Result<()> {
         let extends = &self.scx.extends;
-        {
+        if let Some(keeper) = &self.keeper {
             let mut shared = extends.shared_mut().await;
             // The engine's own table is taken out for a moment; nobody looks, the lock is held.
             let placeholder: Box<dyn Shared> = Box::new(DefaultShared::new(None));
             let inner: Arc<dyn Shared> = Arc::from(std::mem::replace(&mut *shared, placeholder));
-            *shared = Box::new(Keeping { inner: inner.clone(), keeper: self.keeper.clone() });
-            self.keeper.inner.set(inner).map_err(|_| anyhow!("the plugin was started twice"))?;
+            *shared = Box::new(Keeping { inner: inner.clone(), keeper: keeper.clone() });
+            keeper.inner.set(inner).map_err(|_| anyhow!("the plugin was started twice"))?;
         }
-        {
+        if let Some(keeper) = &self.keeper {
             let mut sessions = extends.session_mgr_mut().await;
             let others = std::mem::replace(&mut *sessions, Box::new(DefaultSessionManager));
-            *sessions = Box::new(KeptSessions { keeper: self.keeper.clone(), others });
+            *sessions = Box::new(KeptSessions { keeper: keeper.clone(), others });
         }
         if let Some(retained) = &self.retained {
             *extends.retain_mut().await = Box::new(retained.clone());
         }
         // Both run as long as the process: the plugin cannot be stopped.
-        tokio::spawn(sweep(self.keeper.store.clone(), self.retained.clone()));
-        tokio::spawn(watch(self.keeper.store.clone(), self.health.clone()));
-        info!(plugin = NAME, durability = ?self.keeper.store.durability(), "started");
+        tokio::spawn(sweep(self.store.clone(), self.retained.clone()));
+        tokio::spawn(watch(self.store.clone(), self.health.clone()));
+        info!(plugin = NAME, durability = ?self.store.durability(), "started");
         Ok(())
     }
 
@@ -212,7 +236,7 @@ impl Plugin for SessionStorePlugin {
     }
 
     async fn attrs(&self) -> serde_json::Value {
-        let status = self.keeper.store.status();
+        let status = self.store.status();
         serde_json::json!({ "sessions": status.sessions, "owed": status.owed, "retained": status.retained })
     }
 }

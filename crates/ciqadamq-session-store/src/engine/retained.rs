@@ -8,6 +8,7 @@
 //! what was cleared meanwhile: so it is remembered for [`CLEARED_FOR`] what was cleared and when, as a message without a payload in
 //! the place of the one that was there.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::num::NonZeroU32;
 use std::pin::Pin;
@@ -27,6 +28,7 @@ use rmqtt::retain::{RetainStorage, RetainTree};
 use rmqtt::topic::Topic;
 use rmqtt::types::{ClientId, From, Id, Publish, Retain, TopicFilter, TopicName};
 use rmqtt::utils::{StatsMergeMode, timestamp_millis};
+use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::codec::{Decoder, encode_message};
@@ -43,6 +45,14 @@ const CLEARED_MAX: usize = 100_000;
 tokio::task_local! {
     /// Set while something of another node is set that may be older than what is here.
     static IF_NEWER: ();
+    /// Set inside [`defer_commit`].
+    static DEFERRED: Cell<Option<Commit>>;
+}
+
+/// Runs `set`, which sets one Retained Message through rmqtt, without waiting for the disk. The caller must wait for the
+/// returned commit before it acknowledges the message. There is none if another plugin stores Retained Messages.
+pub async fn defer_commit<T>(set: impl Future<Output = T>) -> (T, Option<Commit>) {
+    DEFERRED.scope(Cell::new(None), async { (set.await, DEFERRED.with(Cell::take)) }).await
 }
 
 #[derive(Debug)]
@@ -206,6 +216,10 @@ impl RetainStorage for Retained {
     async fn set(&self, name: &TopicName, mut retain: Retain, expiry_interval: Option<Duration>) -> Result<()> {
         let topic = Topic::from_str(name)?;
         let is_clear = retain.publish.payload.is_empty();
+        // A restart would bring the message back. In a cluster it goes regardless, because other nodes have cleared it.
+        if is_clear && self.0.scx.is_none() && self.0.store.retained_until(name).is_some() {
+            self.0.store.fault().map_or(Ok(()), Err)?;
+        }
         let interval = expiry_interval.filter(|interval| *interval < NO_END && !interval.is_zero());
         let now = timestamp_millis();
         let mut created = retain.publish.create_time.unwrap_or(now);
@@ -240,12 +254,21 @@ impl RetainStorage for Retained {
             self.0.max.fetch_max(count, Ordering::Relaxed);
             commit
         };
-        if let Err(reason) = commit.done().await {
-            let (this, name) = (self.clone(), name.clone());
-            tokio::task::spawn_blocking(move || this.undo(&name, &topic)).await?;
-            // The engine does not acknowledge then.
-            return Err(anyhow!("retained message is not kept: {reason}"));
+        let (this, name) = (self.clone(), name.clone());
+        let settled = async move {
+            let outcome = commit.done().await;
+            if outcome.is_err() {
+                // It fails only by a panic, which is logged.
+                drop(tokio::task::spawn_blocking(move || this.undo(&name, &topic)).await);
+            }
+            outcome
+        };
+        let (report, outcome) = oneshot::channel();
+        if DEFERRED.try_with(|deferred| deferred.set(Some(Commit(Some(outcome))))).is_err() {
+            // The engine does not acknowledge after an error.
+            return settled.await.map_err(|reason| anyhow!("retained message is not kept: {reason}"));
         }
+        tokio::spawn(async move { report.send(settled.await) });
         Ok(())
     }
 
