@@ -28,8 +28,10 @@ mod metrics;
 mod outlet;
 mod packet;
 mod plugin;
+mod retired;
 mod session;
 mod shared;
 mod too_large;
 
 pub use plugin::{Connections, register};
+pub use retired::register_name;

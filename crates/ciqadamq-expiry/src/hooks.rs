@@ -12,15 +12,26 @@ use crate::sweep::Offline;
 /// Last in the chain: plugins that rewrite a message build it anew from the original, without our change.
 pub const PRIORITY: Priority = 0;
 
-pub(crate) async fn add(register: &dyn Register, cap: NonZeroU32, offline: &Arc<Offline>) {
+pub(crate) async fn add(register: &dyn Register, cap: NonZeroU32, offline: Option<&Arc<Offline>>) {
     use Type::*;
-    for hook in [MessagePublish, OfflineMessage, ClientDisconnected, ClientConnected, SessionTerminated] {
-        register.add_priority(hook, PRIORITY, Box::new(Hooks { cap, offline: offline.clone() })).await;
+    register.add_priority(MessagePublish, PRIORITY, Box::new(Cap(cap))).await;
+    let Some(offline) = offline else { return };
+    for hook in [OfflineMessage, ClientDisconnected, ClientConnected, SessionTerminated] {
+        register.add_priority(hook, PRIORITY, Box::new(Hooks { offline: offline.clone() })).await;
+    }
+}
+
+struct Cap(NonZeroU32);
+
+#[async_trait]
+impl Handler for Cap {
+    async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
+        let Parameter::MessagePublish(_, _, publish) = param else { return (true, acc) };
+        (true, capped(publish, acc, self.0))
     }
 }
 
 struct Hooks {
-    cap: NonZeroU32,
     offline: Arc<Offline>,
 }
 
@@ -28,7 +39,6 @@ struct Hooks {
 impl Handler for Hooks {
     async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
         match param {
-            Parameter::MessagePublish(_, _, publish) => (true, capped(publish, acc, self.cap)),
             // Runs in the session's own task, before the message is pushed: nobody else touches the queue now.
             Parameter::OfflineMessage(session, _, _) => {
                 self.offline.arrived(session);

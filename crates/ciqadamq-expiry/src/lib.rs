@@ -22,4 +22,4 @@ mod plugin;
 mod sweep;
 
 pub use hooks::PRIORITY;
-pub use plugin::register;
+pub use plugin::{register, register_cap};

@@ -29,6 +29,15 @@ pub async fn register(scx: &ServerContext, cap_secs: NonZeroU32, registry: &Regi
     )?;
     registry.register(Box::new(expired.clone()))?;
     let offline = Arc::new(Offline::new(Duration::from_secs(cap_secs.get().into()), expired));
+    register_with(scx, cap_secs, Some(offline)).await
+}
+
+/// Registers and starts the plugin without the sweep, for a node on which `ciqadamq-connection` holds the queues.
+pub async fn register_cap(scx: &ServerContext, cap_secs: NonZeroU32) -> Result<()> {
+    register_with(scx, cap_secs, None).await
+}
+
+async fn register_with(scx: &ServerContext, cap_secs: NonZeroU32, offline: Option<Arc<Offline>>) -> Result<()> {
     let scx1 = scx.clone();
     scx.plugins
         .register(NAME, true, false, move || -> DynPluginResult {
@@ -45,14 +54,14 @@ pub async fn register(scx: &ServerContext, cap_secs: NonZeroU32, registry: &Regi
 struct ExpiryPlugin {
     scx: ServerContext,
     cap_secs: NonZeroU32,
-    offline: Arc<Offline>,
+    offline: Option<Arc<Offline>>,
     register: Box<dyn Register>,
 }
 
 #[async_trait]
 impl Plugin for ExpiryPlugin {
     async fn init(&mut self) -> Result<()> {
-        hooks::add(&*self.register, self.cap_secs, &self.offline).await;
+        hooks::add(&*self.register, self.cap_secs, self.offline.as_ref()).await;
         Ok(())
     }
 
@@ -62,17 +71,18 @@ impl Plugin for ExpiryPlugin {
             let inner = std::mem::replace(&mut *fitters, Box::new(rmqtt::fitter::DefaultFitterManager));
             *fitters = Box::new(AsTheStandardSays(inner));
         }
-        let offline = self.offline.clone();
-        let every = (Duration::from_secs(self.cap_secs.get().into()) / 4).min(SWEEP_EVERY_MAX);
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(every).await;
-                let swept = offline.sweep();
-                if swept > 0 {
-                    debug!(swept, "expired messages freed");
+        if let Some(offline) = self.offline.clone() {
+            let every = (Duration::from_secs(self.cap_secs.get().into()) / 4).min(SWEEP_EVERY_MAX);
+            tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(every).await;
+                    let swept = offline.sweep();
+                    if swept > 0 {
+                        debug!(swept, "expired messages freed");
+                    }
                 }
-            }
-        });
+            });
+        }
         self.register.start().await;
         info!(plugin = NAME, "started");
         Ok(())

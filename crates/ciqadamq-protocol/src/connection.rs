@@ -92,8 +92,8 @@ impl Connection {
 
     /// Appends input.
     ///
-    /// Call this only after [`poll_event`](Self::poll_event) returned `Ok(None)`, and not while a CONNECT awaits its
-    /// response. The buffer then holds at most one packet plus `bytes`.
+    /// Call this only after [`poll_event`](Self::poll_event) returned `Ok(None)`, and at most once while a CONNECT
+    /// awaits its response. The buffer then holds at most one packet plus `bytes`.
     pub fn receive(&mut self, bytes: &[u8], now: Millis) {
         if matches!(self.reading, Reading::Disconnected | Reading::Stopped) {
             return;
@@ -102,6 +102,11 @@ impl Connection {
         let header = Header::parse(self.input.pending()).ok().flatten();
         self.input.append(bytes, header.map_or(0, Header::packet_len));
         self.last_input = now;
+    }
+
+    /// Whether input is buffered that has not been decoded.
+    pub fn has_input(&self) -> bool {
+        !self.input.pending().is_empty()
     }
 
     /// Decodes the next packet.

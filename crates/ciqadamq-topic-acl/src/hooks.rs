@@ -145,12 +145,16 @@ impl Acl {
         // Unsure: full.
         let Ok(subscriptions) = session.subscriptions().await else { return true };
         let subscriptions = subscriptions.read().await;
-        if subscriptions.contains_key(&subscribe.topic_filter) {
+        // rmqtt lists a Shared Subscription under its bare filter, ciqadamq-connection under its full name.
+        let (filter, group) = (&subscribe.topic_filter, subscribe.opts.shared_group());
+        let name = group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into());
+        if [filter, &name].iter().any(|key| subscriptions.get(*key).is_some_and(|known| known.shared_group() == group))
+        {
             // Each time the Retained Messages are sent again. A client may renew all that it has when it is back, and not without an end.
             let rate = Rate { messages: (max / 2).max(RENEWED_MIN) as u32, bytes: 0 };
             return max != 0 && principal.is_some_and(|principal| principal.renewals.charge(rate, 0));
         }
-        let bytes = || subscriptions.keys().map(|filter| filter.len()).sum::<usize>() + subscribe.topic_filter.len();
+        let bytes = || subscriptions.keys().map(|filter| filter.len()).sum::<usize>() + name.len();
         max != 0 && subscriptions.len() >= max || bytes_max != 0 && bytes() > bytes_max
     }
 
@@ -189,12 +193,7 @@ pub fn may_subscribe(
     filter: &str,
     options: &SubscriptionOptions,
 ) -> Result<Grant, SubscribeRefusal> {
-    let prefix = match (options.shared_group(), options.limit_subs()) {
-        (Some(name), _) => Some(FilterPrefix::Share(name)),
-        (None, Some(1)) => Some(FilterPrefix::Exclusive),
-        (None, Some(n)) => Some(FilterPrefix::Limit(n)),
-        (None, None) => None,
-    };
+    let prefix = FilterPrefix::of(options.shared_group().map(|name| &**name), options.limit_subs());
     rules.may_subscribe_split(subject, prefix, filter)
 }
 

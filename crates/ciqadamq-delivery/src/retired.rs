@@ -1,0 +1,17 @@
+//! Keeps the plugin's name listed on a node where `ciqadamq-connection` does its work.
+
+use rmqtt::Result;
+use rmqtt::context::ServerContext;
+use rmqtt::macros::Plugin;
+use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
+
+/// Registers the deprecated name, so that scripts that query or toggle the plugin keep working.
+pub async fn register_name(scx: &ServerContext) -> Result<()> {
+    let factory = || -> DynPluginResult { Box::pin(async { Ok(Box::new(Retired) as DynPlugin) }) };
+    scx.plugins.register(env!("CARGO_PKG_NAME"), true, true, factory).await
+}
+
+#[derive(Plugin)]
+struct Retired;
+
+impl Plugin for Retired {}
