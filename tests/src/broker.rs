@@ -77,7 +77,17 @@ impl Broker {
     /// If it does not get there.
     #[track_caller]
     pub fn start(options: BrokerOptions) -> Self {
+        Self::start_with_files(options, |_| ())
+    }
+
+    /// Starts a broker after `prepare` has put files into its working directory.
+    ///
+    /// # Panics
+    /// If it does not become ready.
+    #[track_caller]
+    pub fn start_with_files(options: BrokerOptions, prepare: impl FnOnce(&Path)) -> Self {
         let mut dir = tempfile::Builder::new().prefix("ciqadamq-").tempdir().unwrap();
+        prepare(dir.path());
         let mut last = String::new();
         // Between choosing a port and listening on it, another process may take it.
         for _ in 0..5 {
@@ -418,7 +428,7 @@ pub enum Signal {
 
 impl Signal {
     #[cfg(unix)]
-    fn send(self, pid: u32) {
+    pub(crate) fn send(self, pid: u32) {
         use nix::sys::signal::{Signal as Unix, kill};
         use nix::sys::wait::{WaitPidFlag, waitpid};
         let signal = match self {
@@ -436,7 +446,7 @@ impl Signal {
     }
 
     #[cfg(not(unix))]
-    fn send(self, _: u32) {
+    pub(crate) fn send(self, _: u32) {
         panic!("{self:?}: there are no signals here");
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::NamedTempFile;
 
-use crate::{Account, Broker, Client, Connect, Link, Version, eventually, free_addresses, programs};
+use crate::{Account, Broker, Client, Connect, Link, Signal, Version, eventually, free_addresses, programs};
 
 /// A Mosquitto broker on a free loopback port that accepts anonymous clients.
 #[derive(Debug)]
@@ -49,6 +49,13 @@ impl Subscriber {
         let process = Process::start(&mut command);
         eventually("mosquitto_sub subscribes", || broker.rest.session(CLIENT_ID).filter(|s| s["subscriptions"] == 1));
         Some(Self(process))
+    }
+
+    /// Pauses the subscriber while `action` runs.
+    pub fn paused(&self, action: impl FnOnce()) {
+        Signal::Stop.send(self.0.child.id());
+        action();
+        Signal::Continue.send(self.0.child.id());
     }
 
     /// Waits for the payload `last` and returns the payloads before it.

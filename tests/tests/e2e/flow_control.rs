@@ -60,9 +60,12 @@ fn messages_of_one_connection_share_commits_and_are_acknowledged_in_order() {
 
 fn burst_reaches_mosquitto_sub(options: BrokerOptions, args: &[&str]) {
     const COUNT: usize = 10_000;
-    let broker = Broker::start(options);
+    let broker = Broker::start(options.set("limits.lag_secs", 600));
     let Some(subscriber) = mosquitto::Subscriber::start(&broker, &broker.user("ua"), args) else { return };
-    backend(&broker).publish_burst(numbered(0..COUNT, 0).chain([Publish::new(TOPIC, "end", 1)]));
+    let mut backend = backend(&broker);
+    // The pause puts the publisher ahead, however slow the broker's build is.
+    subscriber.paused(|| backend.publish_burst(numbered(0..COUNT / 2, 0)));
+    backend.publish_burst(numbered(COUNT / 2..COUNT, 0).chain([Publish::new(TOPIC, "end", 1)]));
     let received = subscriber.until("end");
     assert_eq!(received.len(), COUNT);
     for (n, payload) in received.iter().enumerate() {
@@ -139,12 +142,14 @@ fn stalled_devices_hold_up_neither_the_backend_nor_other_devices() {
 #[test]
 fn wildcard_subscription_gets_3000_retained_messages_through_a_small_window() {
     const COUNT: usize = 3000;
-    let broker = Broker::start_default();
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.durability", "interval"));
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     backend.publish_burst((0..COUNT).map(|n| Publish::new(format!("chat/ua/{n}"), n.to_string(), 1).retained()));
     for expiry in EXPIRIES {
         let mut phone =
             subscribed(&broker, &ua.connect(Version::V5, "phone").session_expiry(expiry).receive_maximum(20));
+        // This is a slow first round trip, which lets the broker run ahead of the acknowledgements.
+        thread::sleep(Duration::from_secs(1));
         let mut seen = [false; COUNT];
         for n in 0..COUNT {
             let message = phone.message_within(ciqadamq_tests::WAIT);
@@ -155,24 +160,39 @@ fn wildcard_subscription_gets_3000_retained_messages_through_a_small_window() {
     }
 }
 
-#[cfg(unix)]
+/// Reads `count` messages over a simulated slow link, which takes eight seconds for them.
+fn drain_slowly(mut client: Client, count: u32) {
+    #[cfg(unix)]
+    rustix::net::sockopt::set_socket_recv_buffer_size(client.stream.socket().unwrap(), 256 * 1024).unwrap();
+    for n in 0..count as usize {
+        assert_eq!(number(&client.message()), n);
+        thread::sleep(Duration::from_secs(8) / count);
+    }
+    assert!(client.ping());
+}
+
 #[test]
-fn client_that_drains_a_backlog_over_a_slow_link_stays_connected() {
+fn slow_client_that_drains_an_offline_backlog_stays_connected() {
     let broker = Broker::start(BrokerOptions::new().set("limits.lag_secs", 2));
     let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600);
     subscribed(&broker, &connect).disconnect();
     broker.rest.wait_offline("phone");
     backend(&broker).publish_burst(numbered(0..800, 20_000));
-    let mut phone = Client::open(&connect, broker.tcp).unwrap();
-    rustix::net::sockopt::set_socket_recv_buffer_size(phone.stream.socket().unwrap(), 128 * 1024).unwrap();
-    phone.send(&connect.encode());
-    let (mut phone, _) = phone.connack().accepted();
-    for n in 0..800 {
-        assert_eq!(number(&phone.message()), n);
-        // This is the slow link: the backlog takes three times `lag_secs`.
-        thread::sleep(Duration::from_millis(8));
-    }
-    assert!(phone.ping());
+    drain_slowly(broker.connect(&connect).accepted().0, 800);
+}
+
+/// At QoS 0 the bytes that the socket accepts are the only sign of progress.
+#[test]
+fn slow_client_that_drains_a_qos_0_burst_stays_connected() {
+    let broker = Broker::start(BrokerOptions::new().set("limits.lag_secs", 2));
+    let mut backend = backend(&broker);
+    let phone = subscribed(&broker, &broker.user("ua").connect(Version::V5, "phone"));
+    thread::scope(|scope| {
+        scope.spawn(|| drain_slowly(phone, 3000));
+        for message in numbered(0..3000, 10_000) {
+            backend.publish(&Publish { qos: 0, ..message });
+        }
+    });
 }
 
 #[test]

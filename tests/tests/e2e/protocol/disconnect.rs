@@ -106,14 +106,22 @@ fn all_of_1500_clients_get_a_disconnect() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum.or(Some(10_000)), maximum }).unwrap();
     let broker = Broker::start(BrokerOptions::new().set("limits.sessions_per_user", 0));
-    let check = |userid: &str, code: u8, end: &dyn Fn(&str)| {
+    let check = |userid: &str, code: u8, end: &dyn Fn(&str, &mut [Client])| {
         let user = broker.user(userid);
         let connect = |n| broker.connect(&user.connect(Version::V5, &format!("{userid}{n}")).keep_alive(600));
         let mut clients: Vec<_> = (0..CLIENTS).map(|n| connect(n).accepted().0).collect();
-        end(&user.username);
+        end(&user.username, &mut clients);
         let told = clients.iter_mut().map(Client::expect_closed).filter(|told| *told == Some(code)).count();
         assert_eq!(told, CLIENTS, "DISCONNECT {code:#04x}");
     };
-    check("ua", reason::ADMINISTRATIVE, &|username| broker.rest.delete_user(username));
-    check("ub", reason::SHUTTING_DOWN, &|_| broker.signal(Signal::Term));
+    check("ua", reason::ADMINISTRATIVE, &|username, _| broker.rest.delete_user(username));
+    check("ub", 0x81, &|_, clients| {
+        // The pause makes the broker find all malformed packets at once.
+        broker.signal(Signal::Stop);
+        for client in clients {
+            client.send_publish(&Publish::new(b"\xff", "", 0));
+        }
+        broker.signal(Signal::Continue);
+    });
+    check("uc", reason::SHUTTING_DOWN, &|_, _| broker.signal(Signal::Term));
 }
