@@ -10,6 +10,7 @@
 //! | [`Detour`] | a way to a port that can be closed without a word |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
+//! | [`fixtures`], [`interface`] | data and public names of a released version |
 //! | [`vault`] | vaults: a small one that can misbehave, and a real OpenBao |
 //! | [`programs`] | other people's clients and servers, where they are installed |
 //!
@@ -20,8 +21,10 @@
 mod broker;
 mod cluster;
 mod detour;
+pub mod fixtures;
 mod haproxy;
 mod http;
+pub mod interface;
 pub mod mosquitto;
 pub mod mqtt;
 mod options;

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::http::{Response, request};
 use crate::wait::eventually;
+use crate::{BrokerOptions, free_addresses, random_token};
 
 /// One node's API with a token.
 #[derive(Debug, Clone)]
@@ -17,6 +18,22 @@ pub struct Rest {
 }
 
 impl Rest {
+    /// Enables rmqtt-http-api on a free loopback port. Returns the changed options and a client for that API.
+    pub fn http_api(options: BrokerOptions) -> (BrokerOptions, Self) {
+        let ([addr], token) = (free_addresses(), random_token());
+        let options = options
+            .args(&["--enable", "rmqtt-http-api"])
+            .env("RMQTT_PLUGIN_RMQTT_HTTP_API_HTTP_LADDR", &addr.to_string())
+            .env("RMQTT_PLUGIN_RMQTT_HTTP_API_HTTP_BEARER_TOKEN", &token);
+        (options, Self { addr, token })
+    }
+
+    /// Waits until the API accepts connections.
+    #[track_caller]
+    pub fn wait_listening(&self) {
+        eventually("the API listens", || std::net::TcpStream::connect(self.addr).ok());
+    }
+
     /// A request with the token, and JSON if there is any.
     ///
     /// # Panics

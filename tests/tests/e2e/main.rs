@@ -10,6 +10,7 @@
 //! | `flow_control` | bursts, backlogs, slow clients and pipelined publishing |
 //! | `durable`, `resumed`, `crash`, `disk`, `size` | what survives the end of the process, and what that costs |
 //! | `rest`, `rest_misuse`, `metrics`, `plugins` | what operators and backends use |
+//! | `compatibility` | the interface and the data directories of the released version |
 //! | `secrets`, `openbao` | where tokens and pepper come from |
 //! | `config`, `cli`, `lifecycle` | the program |
 //! | `limits`, `malformed`, `storms`, `retained` | what a client with a valid login may not do to others |
@@ -30,6 +31,7 @@ mod changes;
 mod cli;
 mod clients;
 mod cluster;
+mod compatibility;
 mod config;
 mod crash;
 mod credentials;

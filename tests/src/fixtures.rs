@@ -1,0 +1,66 @@
+//! The settings, accounts and archive format that the fixture generator and the compatibility tests share.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::mqtt::{Properties, Value, id};
+use crate::{Account, BrokerOptions, Connect, Version};
+
+/// The file in an archive that maps a Client Identifier to the Packet Identifiers of its open exchanges.
+pub const PACKET_IDS: &str = "packet-ids.json";
+
+/// The Packet Identifier of the QoS 2 message that a client has published and not released.
+pub const UNRELEASED_ID: u16 = 77;
+
+/// The path of a fixture of the released version.
+pub fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/d2901d0").join(name)
+}
+
+/// Settings with which sessions and messages last 136 years.
+pub fn options() -> BrokerOptions {
+    let keys = ["mqtt.message_expiry_secs", "mqtt.session_expiry_secs", "mqtt.max_session_expiry_secs"];
+    keys.iter().fold(BrokerOptions::new(), |options, key| options.set(key, i64::from(u32::MAX)))
+}
+
+/// The credentials of a user in the fixtures.
+pub fn account(userid: &str) -> Account {
+    Account {
+        username: format!("{userid}-token"),
+        userid: userid.into(),
+        password: format!("fixture-password-{userid}"),
+    }
+}
+
+/// A CONNECT for a session that never expires.
+pub fn session(userid: &str, version: Version, client_id: &str) -> Connect {
+    account(userid).connect(version, client_id).persistent(u32::MAX).keep_alive(600)
+}
+
+/// The properties that a broker must forward unchanged.
+pub fn properties() -> Properties {
+    Properties::new()
+        .with(id::PAYLOAD_FORMAT, Value::Byte(1))
+        .with(id::CONTENT_TYPE, Value::Bytes("text/plain".into()))
+        .with(id::RESPONSE_TOPIC, Value::Bytes("reply/here".into()))
+        .with(id::CORRELATION_DATA, Value::Bytes(vec![0, 1, 255]))
+        .with(id::USER_PROPERTY, Value::Pair("name".into(), "first".into()))
+        .with(id::USER_PROPERTY, Value::Pair("name".into(), "second".into()))
+}
+
+/// Archives the data in a broker's working directory.
+pub fn pack(dir: &Path, archive: &Path) {
+    let files = ["data", PACKET_IDS].into_iter().filter(|name| dir.join(name).exists());
+    let flags = ["--owner=0", "--group=0", "-czf"];
+    run(Command::new("tar").args(flags).arg(archive).arg("-C").arg(dir).args(files));
+}
+
+/// Extracts the archive `name` into a broker's working directory.
+pub fn unpack(name: &str, dir: &Path) {
+    run(Command::new("tar").arg("-xzf").arg(path(&format!("{name}.tar.gz"))).arg("-C").arg(dir));
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}

@@ -1,0 +1,210 @@
+//! Opens data directories of the released version. `examples/fixtures/contents.rs` writes each part.
+
+use std::collections::BTreeMap;
+
+use ciqadamq_tests::fixtures::{PACKET_IDS, UNRELEASED_ID, account, options, properties, session, unpack};
+use ciqadamq_tests::mqtt::{Packet, Publish, id, kind, publish, reason};
+use ciqadamq_tests::{Broker, Client, Cluster, Message, Version, WAIT, eventually};
+
+fn open(name: &str) -> Broker {
+    Broker::start_with_files(options(), |dir| unpack(name, dir))
+}
+
+#[test]
+fn node_that_was_stopped() {
+    check(&open("stopped"));
+}
+
+#[test]
+fn node_that_was_killed() {
+    let broker = open("killed");
+    check(&broker);
+    assert_properties(&retained(&broker, "will/online"));
+}
+
+#[test]
+fn node_with_a_checkpoint() {
+    check(&open("checkpointed"));
+}
+
+#[test]
+fn crash_after_the_first_start_loses_nothing() {
+    let mut broker = open("stopped");
+    broker.kill9();
+    broker.start_again();
+    check(&broker);
+}
+
+#[test]
+fn three_nodes_with_messages_for_a_down_node() {
+    let mut cluster = Cluster::prepare(3, |_| options());
+    for node in cluster.ids() {
+        unpack(&format!("cluster-node{node}"), cluster[node].dir());
+    }
+    for node in cluster.ids() {
+        cluster[node].spawn();
+    }
+    cluster.wait_ready();
+    for node in [2, 3] {
+        let mut device = resume(&cluster[node], "ua", Version::V5, &format!("node{node}"));
+        let mut messages: Vec<_> = (0..5).map(|_| device.message()).collect();
+        // Order holds for each publisher, and each publisher used its own topic.
+        messages.sort_by_key(|message| message.topic.clone());
+        let payloads: Vec<_> = messages.iter().map(Message::text).collect();
+        assert_eq!(payloads, ["before", "waiting 1", "waiting 2", "waiting 1", "waiting 2"], "node {node}");
+        check_users(&cluster[node]);
+        check_retained(&cluster[node]);
+    }
+    check(&cluster[1]);
+}
+
+fn check(broker: &Broker) {
+    check_users(broker);
+    let mut backend = backend(broker);
+    let ids = std::fs::read(broker.dir().join(PACKET_IDS)).unwrap();
+    let ids: BTreeMap<String, [u16; 3]> = serde_json::from_slice(&ids).unwrap();
+    for (version, client_id) in [(Version::V311, "v3"), (Version::V5, "v5")] {
+        check_exchanges(broker, &mut backend, version, client_id, ids[client_id]);
+    }
+    check_subscriptions(broker, &mut backend);
+    check_unreleased(broker);
+    check_retained(broker);
+    assert_properties(&retained(broker, "will/due"));
+    for topic in ["will/discarded", "will/distant"] {
+        assert_not_retained(broker, topic);
+    }
+    // The store still knows who published a Retained Message.
+    broker.rest.delete_user(&account("ua").username);
+    eventually("a deleted user's message is cleared", || {
+        (broker.rest.metric("ciqadamq_retain_cleared_total", &[]) >= 1.0).then_some(())
+    });
+}
+
+fn backend(broker: &Broker) -> Client {
+    broker.client(&account("root"), Version::V5, "")
+}
+
+#[track_caller]
+fn resume(broker: &Broker, userid: &str, version: Version, client_id: &str) -> Client {
+    let (client, connack) = broker.connect(&session(userid, version, client_id)).accepted();
+    assert!(connack.session_present, "{client_id}");
+    client
+}
+
+#[track_caller]
+fn assert_properties(message: &Message) {
+    let mut found = message.properties.clone();
+    found.0.retain(|(id, _)| ![id::MESSAGE_EXPIRY, id::SUBSCRIPTION_IDENTIFIER].contains(id));
+    found.0.sort_by_key(|(id, _)| *id);
+    assert_eq!(found, properties(), "{}", message.topic);
+}
+
+fn identifier(message: &Message) -> Option<u32> {
+    message.properties.number(id::SUBSCRIPTION_IDENTIFIER)
+}
+
+fn check_users(broker: &Broker) {
+    let get = |userid| broker.rest.get(&format!("/api/v1/users/{}", account(userid).username));
+    for userid in ["root", "admin", "ua", "disabled"] {
+        let user = get(userid).json();
+        assert_eq!(user["userid"], userid);
+        for (flag, holder) in [("superuser", "root"), ("admin", "admin"), ("disabled", "disabled")] {
+            assert_eq!(user[flag] == true, userid == holder, "{user}");
+        }
+        assert_eq!(broker.connect(&account(userid).connect(Version::V5, "")).is_accepted(), userid != "disabled");
+    }
+    assert_eq!(get("deleted").status, 404);
+}
+
+fn check_exchanges(broker: &Broker, backend: &mut Client, version: Version, client_id: &str, ids: [u16; 3]) {
+    assert_eq!(broker.connect(&session("admin", Version::V5, client_id)).refused(), reason::NOT_AUTHORIZED);
+    let topic = format!("chat/ua/{client_id}");
+    backend.publish_burst([Publish { properties: properties(), ..Publish::new(&topic, "new", 2) }]);
+    let mut device = resume(broker, "ua", version, client_id);
+    let (mut released, mut messages) = (Vec::new(), Vec::new());
+    for _ in 0..6 {
+        match device.packet() {
+            Packet::Ack { kind: kind::PUBREL, id, .. } => released.push(id),
+            Packet::Publish(message) => messages.push(message),
+            other => panic!("{client_id}: {other:?}"),
+        }
+    }
+    assert_eq!(released, ids[..1], "{client_id}: {messages:?}");
+    let expected = [("in flight 1", 1), ("in flight 2", 2), ("queued 1", 1), ("queued 2", 2), ("new", 2)];
+    for (n, (message, (payload, qos))) in messages.iter().zip(expected).enumerate() {
+        assert_eq!((&message.topic, message.text().as_str(), message.qos), (&topic, payload, qos));
+        match ids.get(n + 1) {
+            Some(id) => assert_eq!((message.packet_id, message.dup), (Some(*id), true), "{client_id}: {payload}"),
+            None => assert!(!ids.contains(&message.packet_id.unwrap()), "{client_id}: {message:?}"),
+        }
+        if version.is_v5() {
+            assert_properties(message);
+            assert_eq!(identifier(message), Some(5), "{payload}");
+        }
+    }
+    device.ack(kind::PUBCOMP, ids[0]);
+    device.ack(kind::PUBACK, ids[1]);
+    device.ack(kind::PUBREC, ids[2]);
+    assert_eq!(device.expect_ack(kind::PUBREL, ids[2]), 0);
+}
+
+fn check_subscriptions(broker: &Broker, backend: &mut Client) {
+    let mut worker = resume(broker, "root", Version::V5, "worker");
+    assert_eq!(identifier(&worker.expect("jobs/1", "queued")), Some(10));
+    worker.publish_ok("options/no-local", "unwanted", 1);
+    backend.publish_ok("options/removed", "unwanted", 1);
+    for (topic, qos, retain, id) in [
+        ("options/no-local", 1, false, 11),
+        ("options/retain-as-published", 2, true, 12),
+        ("options/qos-0/x", 0, false, 268_435_455),
+        ("jobs/2", 1, false, 10),
+    ] {
+        backend.publish_burst([Publish::new(topic, "new", 2).retained()]);
+        let message = worker.expect(topic, "new");
+        assert_eq!((message.qos, message.retain, identifier(&message)), (qos, retain, Some(id)), "{topic}");
+    }
+    // A second member of the group shares the messages with the restored one.
+    let mut second = self::backend(broker);
+    second.subscribe(&["$share/workers/jobs/+", "options/no-local"]);
+    second.expect("options/no-local", "new");
+    backend.publish_burst((0..4).map(|_| Publish::new("jobs/3", "shared", 1)));
+    backend.publish_ok("options/no-local", "end", 1);
+    assert_eq!(worker.until("options/no-local", "end").len() + second.until("options/no-local", "end").len(), 4);
+}
+
+fn check_unreleased(broker: &Broker) {
+    let mut sender = resume(broker, "ua", Version::V5, "sender");
+    for (payload, dup) in [("unreleased", true), ("next", false)] {
+        sender.send(&publish(Version::V5, &Publish { dup, ..Publish::new("chatsync", payload, 2) }, UNRELEASED_ID));
+        assert!(sender.expect_ack(kind::PUBREC, UNRELEASED_ID) < 0x80);
+        sender.ack(kind::PUBREL, UNRELEASED_ID);
+        assert_eq!(sender.expect_ack(kind::PUBCOMP, UNRELEASED_ID), 0);
+    }
+    let mut receiver = resume(broker, "root", Version::V5, "receiver");
+    receiver.expect("chatsync", "unreleased");
+    receiver.expect("chatsync", "next");
+}
+
+/// Waits for the first message that a new subscriber of `topic` receives.
+#[track_caller]
+fn retained(broker: &Broker, topic: &str) -> Message {
+    let mut client = backend(broker);
+    assert_eq!(client.try_subscribe(&[(topic, 2)]), [2]);
+    client.message_within(WAIT).unwrap_or_else(|event| panic!("{topic}: {event:?}"))
+}
+
+#[track_caller]
+fn assert_not_retained(broker: &Broker, topic: &str) {
+    let mut client = backend(broker);
+    client.subscribe(&[topic]);
+    client.subscribe(&["state/kept"]);
+    client.expect("state/kept", "current");
+}
+
+fn check_retained(broker: &Broker) {
+    let kept = retained(broker, "state/kept");
+    assert_eq!((kept.text().as_str(), kept.qos, kept.retain), ("current", 2, true));
+    assert_properties(&kept);
+    assert_eq!(retained(broker, "updates").payload, [0, 255]);
+    assert_not_retained(broker, "state/cleared");
+}
