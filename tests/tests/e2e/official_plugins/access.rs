@@ -1,0 +1,133 @@
+//! rmqtt-auth-jwt, rmqtt-auth-http and rmqtt-acl.
+
+use std::time::UNIX_EPOCH;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ciqadamq_tests::mqtt::{Answer, Publish};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, random_token};
+use hmac::{Hmac, Mac as _};
+use serde_json::{Value, json};
+
+use super::start;
+use super::web_service::WebService;
+
+/// The built-in ACL denies everything to a client that another plugin has authenticated.
+fn without_acl() -> BrokerOptions {
+    BrokerOptions::new().set("acl.enabled", false)
+}
+
+fn is_granted(client: &mut Client, filter: &str) -> bool {
+    client.try_subscribe(&[(filter, 1)]) == [1]
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+fn jwt(secret: &str, claims: &Value) -> String {
+    let header = json!({"alg": "HS256", "typ": "JWT"});
+    let signed = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let mac = Hmac::<sha2::Sha256>::new_from_slice(secret.as_bytes()).unwrap().chain_update(&signed);
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
+}
+
+fn login(broker: &Broker, version: Version, password: &str) -> Answer {
+    broker.connect(&Connect::new(version, Link::Tcp, random_token()).login("external", password))
+}
+
+/// Checks a client that may use the topic `allowed` but not the topic `denied`.
+#[track_caller]
+fn assert_topic_rules(mut client: Client) {
+    client.subscribe(&["allowed"]);
+    assert!(!is_granted(&mut client, "denied"));
+    client.publish_ok("allowed", "hello", 1);
+    client.expect("allowed", "hello");
+    client.send_publish(&Publish::new("denied", "hello", 1));
+    client.expect_closed();
+}
+
+/// The plugins look at the expiry time whenever the client sends a packet.
+#[track_caller]
+fn assert_closed_at(mut client: Client, expiry: u64) {
+    eventually("the expired login is disconnected", || (!client.ping()).then_some(()));
+    assert!(now() >= expiry, "disconnected before the login expired");
+}
+
+#[test]
+fn auth_jwt_checks_tokens_and_disconnects_at_expiry() {
+    let secret = random_token();
+    let settings = format!(
+        r#"from = "password"
+        encrypt = "hmac-based"
+        hmac_secret = "{secret}"
+        hmac_base64 = false
+        disconnect_if_expiry = true
+        validate_claims.exp = true"#
+    );
+    let broker = start(without_acl(), "rmqtt-auth-jwt", &settings);
+    let claims = json!({"exp": now() + 3600, "acl": [
+        {"permission": "allow", "action": "all", "topic": "allowed"},
+        {"permission": "deny", "action": "all", "topic": "denied"},
+    ]});
+    for version in Version::COMMON {
+        assert_topic_rules(login(&broker, version, &jwt(&secret, &claims)).accepted().0);
+        for token in [jwt("another secret", &claims), jwt(&secret, &json!({"exp": now() - 3600}))] {
+            assert_eq!(login(&broker, version, &token).refused(), version.pick(0x87, 5));
+        }
+    }
+    let mut own = broker.client(&broker.user("ua"), Version::V5, "own");
+    // The plugin allows a minute of clock skew at login, so a slow login is still accepted.
+    let expiry = now() + 2;
+    assert_closed_at(login(&broker, Version::V5, &jwt(&secret, &json!({"exp": expiry}))).accepted().0, expiry);
+    assert!(own.ping());
+}
+
+#[test]
+fn auth_http_asks_the_service_and_disconnects_at_expiry() {
+    let service = WebService::start(|request| match (request["password"].as_str(), request["topic"].as_str()) {
+        (Some("right"), _) | (_, Some("allowed")) => json!({"result": "allow"}),
+        (Some("expiring"), _) => json!({"result": "allow", "expire_at": now() + 2, "acl": []}),
+        _ => json!({"result": "deny"}),
+    });
+    let endpoint =
+        format!("url = 'http://{}/'\nmethod = 'post'\nheaders.content-type = 'application/json'", service.addr);
+    let settings = format!(
+        r#"disconnect_if_expiry = true
+        [http_auth_req]
+        {endpoint}
+        params = {{ username = "%u", password = "%P", ipaddr = "%a" }}
+        [http_acl_req]
+        {endpoint}
+        params = {{ access = "%A", topic = "%t" }}"#
+    );
+    let broker = start(without_acl(), "rmqtt-auth-http", &settings);
+    for version in Version::COMMON {
+        assert_topic_rules(login(&broker, version, "right").accepted().0);
+        assert_eq!(login(&broker, version, "wrong").refused(), version.pick(0x86, 4));
+    }
+    service.expect(&json!({"username": "external", "ipaddr": "127.0.0.1"}));
+    service.expect(&json!({"access": "2", "topic": "denied"}));
+    let expiry = now() + 2;
+    assert_closed_at(login(&broker, Version::V5, "expiring").accepted().0, expiry);
+}
+
+#[test]
+fn acl_narrows_the_built_in_acl() {
+    let settings = r#"disconnect_if_pub_rejected = false
+        rules = [
+            ["deny", { user = "ua-token" }, "subscribe", ["chat/ua/private"]],
+            ["deny", { clientid = "phone" }, "publish", ["updates"]],
+            ["allow", "all", "pubsub", ["+/#"]],
+        ]"#;
+    let broker = start(BrokerOptions::new(), "rmqtt-acl", settings);
+    let (ua, mut watcher) = (broker.user("ua"), broker.watch());
+    for version in Version::COMMON {
+        let mut phone = broker.client(&ua, version, "phone");
+        let granted = ["chat/ua/open", "chat/ua/private", "chat/ub/open"].map(|filter| is_granted(&mut phone, filter));
+        assert_eq!(granted, [true, false, false]);
+        assert_eq!(phone.publish(&Publish::new("updates", "denied", 1)), Outcome::Acked(version.pick(0x87, 0)));
+        phone.publish_ok("chatsync", "allowed", 1);
+        watcher.expect("chatsync", "allowed");
+    }
+}
