@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ciqadamq_auth::{Auth, Sessions};
+use ciqadamq_auth::{Auth, Authenticator, Sessions};
 use ciqadamq_cluster::Cluster;
+use ciqadamq_connection::Connections;
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_gate::GateHandle;
 use ciqadamq_rest::RestHandle;
 use ciqadamq_secrets::Secrets;
-use ciqadamq_session_store::engine::SessionKeeper;
+use ciqadamq_session_store::Store;
 use ciqadamq_user_store::ReplicatedUsers;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -25,15 +26,41 @@ const RETAINER_FLUSH: Duration = Duration::from_millis(600);
 /// What runs, and must end in order.
 pub struct Running {
     pub health: Arc<Health>,
-    pub server: JoinHandle<()>,
+    pub clients: Clients,
     pub gate: Option<GateHandle>,
-    pub sessions: Arc<Sessions>,
-    pub auth: Option<Arc<Auth>>,
     pub rest: Option<RestHandle>,
-    pub session_keeper: Option<Arc<SessionKeeper>>,
+    pub store: Option<Arc<Store>>,
     pub users: Arc<ReplicatedUsers>,
     pub secrets: Arc<Secrets>,
     pub cluster: Option<Arc<Cluster>>,
+}
+
+/// The parts that run and authenticate client connections.
+pub enum Clients {
+    Single { connections: Arc<Connections>, auth: Option<Arc<Authenticator>> },
+    Clustered { server: JoinHandle<()>, sessions: Arc<Sessions>, auth: Option<Arc<Auth>> },
+}
+
+impl Clients {
+    /// Closes all connections. Returns `false` if that takes too long.
+    async fn drain(&self) -> bool {
+        match self {
+            Self::Single { connections, .. } => connections.drain(CLIENTS).await,
+            Self::Clustered { server, sessions, .. } => {
+                // The listeners live in the server's task.
+                server.abort();
+                sessions.drain(CLIENTS).await
+            }
+        }
+    }
+
+    fn flush(&self) {
+        match self {
+            Self::Single { auth: Some(auth), .. } => auth.flush(),
+            Self::Clustered { auth: Some(auth), .. } => auth.flush(),
+            _ => {}
+        }
+    }
 }
 
 impl Running {
@@ -47,9 +74,7 @@ impl Running {
         if let Some(gate) = &self.gate {
             gate.stop_accepting();
         }
-        // The listeners live in the server's task.
-        self.server.abort();
-        if !self.sessions.drain(CLIENTS).await {
+        if !self.clients.drain().await {
             warn!("some clients did not go in time");
         }
         if let Some(gate) = &self.gate {
@@ -60,12 +85,10 @@ impl Running {
         }
         self.secrets.stop();
         self.users.close().await;
-        let (auth, sessions) = (self.auth, self.session_keeper);
+        let (clients, sessions) = (self.clients, self.store);
         let retainer_flush = if sessions.is_some() { Duration::ZERO } else { RETAINER_FLUSH };
         tokio::task::spawn_blocking(move || {
-            if let Some(auth) = auth {
-                auth.flush();
-            }
+            clients.flush();
             if let Some(sessions) = sessions {
                 sessions.close();
             }

@@ -100,7 +100,8 @@ fn bind_internal(mqtt: &Mqtt, levels_max: usize) -> anyhow::Result<(Listener, So
     Err(last.unwrap_or_else(|| anyhow::anyhow!("no port"))).context("no free loopback port for the internal listener")
 }
 
-fn listener(mqtt: &Mqtt, name: &str, addr: SocketAddr) -> Builder {
+/// The settings of a listener, in the form that rmqtt and its plugins read.
+pub fn listener(mqtt: &Mqtt, name: &str, addr: SocketAddr) -> Builder {
     Builder::new()
         .name(name)
         .laddr(addr)

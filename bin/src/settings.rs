@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, Silent};
+use ciqadamq_connection::ConnectionConfig;
 use ciqadamq_core::{AccessRules, Health, Peers, Rate, Secret, SecretName, SecretSource as _};
 use ciqadamq_gate::{Gate, GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::{HttpPeers, PeersConfig};
@@ -27,6 +28,7 @@ use tracing::{error, info};
 pub use cluster::cluster;
 
 use crate::config::{Config, Durability, Mqtt, OTHER_AUTHENTICATION, OnDeny, RetainFor, SecretsProvider};
+use crate::engine;
 
 pub fn access_rules(config: &Config) -> anyhow::Result<AccessRules> {
     let acl = &config.acl;
@@ -64,6 +66,20 @@ pub fn auth(config: &Config, pepper: Option<Secret>) -> AuthConfig {
             max_per_address: config.limits.unauthenticated_per_address,
         }),
         defer_unknown: OTHER_AUTHENTICATION.iter().any(|name| config.plugins.starts(name, false)),
+    }
+}
+
+pub fn connection(config: &Config) -> ConnectionConfig {
+    let mqtt = &config.mqtt;
+    // The gate binds the listeners, so the address here is only a label.
+    let listener = engine::listener(mqtt, "mqtt", mqtt.tcp_addr.unwrap_or(([0, 0, 0, 0], 0).into()));
+    ConnectionConfig {
+        listener: Arc::new(listener.max_topic_aliases(mqtt.max_topic_aliases)),
+        queue_bytes_max: mqtt.max_mqueue_bytes as usize,
+        connections_max: mqtt.max_connections,
+        sessions_per_user: config.limits.sessions_per_user,
+        stall_timeout: Duration::from_secs(config.limits.lag_secs.into()),
+        allow_control_characters: mqtt.allow_control_characters,
     }
 }
 
@@ -244,7 +260,7 @@ fn proxy_protocol(mqtt: &Mqtt) -> ProxyProtocol {
 
 /// The gate with its listeners bound; `None` if there is nothing for it to do.
 ///
-/// Everything but plain TCP goes through it, and plain TCP too where PROXY headers come first.
+/// Every listener goes through it, except that rmqtt serves plain TCP without PROXY headers in cluster mode.
 pub fn gate(config: &Config, metrics: &Registry) -> anyhow::Result<Option<Gate>> {
     let mqtt = &config.mqtt;
     let tls = match (&mqtt.tls_cert, &mqtt.tls_key) {
@@ -252,7 +268,7 @@ pub fn gate(config: &Config, metrics: &Registry) -> anyhow::Result<Option<Gate>>
         _ => None,
     };
     let listeners: Vec<_> = [
-        ("mqtt.tcp_addr", mqtt.tcp_addr.filter(|_| mqtt.proxy_protocol), Transport::Tcp),
+        ("mqtt.tcp_addr", mqtt.tcp_addr.filter(|_| mqtt.proxy_protocol || !config.cluster.enabled), Transport::Tcp),
         ("mqtt.ws_addr", mqtt.ws_addr, Transport::WebSocket),
         ("mqtt.tls_addr", mqtt.tls_addr, Transport::Tls),
         ("mqtt.wss_addr", mqtt.wss_addr, Transport::WebSocketTls),

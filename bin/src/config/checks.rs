@@ -12,6 +12,7 @@ use super::read::Reading;
 
 /// Our plugins, and which others each cannot do without.
 pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
+    ("ciqadamq-connection", &[]),
     ("ciqadamq-user-store", &[]),
     ("ciqadamq-auth", &["ciqadamq-user-store"]),
     ("ciqadamq-topic-acl", &["ciqadamq-auth"]),
@@ -220,6 +221,9 @@ fn plugins(reading: &mut Reading, official: &[&str]) {
         for needed in needs.iter().filter(|needed| !own_plugin_starts(&reading.config, needed)) {
             found.push(("plugins.disable", format!("`{name}` needs `{needed}`; disable both or neither")));
         }
+    }
+    if !own_plugin_starts(&reading.config, "ciqadamq-connection") {
+        found.push(("plugins.disable", "`ciqadamq-connection` serves all MQTT clients and cannot be disabled".into()));
     }
     if reading.config.keeps_sessions() && plugins.enable.iter().any(|name| name == "rmqtt-session-storage") {
         let text = "`rmqtt-session-storage` and mqtt.persist_messages both keep sessions; disable one of them";

@@ -75,6 +75,9 @@ keys! {
     // 0 would mean "no limit" to the engine.
     mqtt.max_session_expiry_secs = Int::<u32>(1, u32::MAX);
     mqtt.max_mqueue_len = Int::<usize>(1, QUEUE_MAX);
+    mqtt.max_mqueue_bytes = Size(1024, 2048 * 1024 * 1024);
+    mqtt.max_topic_aliases = Int::<u16>(0, 1024);
+    mqtt.allow_control_characters = Bool;
     mqtt.max_inflight = Int::<u16>(1, u16::MAX);
     mqtt.max_packet_size = Size(1024, 256 * 1024 * 1024);
     mqtt.max_clientid_len = Int::<usize>(1, 65535);

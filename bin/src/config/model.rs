@@ -67,6 +67,12 @@ pub struct Mqtt {
     pub max_session_expiry_secs: u32,
     /// messages queued for one Session
     pub max_mqueue_len: usize,
+    /// How far the queue of an online Session may grow beyond `max_mqueue_len`. Bytes.
+    pub max_mqueue_bytes: u32,
+    /// Topic Alias Maximum offered to MQTT 5 clients.
+    pub max_topic_aliases: u16,
+    /// Whether all users may publish strings with control characters.
+    pub allow_control_characters: bool,
     /// Receive Maximum: QoS 1 and 2 messages on their way at once, in each direction
     pub max_inflight: u16,
     /// Maximum Packet Size. Bytes.
@@ -125,6 +131,9 @@ impl Default for Mqtt {
             session_expiry_secs: 7200,
             max_session_expiry_secs: 7200,
             max_mqueue_len: 1000,
+            max_mqueue_bytes: 64 << 20,
+            max_topic_aliases: 32,
+            allow_control_characters: false,
             max_inflight: 65535,
             max_packet_size: 1024 * 1024,
             max_clientid_len: 256,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_cluster::AllSessions;
 use ciqadamq_core::SessionControl;
 use ciqadamq_rest::{RestDeps, RestHandle};
 
@@ -13,14 +12,10 @@ use crate::settings;
 
 impl Node<'_> {
     /// Opens it, unless it is switched off.
-    pub(super) async fn open_api(&self) -> anyhow::Result<Option<RestHandle>> {
+    pub(super) async fn open_api(&self, sessions: Arc<dyn SessionControl>) -> anyhow::Result<Option<RestHandle>> {
         if !self.starts("ciqadamq-rest") {
             return Ok(None);
         }
-        let sessions: Arc<dyn SessionControl> = match &self.cluster {
-            Some(cluster) => Arc::new(AllSessions(cluster.clone())),
-            None => self.sessions.clone(),
-        };
         let rotates = self.config.secrets.provider() != SecretsProvider::Environment;
         let deps = RestDeps {
             directory: self.users.clone(),

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_auth::{EnginePeer, HashPool, Sessions};
-use ciqadamq_cluster::{Cluster, ClusterDeps, ClusterMetrics};
+use ciqadamq_auth::HashPool;
 use ciqadamq_core::{ClusterParts, Condition, Health, InternalServices, Principals};
 use ciqadamq_gate::Gate;
 use ciqadamq_session_store::{Store as SessionStore, StoreConfig as SessionStoreConfig};
@@ -12,15 +11,13 @@ use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 use tracing::error;
 
-use super::clients::{Doors, LISTENERS};
-use super::{Node, has_acl};
+use super::{LISTENERS, Node};
 use crate::config::Config;
-use crate::engine::{self, Listeners};
-use crate::settings;
+use crate::{engine, settings};
 
 impl<'a> Node<'a> {
     /// Opens it. Of the session store there is none if sessions are not kept.
-    pub(super) async fn open(config: &'a Config) -> anyhow::Result<(Self, Doors, Option<SessionStore>)> {
+    pub(super) async fn open(config: &'a Config) -> anyhow::Result<(Self, Option<Gate>, Option<Arc<SessionStore>>)> {
         let metrics = Registry::new();
         let health = Arc::new(Health::new());
         health.set(LISTENERS, Condition::Unmet("not open yet".into()));
@@ -29,7 +26,6 @@ impl<'a> Node<'a> {
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
         let gate = settings::gate(config, &metrics)?;
-        let listeners = Listeners::bind(&config.mqtt, gate.is_some(), has_acl(config))?;
         let secrets = settings::load_secrets(config, health.clone(), &metrics).await?;
         let peers = settings::peers(config, &secrets)?;
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
@@ -47,25 +43,6 @@ impl<'a> Node<'a> {
         parts.enter("users", users.clone());
 
         let scx = engine::context(config).await?;
-        let sessions = Arc::new(Sessions::new(scx.clone(), principals.clone(), gate.as_ref().map(engine_peer)));
-        let cluster = match settings::cluster(config) {
-            Some(settings) => {
-                let deps = ClusterDeps {
-                    peers: peers.clone(),
-                    health: health.clone(),
-                    sessions: sessions.clone(),
-                    users: users.clone(),
-                    directory: users.clone(),
-                    credentials: settings::credentials(&secrets),
-                };
-                let cluster = Cluster::new(scx.clone(), settings, deps, ClusterMetrics::new(&metrics)?);
-                if session_store.as_ref().is_some_and(SessionStore::has_sessions) {
-                    cluster.has_sessions();
-                }
-                Some(cluster)
-            }
-            None => None,
-        };
         let node = Self {
             config,
             metrics,
@@ -80,10 +57,8 @@ impl<'a> Node<'a> {
             pool,
             users,
             scx,
-            sessions,
-            cluster,
         };
-        Ok((node, Doors { gate, listeners }, session_store))
+        Ok((node, gate, session_store.map(Arc::new)))
     }
 }
 
@@ -97,10 +72,4 @@ async fn open_sessions(settings: SessionStoreConfig, health: &Health) -> anyhow:
         health.set("session-store-damage", Condition::Degraded(text));
     }
     Ok(store)
-}
-
-/// Where the engine sees a client that came through the gate.
-fn engine_peer(gate: &Gate) -> EnginePeer {
-    let peers = gate.engine_peers();
-    Arc::new(move |client| peers.engine_peer(client))
 }

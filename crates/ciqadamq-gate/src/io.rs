@@ -31,19 +31,28 @@ impl ClientIo {
     }
 
     #[cfg(target_os = "linux")]
-    pub(crate) fn unsent_bytes(&self) -> Option<usize> {
+    pub(crate) fn queued_bytes(&self, queue: KernelQueue) -> Option<usize> {
         use std::os::fd::AsRawFd;
 
+        let request = match queue {
+            KernelQueue::Send => libc::TIOCOUTQ,
+            KernelQueue::Receive => libc::FIONREAD,
+        };
         let mut bytes: libc::c_int = 0;
-        // SAFETY: the socket is open while `self` is borrowed, and TIOCOUTQ (the same request as SIOCOUTQ) writes one int.
-        let result = unsafe { libc::ioctl(self.tcp().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+        // SAFETY: the socket is open while `self` is borrowed, and both requests (SIOCOUTQ, SIOCINQ) write one int.
+        let result = unsafe { libc::ioctl(self.tcp().as_raw_fd(), request, &raw mut bytes) };
         usize::try_from(bytes).ok().filter(|_| result == 0)
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(crate) fn unsent_bytes(&self) -> Option<usize> {
+    pub(crate) fn queued_bytes(&self, _: KernelQueue) -> Option<usize> {
         None
     }
+}
+
+pub(crate) enum KernelQueue {
+    Send,
+    Receive,
 }
 
 /// Sends `bytes` as the last of the connection and ends it so that the client can read them: closing a socket that has

@@ -9,7 +9,7 @@ use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::config::Transport;
-use crate::io::ClientIo;
+use crate::io::{ClientIo, KernelQueue};
 use crate::metrics::OpenGuard;
 use crate::ws::{End, WebSocket, code};
 
@@ -74,7 +74,13 @@ impl Stream {
     /// The value falls while a slow client reads, long before the socket becomes writable again. It costs one system
     /// call. `None` on systems other than Linux.
     pub fn unsent_bytes(&self) -> Option<usize> {
-        self.io.unsent_bytes()
+        self.io.queued_bytes(KernelQueue::Send)
+    }
+
+    /// Bytes in the kernel's receive queue. A read can be pending although there are some, until the runtime next polls
+    /// for events. `None` on systems other than Linux.
+    pub fn unread_bytes(&self) -> Option<usize> {
+        self.io.queued_bytes(KernelQueue::Receive)
     }
 
     /// Chooses the code of the close frame that a shutdown sends. It has no effect without WebSocket, or if the client

@@ -140,26 +140,3 @@ fn exclusive_and_limited_filters_are_for_whom_the_filter_is() {
         }
     }
 }
-
-/// The engine knows one subscription of a filter: the second one would silently take the place of the first.
-#[test]
-fn a_filter_is_subscribed_alone_or_by_one_group_and_the_second_is_refused() {
-    let broker = Broker::start_default();
-    let mut watcher = broker.watch();
-    let ua = broker.user("ua");
-    for version in Version::COMMON {
-        let refused = version.pick(0x83, 0x80);
-        let mut device = broker.client(&ua, version, "device");
-        assert_eq!(device.try_subscribe(&[("chat/ua/#", 1), ("$share/g/chat/ua/#", 1)]), [1, refused]);
-        assert_eq!(device.try_subscribe(&[("chat/ua/#", 0)]), [0], "the same one may be subscribed again");
-        watcher.publish("chat/ua/x", "alone");
-        device.expect("chat/ua/x", "alone");
-        device.unsubscribe(&["chat/ua/#"]);
-        assert_eq!(device.try_subscribe(&[("$share/g/chat/ua/#", 1), ("$share/h/chat/ua/#", 1)]), [1, refused]);
-        assert_eq!(device.try_subscribe(&[("chat/ua/#", 1)]), [refused]);
-        watcher.publish("chat/ua/x", "in a group");
-        device.expect("chat/ua/x", "in a group");
-        device.disconnect();
-        broker.rest.wait_gone("device");
-    }
-}

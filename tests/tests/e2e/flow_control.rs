@@ -109,7 +109,7 @@ fn queue_length_limits_only_offline_sessions() {
 
 #[test]
 fn online_queue_keeps_the_newest_messages_within_its_byte_limit() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_bytes", "1MB").set("limits.lag_secs", 0));
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_bytes", "1MB").set("mqtt.max_mqueue_len", 10));
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     let dropped = || broker.rest.metric("ciqadamq_messages_dropped_total", &[]) as usize;
     for expiry in EXPIRIES {
@@ -127,7 +127,12 @@ fn online_queue_keeps_the_newest_messages_within_its_byte_limit() {
 
 #[test]
 fn stalled_devices_hold_up_neither_the_backend_nor_other_devices() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_bytes", "1MB").set("limits.lag_secs", 0));
+    let broker = Broker::start(
+        BrokerOptions::new()
+            .set("mqtt.max_mqueue_bytes", "1MB")
+            .set("mqtt.max_mqueue_len", 10)
+            .set("limits.lag_secs", 0),
+    );
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     let connect = |expiry| ua.connect(Version::V5, &format!("stalled{expiry}")).session_expiry(expiry);
     let _stalled = EXPIRIES.map(|expiry| subscribed(&broker, &connect(expiry)));
@@ -196,17 +201,20 @@ fn slow_client_that_drains_a_qos_0_burst_stays_connected() {
 }
 
 #[test]
-fn client_without_progress_is_disconnected_only_while_data_waits() {
+fn only_a_client_that_stops_reading_its_socket_is_disconnected() {
     let broker = Broker::start(BrokerOptions::new().set("limits.lag_secs", 2));
     let ua = broker.user("ua");
     let mut idle = broker.client(&ua, Version::V5, "idle");
-    let connect = ua.connect(Version::V5, "stalled").persistent(600).receive_maximum(1);
+    let connect = ua.connect(Version::V5, "stalled").persistent(600);
+    // A worker that takes one job at a time may take long for it.
+    let mut worker = subscribed(&broker, &ua.connect(Version::V5, "worker").receive_maximum(1));
     let _stalled = subscribed(&broker, &connect);
-    backend(&broker).publish_burst(numbered(0..10, 0));
+    backend(&broker).publish_burst(numbered(0..600, 20_000));
     broker.rest.wait_offline("stalled");
+    expect_numbers(&mut worker, 0..600);
     assert_eq!(broker.rest.metric("ciqadamq_auth_laggards_closed_total", &[]), 1.0);
     assert!(idle.ping());
-    expect_numbers(&mut broker.connect(&connect).accepted().0, 0..10);
+    expect_numbers(&mut broker.connect(&connect).accepted().0, 0..600);
 }
 
 #[cfg(target_os = "linux")]

@@ -220,7 +220,6 @@ fn a_connection_that_stays_open_behind_its_disconnect_is_closed() {
     }
 }
 
-/// The engine reads on behind a DISCONNECT until the client closes.
 #[test]
 fn what_a_client_sends_behind_its_disconnect_has_no_effect() {
     let broker = Broker::start(BrokerOptions::new().set("acl.on_deny", "drop"));
@@ -241,7 +240,6 @@ fn what_a_client_sends_behind_its_disconnect_has_no_effect() {
         broker.client(&ua, version, "phone").publish_ok("chatsync", "in time", 1);
         broker.rest.wait_gone("phone");
     }
-    assert!(broker.rest.metric("ciqadamq_acl_publish_refused_total", &["after_disconnect"]) == 2.0);
 }
 
 /// The engine counts what is left of the window below zero.

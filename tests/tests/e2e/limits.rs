@@ -15,11 +15,15 @@ fn limited(key: &str, value: i64) -> Broker {
 fn a_user_has_so_many_sessions_and_keeps_those_there_are() {
     let broker = limited("sessions_per_user", 2);
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
+    let mut backend = broker.client(&broker.superuser("backend"), Version::V5, "sender");
     for version in Version::COMMON {
         let mut first = broker.client(&ua, version, "one");
-        let (second, _) = broker.connect(&ua.connect(version, "two").persistent(600)).accepted();
+        let (mut second, _) = broker.connect(&ua.connect(version, "two").persistent(600)).accepted();
+        second.subscribe(&["chat/ua/x"]);
         second.disconnect();
         broker.rest.wait_offline("two");
+        // An empty offline session would give way.
+        backend.publish_ok("chat/ua/x", "waits", 1);
         for link in ciqadamq_tests::Link::both() {
             let mut third = ua.connect(version, "three");
             third.link = link;
@@ -388,9 +392,8 @@ fn a_message_larger_than_its_client_takes_is_left_out_and_does_not_come_back() {
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut connect = ua.connect(Version::V5, "phone").persistent(600);
     connect.properties = connect.properties.int(id::MAXIMUM_PACKET_SIZE, 200);
-    // Behind a fixed header, for which the engine reckons 5 bytes, come the topic with 11, the Packet Identifier with 2, and an expiry
-    // interval with 6.
-    let (largest, too_large) = ("x".repeat(176), "x".repeat(177));
+    // The fixed header takes 3 bytes, the topic 11, the Packet Identifier 2 and the Property Length 1.
+    let (largest, too_large) = ("x".repeat(183), "x".repeat(184));
     let publish = |broker: &Broker| {
         let mut publisher = broker.client(&root, Version::V5, "publisher");
         publisher.publish_ok("chat/ua/x", &too_large, 1);

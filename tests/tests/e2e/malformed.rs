@@ -24,11 +24,10 @@ fn u0000_is_refused_wherever_a_string_may_stand() {
                 client.send_publish(&Publish::new("chatsync\0", "nul", 1));
                 assert_eq!(client.expect_closed(), version.pick(Some(0x81), None), "{link:?}");
             }
-            // Topic Filter: that one alone.
+            // Topic Filter: the same (MQTT-1.5.4-2).
             let mut client = open(&broker, &ua, version, &link);
-            let codes = client.try_subscribe(&[("chat/ua/\0", 1), ("chat/ua/x", 1)]);
-            assert_eq!(codes, [version.pick(0x8F, 0x80), 1], "{link:?}");
-            client.disconnect();
+            client.send(&ciqadamq_tests::mqtt::subscribe(version, 1, &[("chat/ua/\0", 1), ("chat/ua/x", 1)]));
+            assert_eq!(client.expect_closed(), version.pick(Some(0x81), None), "{link:?}");
             // Client Identifier, also the one that the broker uses itself; User Name; Will Topic.
             for client_id in ["dev\0ice", "\0", "\0guard"] {
                 let connect = Connect::new(version, link.clone(), client_id).login(&ua.username, &ua.password);
@@ -41,7 +40,11 @@ fn u0000_is_refused_wherever_a_string_may_stand() {
             assert!(!broker.connect(&connect).is_accepted());
             let will = Publish::new("updates\0", "nul", 1);
             let connect = Connect::new(version, link.clone(), "odd").login(&ua.username, &ua.password).will(will);
-            assert_eq!(broker.connect(&connect).refused(), version.pick(0x87, 5));
+            let answer = broker.connect(&connect);
+            assert!(
+                matches!((version, &answer), (Version::V5, Answer::Refused(0x81)) | (Version::V311, Answer::Closed)),
+                "{answer:?}"
+            );
         }
     }
     assert_eq!(watcher.seen(), []);

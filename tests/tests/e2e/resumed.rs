@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ciqadamq_tests::mqtt::{Event, Message, Packet, kind, packet};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Version, WAIT, eventually};
@@ -20,22 +20,18 @@ fn begin_login(broker: &Broker, connect: &Connect) -> Client {
     client
 }
 
-/// A login whose CONNACK cannot be written: its session is in the engine's table, and stays online there without a task.
+/// Resets a connection during its login, so that its CONNACK cannot be written.
 fn break_before_connack(broker: &Broker, connect: &Connect) {
-    let begun = Instant::now();
-    let is_online = || broker.rest.session("phone").is_some_and(|session| session["online"] == true);
-    while begun.elapsed() < Duration::from_secs(60) {
+    let lost = || broker.rest.metric("ciqadamq_auth_sessions_revived_total", &[]);
+    let before = lost();
+    eventually("a connection is lost before CONNACK", || {
+        let connected_at = broker.rest.wait_offline("phone")["connected_at"].clone();
         begin_login(broker, connect).stream.reset();
-        let looked = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < looked && !is_online() {}
-        // One that got as far as its CONNACK is offline again a moment later.
-        let looked = Instant::now() + Duration::from_secs(1);
-        while Instant::now() < looked && is_online() {}
-        if is_online() {
-            return;
-        }
-    }
-    panic!("no session lost its connection before CONNACK");
+        eventually("the login is over", || {
+            (broker.rest.wait_offline("phone")["connected_at"] != connected_at).then_some(())
+        });
+        (lost() > before).then_some(())
+    });
 }
 
 struct Publisher {
@@ -69,19 +65,10 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
     break_before_connack(&broker, &connect);
     publisher.publish(5);
     between(&broker, &connect, &mut publisher);
-    // Some come while it logs in: a session without a task is waited for, for a second, by this login and the one before.
+    // Some come while it logs in.
     let phone = begin_login(&broker, &connect);
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_millis(1_800) {
-        publisher.publish(1);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    // One that was refused because the one before holds the client id still comes again, as clients do.
-    let mut answer = phone.connack();
-    while !answer.is_accepted() && begun.elapsed() < WAIT {
-        answer = broker.connect(&connect);
-    }
-    let (mut phone, connack) = answer.accepted();
+    publisher.publish(20);
+    let (mut phone, connack) = phone.connack().accepted();
     assert!(connack.session_present);
     for n in 0..publisher.next {
         let message = phone.expect(TOPIC, &n.to_string());

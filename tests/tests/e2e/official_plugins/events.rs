@@ -11,11 +11,6 @@ use super::{backend, start};
 
 const TOPIC: &str = "chat/ua/x";
 
-/// ciqadamq-delivery skips the delivery hook until it notices these plugins, up to a second after the start.
-fn without_direct_delivery() -> BrokerOptions {
-    BrokerOptions::new().set("plugins.disable", ["ciqadamq-delivery"])
-}
-
 /// The client `phone` connects, subscribes, receives a message, unsubscribes and disconnects.
 fn visit(broker: &Broker, backend: &mut Client) {
     let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
@@ -36,7 +31,7 @@ fn web_hook_posts_every_event() {
     let rules: Vec<_> = events.iter().map(|event| format!("rule.{event} = [{{ action = '{event}' }}]")).collect();
     let service = WebService::start(|_| json!({}));
     let settings = format!("urls = ['http://{}/']\n{}", service.addr, rules.join("\n"));
-    let broker = start(without_direct_delivery(), "rmqtt-web-hook", &settings);
+    let broker = start(BrokerOptions::new(), "rmqtt-web-hook", &settings);
     visit(&broker, &mut backend(&broker));
     for event in connection.iter().chain(&session) {
         service.expect(&json!({"action": event, "clientid": "phone", "username": "ua-token"}));
@@ -70,7 +65,7 @@ fn sys_topic_publishes_events_and_statistics() {
 
 #[test]
 fn counter_counts_each_event_once() {
-    let (options, api) = Rest::http_api(without_direct_delivery());
+    let (options, api) = Rest::http_api(BrokerOptions::new());
     let broker = start(options, "rmqtt-counter", "");
     api.wait_listening();
     let mut backend = backend(&broker);

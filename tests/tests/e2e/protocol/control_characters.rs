@@ -26,7 +26,9 @@ fn device_cannot_block_a_mosquitto_backend() {
 #[test]
 fn are_refused_from_users_with_or_without_the_acl() {
     for acl in [true, false] {
-        let broker = Broker::start(BrokerOptions::new().set("acl.enabled", acl));
+        let broker = Broker::start(
+            BrokerOptions::new().set("acl.enabled", acl).set("acl.publish_topics", ["chatsync", "chat\tsync"]),
+        );
         let (ua, mut watcher) = (broker.user("ua"), broker.watch());
         let in_properties = messages().map(|message| (Version::V5, message));
         let in_topic = Version::COMMON.map(|version| (version, Publish::new("chat\tsync", "control", 1)));

@@ -8,55 +8,49 @@ use ciqadamq_auth::Auth;
 use ciqadamq_core::{Condition, Health, Revision};
 use ciqadamq_gate::Gate;
 use ciqadamq_rest::RestHandle;
+use ciqadamq_session_store::Store;
 use ciqadamq_session_store::engine::Adopt;
 use tracing::error;
 
-use super::Node;
+use super::Member;
 use super::plugins::Plugins;
-use crate::drain::Running;
+use crate::drain::{Clients, Running};
 use crate::engine::Listeners;
+use crate::start::{LISTENERS, Node};
 
-/// The condition of readiness that stands for the MQTT listeners.
-pub(super) const LISTENERS: &str = "listeners";
-
-/// Bound, and not served yet.
-pub(super) struct Doors {
-    pub(super) gate: Option<Gate>,
-    pub(super) listeners: Listeners,
-}
-
-impl Node<'_> {
+impl Member<'_> {
     /// Puts the kept sessions back, and opens the doors.
     pub(super) async fn let_clients_in(
         self,
-        Doors { gate, listeners }: Doors,
+        gate: Option<Gate>,
+        listeners: Listeners,
+        store: Option<Arc<Store>>,
         Plugins { auth, session_keeper, retained }: Plugins,
         rest: Option<RestHandle>,
     ) -> anyhow::Result<Running> {
         let upstream = listeners.upstream();
-        let server = listeners.serve(self.scx.clone());
+        let server = listeners.serve(self.node.scx.clone());
         // Whose something is can be asked only then; asked earlier, all kept sessions would be nobody's.
-        self.unless_lost(self.users.caught_up()).await?;
+        self.unless_lost(self.node.users.caught_up()).await?;
         if let Some(keeper) = &session_keeper {
             let adopt = self.adopt(auth.clone());
             let restored = self.unless_lost(keeper.restore(adopt.clone())).await?;
             restored.context("ciqadamq-session-store")?;
             tokio::spawn(keeper.clone().settle_strays(adopt));
         }
-        if let Some(cluster) = &self.cluster {
-            self.unless_lost(cluster.catch_up_retained()).await?;
-            cluster.serve().await;
-        }
+        self.unless_lost(self.cluster.catch_up_retained()).await?;
+        self.cluster.serve().await;
         if let Some(retained) = retained {
             // Not before this node has what others have retained in the same places meanwhile.
             retained.settle();
         }
         let gate = gate.zip(upstream).map(|(gate, upstream)| gate.serve(upstream));
         // The sockets are open since they were bound: who comes from here on is served. The task has the last word.
-        self.health.set(LISTENERS, Condition::Met);
-        let server = tokio::spawn(take_clients(server.run(), self.health.clone()));
-        let Self { health, sessions, users, secrets, cluster, .. } = self;
-        Ok(Running { health, server, gate, sessions, auth, rest, session_keeper, users, secrets, cluster })
+        self.node.health.set(LISTENERS, Condition::Met);
+        let server = tokio::spawn(take_clients(server.run(), self.node.health.clone()));
+        let Self { node: Node { health, users, secrets, .. }, sessions, cluster } = self;
+        let clients = Clients::Clustered { server, sessions, auth };
+        Ok(Running { health, clients, gate, rest, store, users, secrets, cluster: Some(cluster) })
     }
 
     /// Whether an owner still has the right to a kept session.

@@ -1,0 +1,23 @@
+//! The plugin's settings.
+
+use std::time::Duration;
+
+use rmqtt::types::ListenerConfig;
+
+/// Limits of connections and sessions.
+#[derive(Clone)]
+pub struct ConnectionConfig {
+    /// The settings that rmqtt's plugins read too: `max_packet_size`, `max_inflight`, `max_topic_aliases`,
+    /// `max_clientid_len`, `max_mqueue_len`, `allow_anonymous` and the expiry intervals.
+    pub listener: ListenerConfig,
+    /// Bytes up to which the queue of an online session may grow beyond `max_mqueue_len` messages.
+    pub queue_bytes_max: usize,
+    /// Connected clients. 0 means no limit.
+    pub connections_max: usize,
+    /// Sessions of one user name, online or offline. 0 means no limit. Superusers have none.
+    pub sessions_per_user: usize,
+    /// How long a client may take nothing from its full socket. Zero means no limit.
+    pub stall_timeout: Duration,
+    /// Whether users other than superusers may publish strings with control characters (MQTT 5.0 §5.4.9).
+    pub allow_control_characters: bool,
+}

@@ -1,0 +1,141 @@
+//! A published message, and its delivery to one session.
+
+use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{USER_PROPERTIES_MAX, topic_name_fault};
+use ciqadamq_protocol::{Violation, code, has_control_characters};
+use ciqadamq_session_store::{Millis, Seq};
+use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
+use rmqtt::utils::timestamp_millis;
+
+/// Approximate memory of a queued message, apart from its content.
+pub(crate) const MESSAGE_OVERHEAD: usize = 384;
+/// The same for a User Property.
+const PROPERTY_OVERHEAD: usize = 64;
+/// rmqtt walks topics recursively, so this limit applies even without an ACL.
+const LEVELS_MAX: usize = 1000;
+
+/// One copy serves all recipients.
+pub(crate) struct Message {
+    pub(crate) from: From,
+    pub(crate) publish: Publish,
+}
+
+impl Message {
+    /// Stands in where a hook needs a message whose content is gone, as it is after PUBREC and a restart.
+    pub(crate) fn placeholder() -> Self {
+        let packet = CodecPublish {
+            dup: false,
+            retain: false,
+            qos: QoS::AtMostOnce,
+            topic: Default::default(),
+            packet_id: None,
+            payload: Default::default(),
+            properties: None,
+        };
+        Self { from: From::from_system(Id::from(0, Default::default())), publish: packet.into() }
+    }
+
+    /// The Message Expiry Interval that the publisher set, in seconds.
+    pub(crate) fn expiry_interval(&self) -> Option<NonZeroU32> {
+        self.publish.properties.as_ref()?.message_expiry_interval
+    }
+
+    /// A delivery at the publisher's QoS that waits for `expiry_max` at most.
+    pub(crate) fn delivery(self: &Arc<Self>, expiry_max: Duration) -> Delivery {
+        let secs = self.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
+        let wait = Duration::from_secs(secs.into());
+        let wait = if expiry_max.is_zero() { wait } else { wait.min(expiry_max) };
+        let created = self.publish.create_time.unwrap_or_else(timestamp_millis);
+        Delivery {
+            message: Some(self.clone()),
+            size: self.size().try_into().unwrap_or(u32::MAX),
+            expires_at: created.saturating_add(wait.as_millis() as Millis),
+            qos: self.publish.qos,
+            retain: false,
+            subscription_ids: None,
+            share: None,
+            seq: None,
+        }
+    }
+
+    /// The same for a message that is addressed already: its retain flag and Subscription Identifiers stay.
+    pub(crate) fn direct_delivery(self: &Arc<Self>, expiry_max: Duration) -> Delivery {
+        let ids = self.publish.properties.as_ref().map(|properties| &properties.subscription_ids);
+        let subscription_ids = ids.filter(|ids| !ids.is_empty()).map(|ids| ids.iter().map(|id| id.get()).collect());
+        Delivery { retain: self.publish.retain, subscription_ids, ..self.delivery(expiry_max) }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        let properties = self.publish.properties.as_ref().map_or(0, |properties| {
+            let pairs = properties.user_properties.iter();
+            pairs.map(|(name, value)| PROPERTY_OVERHEAD + name.len() + value.len()).sum::<usize>()
+                + properties.correlation_data.as_ref().map_or(0, |data| data.len())
+                + properties.content_type.as_ref().map_or(0, |text| text.len())
+                + properties.response_topic.as_ref().map_or(0, |topic| topic.len())
+        });
+        MESSAGE_OVERHEAD + self.publish.topic.len() + self.publish.payload.len() + properties
+    }
+}
+
+/// A message on its way to one session.
+#[derive(Clone)]
+pub(crate) struct Delivery {
+    /// `None` while the content of a restored message is on disk only.
+    pub(crate) message: Option<Arc<Message>>,
+    /// Bytes that count against the queue's limit.
+    pub(crate) size: u32,
+    pub(crate) expires_at: Millis,
+    pub(crate) qos: QoS,
+    pub(crate) retain: bool,
+    pub(crate) subscription_ids: Option<Box<[u32]>>,
+    /// The Shared Subscription, as `$share/group/filter`, for which this session was chosen.
+    pub(crate) share: Option<Box<str>>,
+    /// The position in the session's stored queue, if the store has it.
+    pub(crate) seq: Option<Seq>,
+}
+
+impl Delivery {
+    /// The recipient's copy, as hooks expect it.
+    pub(crate) fn to_publish(&self, packet_id: Option<NonZeroU16>) -> (From, Publish) {
+        let Message { from, mut publish } = match &self.message {
+            Some(message) => Message { from: message.from.clone(), publish: message.publish.clone() },
+            None => Message::placeholder(),
+        };
+        (publish.qos, publish.retain, publish.dup, publish.packet_id) = (self.qos, self.retain, false, packet_id);
+        if let Some(ids) = &self.subscription_ids {
+            let ids = ids.iter().copied().filter_map(NonZeroU32::new).collect();
+            publish.properties.get_or_insert_default().subscription_ids = ids;
+        }
+        (from, publish)
+    }
+}
+
+/// Checks a client's message or Will for what no ACL may allow.
+pub(crate) fn validate(publish: &Publish, allow_control_characters: bool) -> Result<(), Violation> {
+    let violation = |code: u8, reason: &'static str| Err(Violation { code, reason });
+    if topic_name_fault(&publish.topic).is_some() || is_too_deep(&publish.topic) {
+        return violation(code::TOPIC_NAME_INVALID, "invalid Topic Name");
+    }
+    if let Some(properties) = &publish.properties {
+        if properties.user_properties.len() > USER_PROPERTIES_MAX {
+            return violation(code::QUOTA_EXCEEDED, "too many User Properties");
+        }
+        if properties.is_utf8_payload && std::str::from_utf8(&publish.payload).is_err() {
+            return violation(code::PAYLOAD_FORMAT_INVALID, "the payload is marked as UTF-8 and is not");
+        }
+        if properties.response_topic.as_deref().and_then(topic_name_fault).is_some() {
+            return violation(code::MALFORMED_PACKET, "invalid Response Topic");
+        }
+    }
+    if !allow_control_characters && has_control_characters(publish) {
+        return violation(code::MALFORMED_PACKET, "control character in a string; see mqtt.allow_control_characters");
+    }
+    Ok(())
+}
+
+pub(crate) fn is_too_deep(topic: &str) -> bool {
+    topic.len() >= LEVELS_MAX && topic.split('/').count() > LEVELS_MAX
+}

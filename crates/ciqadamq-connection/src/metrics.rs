@@ -1,0 +1,52 @@
+//! Counters. The `auth` and `delivery` prefixes are released names.
+
+use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+
+pub(crate) struct Metrics {
+    pub(crate) received: IntCounter,
+    pub(crate) delivered: IntCounter,
+    pub(crate) sent: IntCounter,
+    pub(crate) deferred: IntCounter,
+    pub(crate) too_large: IntCounter,
+    pub(crate) redelivered: IntCounter,
+    pub(crate) undeliverable: IntCounter,
+    pub(crate) expired: IntCounter,
+    pub(crate) throttled: IntCounter,
+    pub(crate) stalled: IntCounter,
+    pub(crate) too_many_sessions: IntCounter,
+    pub(crate) evicted: IntCounter,
+    pub(crate) lost_before_connack: IntCounter,
+    pub(crate) violations: IntCounter,
+    pub(crate) closed_before_connect: IntCounterVec,
+}
+
+impl Metrics {
+    pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
+        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounter> {
+            let counter = IntCounter::new(format!("ciqadamq_{name}_total"), help)?;
+            registry.register(Box::new(counter.clone()))?;
+            Ok(counter)
+        };
+        let help = "TCP connections closed because they sent no CONNECT in time, or were too many";
+        let closed_before_connect =
+            IntCounterVec::new(Opts::new("ciqadamq_auth_silent_closed_total", help), &["reason"])?;
+        registry.register(Box::new(closed_before_connect.clone()))?;
+        Ok(Self {
+            received: counter("messages_received", "Messages from clients, Wills and plugins that passed the ACL")?,
+            delivered: counter("messages_delivered", "Messages handed to subscribers' sessions, one for each")?,
+            sent: counter("delivery_direct", "Messages written to clients")?,
+            deferred: counter("delivery_returned", "Messages queued because a client's socket or window was full")?,
+            too_large: counter("delivery_too_large", "Messages over their client's Maximum Packet Size")?,
+            redelivered: counter("delivery_inherited", "Shared messages given to another member when a session ended")?,
+            undeliverable: counter("delivery_left_behind", "Shared messages dropped because no member was left")?,
+            expired: counter("expired_offline_messages", "Messages that expired in the queues of offline sessions")?,
+            throttled: counter("auth_throttled", "Pauses in reading from clients that exceed their publish rate")?,
+            stalled: counter("auth_laggards_closed", "Connections closed because the client stopped reading")?,
+            too_many_sessions: counter("auth_too_many_sessions", "Connections refused at the user's session limit")?,
+            evicted: counter("sessions_evicted", "Empty offline sessions ended at their user's session limit")?,
+            lost_before_connack: counter("auth_sessions_revived", "Connections lost before CONNACK was written")?,
+            violations: counter("protocol_violations", "Malformed or forbidden packets")?,
+            closed_before_connect,
+        })
+    }
+}
