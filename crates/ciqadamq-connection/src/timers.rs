@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
+use rmqtt::types::Reason;
 use rmqtt::utils::timestamp_millis;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -69,23 +70,32 @@ impl Broker {
         tokio::join!(sessions, self.sweep_queues());
     }
 
-    /// Frees expired messages without waiting for their clients to return.
+    /// Frees expired messages without waiting for their clients to take them.
     async fn sweep_queues(&self) {
         let interval = (self.config.listener.message_expiry_interval / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
         loop {
             sleep(interval).await;
             let now = timestamp_millis();
             for session in self.table.all() {
-                let expired = session.with(|state| {
+                let (expired, is_online) = session.with(|state| {
                     mirror::resize(&state.engine, (0, 0));
-                    if state.link.is_some() { Vec::new() } else { state.queue.expire(now) }
+                    let expired = state.queue.expire(now);
+                    if !expired.is_empty() {
+                        // The messages behind them may not need a place in the window.
+                        state.wake();
+                    }
+                    (expired, state.link.is_some())
                 });
-                self.metrics.expired.inc_by(expired.len() as u64);
-                if let Some(stored) = &session.stored {
-                    expired
-                        .iter()
-                        .filter_map(|delivery| delivery.seq)
-                        .for_each(|seq| stored.store.expire(stored.no, seq));
+                if is_online {
+                    self.discard(&session, expired, Reason::MessageExpiration).await;
+                } else {
+                    self.metrics.expired.inc_by(expired.len() as u64);
+                    if let Some(stored) = &session.stored {
+                        expired
+                            .iter()
+                            .filter_map(|delivery| delivery.seq)
+                            .for_each(|seq| stored.store.expire(stored.no, seq));
+                    }
                 }
                 tokio::task::consume_budget().await;
             }

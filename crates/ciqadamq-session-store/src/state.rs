@@ -227,13 +227,10 @@ impl State {
         }
         let next = session.next_seq;
         let front = session.queue.front().map_or(next, |front| front.seq);
-        let mut owed = None;
         let seq = (next..next + PACKET_IDS).find(|seq| {
-            // Only an old message that is still owed can stand in the way.
-            let is_owed = seq - front >= PACKET_IDS && {
-                let all = || session.queue.iter().map(Owed::packet_id).collect::<HashSet<u16>>();
-                owed.get_or_insert_with(all).contains(&packet_id(*seq))
-            };
+            // An identifier recurs once a round, so only those positions are checked, however long the queue is.
+            let is_owed =
+                (1..=(seq - front) / PACKET_IDS).any(|rounds| session.position(seq - rounds * PACKET_IDS).is_some());
             !is_owed && !promised.contains(&packet_id(*seq))
         })?;
         session.next_seq = seq + 1;
