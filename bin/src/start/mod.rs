@@ -5,6 +5,8 @@ mod clustered;
 mod open;
 mod plugins;
 mod single;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

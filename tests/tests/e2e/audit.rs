@@ -38,6 +38,9 @@ fn cause_all(broker: &Broker) {
     broker.rest.change_user("ub-token", &json!({"admin": true}));
     // Logins, sessions.
     broker.connect(&Connect::new(Version::V5, Link::Tcp, "guess").login("ua-token", "guess")).refused();
+    broker.connect(&ub.connect(Version::V5, "evicted").persistent(600)).accepted().0.disconnect();
+    broker.rest.wait_offline("evicted");
+    broker.client(&root, Version::V5, "malformed").publish(&Publish::new("a/#", "wildcard", 1));
     let many: Vec<_> = (0..30).map(|n| broker.client(&ub, Version::V5, &format!("many{n}"))).collect();
     broker.connect(&ub.connect(Version::V5, "one too many")).refused();
     drop(many);

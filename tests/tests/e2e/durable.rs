@@ -664,3 +664,39 @@ fn without_persistence_nothing_is_written_and_a_restart_begins_anew() {
         assert!(!broker.dir().join("data/sessions").exists(), "{key}");
     }
 }
+
+#[test]
+fn subscriptions_of_one_filter_stay_apart_over_restarts() {
+    let mut broker = Broker::start_default();
+    let connect = broker.superuser("root").connect(Version::V5, "worker").persistent(600);
+    let filters = ["$share/g/jobs", "jobs", "$share/h/jobs"];
+    broker.connect(&connect).accepted().0.subscribe(&[&filters[..], &["end"]].concat());
+    for removed in 0..=filters.len() {
+        come_back(&mut broker, End::Killed);
+        let (mut worker, _) = broker.connect(&connect).accepted();
+        worker.publish_ok("jobs", "job", 0);
+        worker.publish_ok("end", "end", 0);
+        assert_eq!(worker.until("end", "end").len(), filters.len() - removed);
+        if let Some(filter) = filters.get(removed) {
+            assert_eq!(worker.try_subscribe(&[(filter, 2)]), [2]);
+            assert_eq!(worker.unsubscribe(&[filter]), [0]);
+        }
+    }
+}
+
+#[test]
+fn the_backlog_of_an_online_client_survives_a_crash_whole() {
+    let mut broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10));
+    let root = broker.superuser("root");
+    let connect = root.connect(Version::V5, "worker").persistent(600).receive_maximum(1);
+    let (mut worker, _) = broker.connect(&connect).accepted();
+    worker.subscribe(&["jobs"]);
+    broker
+        .client(&root, Version::V5, "backend")
+        .publish_burst((0..100).map(|n| Publish::new("jobs", n.to_string(), 1)));
+    come_back(&mut broker, End::Killed);
+    let (mut worker, _) = broker.connect(&connect).accepted();
+    for n in 0..100 {
+        worker.expect("jobs", &n.to_string());
+    }
+}

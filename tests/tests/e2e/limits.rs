@@ -420,3 +420,11 @@ fn a_message_larger_than_its_client_takes_is_left_out_and_does_not_come_back() {
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "end", 1);
     assert_eq!(phone.until("chat/ua/x", "end"), []);
 }
+
+#[test]
+fn each_group_of_a_filter_counts_as_a_subscription() {
+    let broker = limited("subscriptions_per_session", 2);
+    let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
+    let filters = ["chat/ua/x", "$share/g/chat/ua/x", "$share/h/chat/ua/x", "$share/g/chat/ua/x"];
+    assert_eq!(phone.try_subscribe(&filters.map(|filter| (filter, 1))), [1, 1, QUOTA, 1]);
+}
