@@ -172,7 +172,7 @@ impl Cluster {
     /// # Panics
     /// Where that cannot be done.
     pub fn cut_off(&mut self, n: u8) {
-        self.cuts.as_mut().unwrap().cut(n);
+        self.cuts.as_mut().expect("this test needs root and iptables").cut(n);
     }
 
     /// Ends that.
@@ -246,7 +246,8 @@ impl Cuts {
 
     fn filter(&self, action: &str, n: u8) -> bool {
         let uid = self.uid(n).to_string();
-        let mut command = std::process::Command::new("iptables");
+        let Some(iptables) = crate::programs::locate("iptables") else { return false };
+        let mut command = std::process::Command::new(iptables);
         command.args(["-w", action, "OUTPUT", "-o", "lo", "-p", "tcp", "-m", "owner", "--uid-owner", &uid]);
         command.args(["-m", "multiport", "--ports", &self.ports, "-j", "DROP"]);
         command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());

@@ -37,12 +37,12 @@ pub struct Front {
 }
 
 impl Haproxy {
-    /// Starts one with this configuration; `None` if it is not installed.
+    /// Starts one with this configuration.
     ///
     /// # Panics
-    /// If it does not like the configuration, or is not installed and `CIQADAMQ_REQUIRE_CLIENTS=1`.
-    pub fn start(config: &str, env: &[(&str, &str)]) -> Option<Self> {
-        let mut command = programs::find("haproxy")?;
+    /// If it does not like the configuration, or is not installed.
+    pub fn start(config: &str, env: &[(&str, &str)]) -> Self {
+        let mut command = programs::find("haproxy");
         let dir = tempfile::Builder::new().prefix("haproxy-").tempdir().unwrap();
         let path = dir.path().join("haproxy.cfg");
         let socket = dir.path().join("admin.sock");
@@ -57,7 +57,7 @@ impl Haproxy {
             assert!(ended.is_none(), "HAProxy ended: {}", haproxy.log());
             socket.exists().then_some(())
         });
-        Some(haproxy)
+        haproxy
     }
 
     /// Says something to its admin socket and gives the answer.
@@ -79,12 +79,11 @@ impl Haproxy {
 }
 
 impl Front {
-    /// Puts it in front of brokers, which must take PROXY headers from [`SOURCE`]; with a PEM file it ends TLS too. `None`
-    /// if HAProxy is not installed.
+    /// Puts it in front of brokers, which must take PROXY headers from [`SOURCE`]; with a PEM file it ends TLS too.
     ///
     /// # Panics
     /// As [`Haproxy::start`], and if it does not find the brokers ready.
-    pub fn start<'a>(brokers: impl IntoIterator<Item = &'a Broker>, pem: Option<&Path>) -> Option<Self> {
+    pub fn start<'a>(brokers: impl IntoIterator<Item = &'a Broker>, pem: Option<&Path>) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/haproxy/haproxy.cfg");
         let mut config = fs::read_to_string(path).unwrap();
         let mut replace = |from: &str, to: String| {
@@ -103,8 +102,8 @@ impl Front {
             replace(&format!("node{n}:8083"), broker.ws.to_string());
         }
         let pem = pem.map(|path| path.display().to_string()).unwrap_or_default();
-        let haproxy = Haproxy::start(&config, &[("TLS_PEM", &pem)])?;
-        Some(Self { tcp, ws, tls, wss, haproxy })
+        let haproxy = Haproxy::start(&config, &[("TLS_PEM", &pem)]);
+        Self { tcp, ws, tls, wss, haproxy }
     }
 
     /// Where a link leads.

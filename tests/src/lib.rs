@@ -12,7 +12,7 @@
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of a released version |
 //! | [`vault`] | vaults: a small one that can misbehave, and a real OpenBao |
-//! | [`programs`] | other people's clients and servers, where they are installed |
+//! | [`programs`] | external clients and servers |
 //!
 //! Everything blocks with a deadline and panics with what it saw: a helper that fails is a failed test. Nothing
 //! sleeps to see that a message does *not* come: something sent later does come ([`Client::until`], [`Watcher::seen`]).

@@ -16,16 +16,16 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it with additional configuration lines. Returns `None` as [`programs::find`] does.
-    pub fn start(settings: &str) -> Option<Self> {
-        let mut command = programs::find("mosquitto")?;
+    /// Starts it with additional configuration lines.
+    pub fn start(settings: &str) -> Self {
+        let mut command = programs::find("mosquitto");
         let [addr] = free_addresses();
         let config = NamedTempFile::new().unwrap();
         fs::write(&config, format!("listener {} {}\nallow_anonymous true\n{settings}", addr.port(), addr.ip()))
             .unwrap();
         let process = Process::start(command.arg("-c").arg(config.path()));
         eventually("Mosquitto listens", || TcpStream::connect(addr).ok());
-        Some(Self { addr, _process: process })
+        Self { addr, _process: process }
     }
 
     /// Connects a v5 client with a clean session.
@@ -40,15 +40,15 @@ impl Server {
 pub struct Subscriber(Process);
 
 impl Subscriber {
-    /// Starts it and waits for its one subscription. Returns `None` as [`programs::find`] does.
-    pub fn start(broker: &Broker, account: &Account, args: &[&str]) -> Option<Self> {
+    /// Starts it and waits for its one subscription.
+    pub fn start(broker: &Broker, account: &Account, args: &[&str]) -> Self {
         const CLIENT_ID: &str = "mosquitto_sub";
-        let mut command = programs::find("mosquitto_sub")?;
+        let mut command = programs::find("mosquitto_sub");
         command.args(["-h", &broker.tcp.ip().to_string(), "-p", &broker.tcp.port().to_string(), "-V", "5", "-q", "1"]);
         command.args(["-i", CLIENT_ID, "-u", &account.username, "-P", &account.password]).args(args);
         let process = Process::start(&mut command);
         eventually("mosquitto_sub subscribes", || broker.rest.session(CLIENT_ID).filter(|s| s["subscriptions"] == 1));
-        Some(Self(process))
+        Self(process)
     }
 
     /// Pauses the subscriber while `action` runs.

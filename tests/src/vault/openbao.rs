@@ -23,11 +23,11 @@ pub struct OpenBao {
 }
 
 impl OpenBao {
-    /// Starts one; `None` if it is not installed.
+    /// Starts one.
     ///
     /// # Panics
-    /// If it does not get ready, or is not installed and `CIQADAMQ_REQUIRE_CLIENTS=1`.
-    pub fn start() -> Option<Self> {
+    /// If it does not get ready, or is not installed.
+    pub fn start() -> Self {
         Self::launch(false)
     }
 
@@ -35,12 +35,12 @@ impl OpenBao {
     ///
     /// # Panics
     /// As [`OpenBao::start`].
-    pub fn start_tls() -> Option<Self> {
+    pub fn start_tls() -> Self {
         Self::launch(true)
     }
 
-    fn launch(tls: bool) -> Option<Self> {
-        let mut command = programs::openbao()?;
+    fn launch(tls: bool) -> Self {
+        let mut command = programs::openbao();
         let dir = tempfile::Builder::new().prefix("openbao-").tempdir().unwrap();
         // It takes the next port too.
         let [addr, _] = free_addresses();
@@ -57,7 +57,7 @@ impl OpenBao {
         let bao = Self { root, addr, tls, dir, child };
         // The keys are printed when everything is up.
         eventually("OpenBao is up", || bao.log().contains("Root Token:").then_some(()));
-        Some(bao)
+        bao
     }
 
     /// What `VAULT_ADDR` is set to.

@@ -1,12 +1,12 @@
-//! What several nodes are to their clients, against a cluster that somebody else started: `cargo xtask e2e [--compose]`.
+//! A cluster as its clients see it.
 //!
-//! Without `CIQADAMQ_NODES` there is no cluster and nothing is tried. The stories share it, so they take turns; each makes
-//! users of its own and deletes them.
+//! Each test starts three local nodes, and HAProxy if it is installed. If `CIQADAMQ_NODES` is set, as by
+//! `cargo xtask e2e [--compose]`, the tests take turns on that cluster instead. Each creates and deletes its own users.
 //!
 //! | variable | |
 //! | --- | --- |
 //! | `CIQADAMQ_NODES` | three or more nodes, separated by spaces: each `MQTT,WebSocket,API` as `IP:PORT` |
-//! | `CIQADAMQ_FRONT` | HAProxy: `MQTT,WebSocket`; not set: the stories about it are left out |
+//! | `CIQADAMQ_FRONT` | HAProxy: `MQTT,WebSocket`; without it, skip the test `behind_haproxy_*` |
 //! | `CIQADAMQ_FRONT_IP` | where its connections to the nodes come from |
 //! | `CIQADAMQ_TOKEN` | the management token |
 //! | `CIQADAMQ_KILL`, `CIQADAMQ_START` | shell commands that kill a node and start it, with its number in the place of `{}` |

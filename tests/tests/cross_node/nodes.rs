@@ -9,7 +9,7 @@ use super::site::Site;
 
 #[test]
 fn a_user_made_on_one_node_logs_in_on_every_other_and_is_gone_from_all_when_deleted() {
-    let Some(site) = Site::enter() else { return };
+    let site = Site::enter();
     let user = site.user("ua", false);
     let mut clients = Vec::new();
     for (n, node) in site.nodes.iter().enumerate() {
@@ -32,7 +32,7 @@ fn a_user_made_on_one_node_logs_in_on_every_other_and_is_gone_from_all_when_dele
 
 #[test]
 fn what_a_backend_publishes_on_one_node_reaches_every_device_and_back() {
-    let Some(site) = Site::enter() else { return };
+    let site = Site::enter();
     let (user, root) = (site.user("ua", false), site.user("backend", true));
     let topic = format!("chat/{}/m/all", user.userid);
     let doors = site.nodes.iter().map(|node| node.door).chain(site.front.map(|front| front.door));
@@ -74,7 +74,7 @@ fn what_a_backend_publishes_on_one_node_reaches_every_device_and_back() {
 
 #[test]
 fn a_session_moves_with_its_queue_and_stays_its_owners() {
-    let Some(site) = Site::enter() else { return };
+    let site = Site::enter();
     let (user, other, root) = (site.user("ua", false), site.user("ub", false), site.user("backend", true));
     let topic = format!("chat/{}/x", user.userid);
     let client_id = format!("{}-phone", user.userid);
@@ -106,8 +106,8 @@ fn a_session_moves_with_its_queue_and_stays_its_owners() {
 
 #[test]
 fn behind_haproxy_clients_are_known_by_another_address_than_its_own() {
-    let Some(site) = Site::enter() else { return };
-    let Some(front) = site.front() else { return };
+    let site = Site::enter();
+    let front = site.front.expect("this test needs HAProxy");
     let user = site.user("ua", false);
     for (name, link) in [("tcp", Link::Tcp), ("ws", Link::ws())] {
         let client_id = format!("{}-{name}", user.userid);

@@ -6,7 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::Answer;
-use ciqadamq_tests::{Account, Client, Connect, Link, Rest, Version, eventually, random_token, request};
+use ciqadamq_tests::{
+    Account, BrokerOptions, Client, Cluster, Connect, HAPROXY_SOURCE, Link, Rest, Version, eventually, programs,
+    random_token, request,
+};
 use serde_json::json;
 
 /// How long a node may take to come back. Development builds on a busy machine are slow.
@@ -50,7 +53,15 @@ pub struct Site {
     pub nodes: Vec<Node>,
     pub front: Option<Front>,
     users: Mutex<Vec<String>>,
+    /// `None` for an external cluster.
+    local: Option<Local>,
     _turn: MutexGuard<'static, ()>,
+}
+
+/// Processes that end with the test.
+struct Local {
+    cluster: Mutex<Cluster>,
+    _haproxy: Option<ciqadamq_tests::Front>,
 }
 
 /// HAProxy.
@@ -72,12 +83,40 @@ impl Node {
 }
 
 impl Site {
-    /// The cluster, when it is this story's turn and all nodes are ready; `None` if there is none.
-    pub fn enter() -> Option<Self> {
-        let Some(nodes) = variable("CIQADAMQ_NODES") else {
-            println!("skipped: no CIQADAMQ_NODES");
-            return None;
+    /// The cluster, when it is this story's turn and all nodes are ready.
+    pub fn enter() -> Self {
+        // A story that failed has said so.
+        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let site = match variable("CIQADAMQ_NODES") {
+            Some(nodes) => Self::external(&nodes, turn),
+            None => Self::local(turn),
         };
+        site.wait_ready();
+        if let Some(front) = site.front {
+            // It looks at the nodes once a second.
+            let nobody = Connect::new(Version::V5, Link::Tcp, "nobody").login("nobody", "nothing");
+            eventually("HAProxy sees the nodes", || match Client::connect(&nobody, front.door.tcp) {
+                Answer::Refused(_) => Some(()),
+                _ => None,
+            });
+        }
+        site
+    }
+
+    fn local(turn: MutexGuard<'static, ()>) -> Self {
+        let cluster = Cluster::start(3, |_| {
+            BrokerOptions::new().set("mqtt.proxy_protocol", true).set("mqtt.proxy_protocol_from", [HAPROXY_SOURCE])
+        });
+        let brokers = || cluster.ids().map(|n| &cluster[n]);
+        let nodes = brokers().map(|b| Node { door: Door { tcp: b.tcp, ws: b.ws }, rest: b.rest.clone() }).collect();
+        let haproxy = programs::locate("haproxy").map(|_| ciqadamq_tests::Front::start(brokers(), None));
+        let ip = HAPROXY_SOURCE.parse().unwrap();
+        let front = haproxy.as_ref().map(|haproxy| Front { door: Door { tcp: haproxy.tcp, ws: haproxy.ws }, ip });
+        let local = Some(Local { cluster: Mutex::new(cluster), _haproxy: haproxy });
+        Self { nodes, front, users: Mutex::default(), local, _turn: turn }
+    }
+
+    fn external(nodes: &str, turn: MutexGuard<'static, ()>) -> Self {
         let token = variable("CIQADAMQ_TOKEN").expect("CIQADAMQ_TOKEN");
         let node = |text: &str| {
             let [tcp, ws, api] = addresses(text);
@@ -90,27 +129,7 @@ impl Site {
             let ip = variable("CIQADAMQ_FRONT_IP").expect("CIQADAMQ_FRONT_IP").parse().unwrap();
             Front { door: Door { tcp, ws }, ip }
         });
-        // A story that failed has said so.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let site = Self { nodes, front, users: Mutex::default(), _turn: turn };
-        site.wait_ready();
-        if let Some(front) = front {
-            // It looks at the nodes once a second.
-            let nobody = Connect::new(Version::V5, Link::Tcp, "nobody").login("nobody", "nothing");
-            eventually("HAProxy sees the nodes", || match Client::connect(&nobody, front.door.tcp) {
-                Answer::Refused(_) => Some(()),
-                _ => None,
-            });
-        }
-        Some(site)
-    }
-
-    /// HAProxy; `None` if there is none.
-    pub fn front(&self) -> Option<Front> {
-        if self.front.is_none() {
-            println!("skipped: no CIQADAMQ_FRONT");
-        }
-        self.front
+        Self { nodes, front, users: Mutex::default(), local: None, _turn: turn }
     }
 
     /// A user whose login name and user id nobody has: `name` is the beginning of both. Made on the first node that runs.
@@ -129,13 +148,19 @@ impl Site {
     /// Ends a node, from 1, as a power cut would.
     #[track_caller]
     pub fn kill(&self, node: usize) {
-        shell("CIQADAMQ_KILL", node);
+        match &self.local {
+            Some(local) => local.cluster.lock().unwrap().kill(node as u8),
+            None => shell("CIQADAMQ_KILL", node),
+        }
     }
 
     /// Starts it again and does not wait.
     #[track_caller]
     pub fn start(&self, node: usize) {
-        shell("CIQADAMQ_START", node);
+        match &self.local {
+            Some(local) => local.cluster.lock().unwrap()[node as u8].spawn(),
+            None => shell("CIQADAMQ_START", node),
+        }
     }
 
     /// Waits until all nodes take clients.

@@ -11,7 +11,7 @@ const DEVICES: usize = 9;
 
 #[test]
 fn a_node_killed_and_back_under_load_costs_its_clients_a_reconnect() {
-    let Some(site) = Site::enter() else { return };
+    let site = Site::enter();
     let leader = site.routes_leader();
     let victim = (2..=site.nodes.len()).find(|node| *node != leader).unwrap();
     killed_and_back(&site, victim);
@@ -19,7 +19,7 @@ fn a_node_killed_and_back_under_load_costs_its_clients_a_reconnect() {
 
 #[test]
 fn the_leader_killed_and_back_under_load_costs_its_clients_a_reconnect() {
-    let Some(site) = Site::enter() else { return };
+    let site = Site::enter();
     killed_and_back(&site, site.routes_leader());
 }
 

@@ -1,4 +1,4 @@
-//! Other people's clients do the main job. A client that is not installed is skipped, and says so.
+//! Other people's clients do the main job.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -55,9 +55,8 @@ fn succeeds(command: &mut Command) {
 
 #[test]
 fn mosquitto_clients_do_the_main_job() {
-    let (Some(_), Some(_)) = (programs::find("mosquitto_sub"), programs::find("mosquitto_pub")) else { return };
-    let sub = || programs::find("mosquitto_sub").unwrap();
-    let publish = || programs::find("mosquitto_pub").unwrap();
+    let sub = || programs::find("mosquitto_sub");
+    let publish = || programs::find("mosquitto_pub");
     let broker = Broker::start_default();
     let (backend, user) = (broker.superuser("backend"), broker.user("u1"));
     for version in ["31", "311", "5"] {
@@ -102,16 +101,12 @@ fn script_does_the_main_job(mut program: Command, script: &str) {
 
 #[test]
 fn paho_does_the_main_job() {
-    if let Some(python) = programs::paho() {
-        script_does_the_main_job(python, "main_job.py");
-    }
+    script_does_the_main_job(programs::paho(), "main_job.py");
 }
 
 #[test]
 fn mqtt_js_does_the_main_job_over_websocket() {
-    if let Some(node) = programs::mqtt_js() {
-        script_does_the_main_job(node, "main_job.js");
-    }
+    script_does_the_main_job(programs::mqtt_js(), "main_job.js");
 }
 
 #[test]
@@ -174,7 +169,6 @@ fn rumqttc_v5_is_told_why_it_is_refused() {
 /// The lines that the README and `cargo xtask run` tell a new operator to type.
 #[test]
 fn the_next_lines_of_the_readme_work_word_for_word() {
-    let (Some(_), Some(_)) = (programs::find("mosquitto_sub"), programs::find("curl")) else { return };
     let readme = include_str!("../../../README.md");
     let (_, rest) = readme.split_once("<!-- next lines -->\n```sh\n").expect("the block in the README");
     let (lines, _) = rest.split_once("```").expect("the end of the block");

@@ -13,19 +13,16 @@ const SIZE: &str = "size=160m";
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// In the place of a directory, such as `sessions`, of a broker that does not run. `None`, with a word, where mounting is not allowed.
-    fn mount(broker: &Broker, what: &str) -> Option<Self> {
+    /// In the place of a directory, such as `sessions`, of a broker that does not run.
+    fn mount(broker: &Broker, what: &str) -> Self {
         let at = broker.dir().join("data").join(what);
         if at.exists() {
             fs::remove_dir_all(&at).unwrap();
         }
         fs::create_dir_all(&at).unwrap();
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", SIZE, "tmpfs"]).arg(&at).status();
-        if mount.is_ok_and(|status| status.success()) {
-            return Some(Self(at));
-        }
-        println!("SKIPPED: a disk cannot be mounted here; it takes root, on Linux");
-        None
+        assert!(mount.is_ok_and(|status| status.success()), "this test needs the right to mount a tmpfs");
+        Self(at)
     }
 
     fn fill(&self) {
@@ -65,22 +62,22 @@ fn phone_of(ua: &Account) -> Connect {
     ua.connect(Version::V5, "phone").persistent(600)
 }
 
-/// A broker whose data is on a disk of its own, with a session that waits; `None` where nothing can be mounted.
-fn on_a_small_disk() -> Option<(Broker, SmallDisk, [Account; 2])> {
+/// A broker whose data is on a disk of its own, with a session that waits.
+fn on_a_small_disk() -> (Broker, SmallDisk, [Account; 2]) {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     broker.sigterm();
-    let disk = SmallDisk::mount(&broker, "sessions")?;
+    let disk = SmallDisk::mount(&broker, "sessions");
     broker.start_again();
     let (mut phone, _) = broker.connect(&phone_of(&ua)).accepted();
     phone.subscribe(&["chat/ua/x"]);
     phone.disconnect();
-    Some((broker, disk, [root, ua]))
+    (broker, disk, [root, ua])
 }
 
 #[test]
 fn a_full_disk_refuses_what_would_have_to_be_kept_and_nothing_else_until_there_is_room() {
-    let Some((mut broker, disk, [root, ua])) = on_a_small_disk() else { return };
+    let (mut broker, disk, [root, ua]) = on_a_small_disk();
     let connect = phone_of(&ua);
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     for n in 0..10 {
@@ -183,7 +180,7 @@ fn while_nothing_can_be_written_nothing_is_said_to_be_gone_that_a_restart_would_
 
 #[test]
 fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
-    let Some((mut broker, disk, [root, ua])) = on_a_small_disk() else { return };
+    let (mut broker, disk, [root, ua]) = on_a_small_disk();
     let connect = phone_of(&ua);
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "kept", 1);
     broker.sigterm();
@@ -203,7 +200,7 @@ fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
 #[test]
 fn a_node_whose_disk_was_full_and_missed_changes_of_users_lets_nobody_in_before_it_has_caught_up() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
-    let Some(disk) = SmallDisk::mount(&cluster[3], "users") else { return };
+    let disk = SmallDisk::mount(&cluster[3], "users");
     for node in cluster.ids() {
         cluster[node].spawn();
     }
@@ -234,7 +231,7 @@ fn a_node_whose_disk_was_full_and_missed_changes_of_users_lets_nobody_in_before_
 fn a_node_alone_whose_users_cannot_be_changed_lets_them_in() {
     let mut broker = Broker::start_default();
     broker.sigterm();
-    let Some(disk) = SmallDisk::mount(&broker, "users") else { return };
+    let disk = SmallDisk::mount(&broker, "users");
     broker.start_again();
     let ua = broker.user("ua");
     disk.fill_but(0);

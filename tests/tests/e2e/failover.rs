@@ -279,10 +279,6 @@ fn a_node_that_was_stopped_for_a_while_serves_its_clients_again() {
 #[test]
 fn a_node_that_is_cut_off_lets_nobody_in_and_follows_when_it_is_back() {
     let mut cluster = Cluster::start_default();
-    if !cluster.can_cut() {
-        eprintln!("skipped: needs root and iptables");
-        return;
-    }
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let cut = cluster.routes_leader(1).unwrap();
     let other = follower(&cluster, cut);

@@ -61,7 +61,7 @@ fn messages_of_one_connection_share_commits_and_are_acknowledged_in_order() {
 fn burst_reaches_mosquitto_sub(options: BrokerOptions, args: &[&str]) {
     const COUNT: usize = 10_000;
     let broker = Broker::start(options.set("limits.lag_secs", 600));
-    let Some(subscriber) = mosquitto::Subscriber::start(&broker, &broker.user("ua"), args) else { return };
+    let subscriber = mosquitto::Subscriber::start(&broker, &broker.user("ua"), args);
     let mut backend = backend(&broker);
     // The pause puts the publisher ahead, however slow the broker's build is.
     subscriber.paused(|| backend.publish_burst(numbered(0..COUNT / 2, 0)));

@@ -24,12 +24,12 @@ fn cluster() -> Cluster {
     Cluster::start(3, |_| behind_haproxy().set("fanout.auto_subscribe", true))
 }
 
-fn front(cluster: &Cluster) -> Option<Front> {
-    let front = Front::start(cluster.ids().map(|n| &cluster[n]), None)?;
+fn front(cluster: &Cluster) -> Front {
+    let front = Front::start(cluster.ids().map(|n| &cluster[n]), None);
     for n in cluster.ids() {
         wait_state(&front, n, "UP");
     }
-    Some(front)
+    front
 }
 
 /// Waits until HAProxy sees a node so, for both backends.
@@ -49,7 +49,7 @@ fn known_address(broker: &Broker, client_id: &str) -> String {
 #[test]
 fn clients_behind_haproxy_are_known_by_their_own_addresses_and_so_are_those_that_come_directly() {
     let broker = Broker::start(behind_haproxy());
-    let Some(front) = Front::start([&broker], None) else { return };
+    let front = Front::start([&broker], None);
     let ua = broker.user("ua");
     for (name, link) in [("tcp", Link::Tcp), ("ws", Link::ws())] {
         for (way, addr) in [("front", front.addr(&link)), ("direct", broker.addr(&link))] {
@@ -82,7 +82,7 @@ fn haproxy_ends_tls_for_mqtt_and_for_websocket() {
     let dir = TempDir::new().unwrap();
     let (pem, ca) = certificate(&dir);
     let broker = Broker::start(behind_haproxy());
-    let Some(front) = Front::start([&broker], Some(&pem)) else { return };
+    let front = Front::start([&broker], Some(&pem));
     // Clients with TLS: another HAProxy makes them of ours.
     let [tcp, ws] = free_addresses();
     let verify = format!("ssl verify required verifyhost localhost sni str(localhost) ca-file {}", ca.display());
@@ -93,7 +93,7 @@ fn haproxy_ends_tls_for_mqtt_and_for_websocket() {
          listen ws\n bind {ws}\n server s {} {verify}\n",
         front.tls, front.wss
     );
-    let _client_side = Haproxy::start(&client_side, &[]).unwrap();
+    let _client_side = Haproxy::start(&client_side, &[]);
     let (ua, root) = (broker.user("ua"), broker.superuser("root"));
     let mut publisher = broker.client(&root, Version::V5, "backend");
     for (link, addr) in [(Link::Tcp, tcp), (Link::ws(), ws)] {
@@ -152,7 +152,7 @@ fn online_on(cluster: &Cluster, node: u8) -> Vec<String> {
 #[test]
 fn a_node_is_taken_out_and_put_back_under_load() {
     let mut cluster = cluster();
-    let Some(front) = front(&cluster) else { return };
+    let front = front(&cluster);
     let (ua, root) = (cluster[1].user("ua"), cluster[1].superuser("root"));
     // Its leader may be away for a moment, which is another story.
     let out = cluster.ids().find(|n| *n != 1 && Some(*n) != cluster.routes_leader(1)).unwrap();
@@ -254,7 +254,7 @@ fn a_node_is_taken_out_and_put_back_under_load() {
 #[test]
 fn a_node_that_is_killed_costs_its_clients_a_reconnect_and_nobody_is_refused() {
     let mut cluster = cluster();
-    let Some(front) = front(&cluster) else { return };
+    let front = front(&cluster);
     let ua = cluster[1].user("ua");
     let out = cluster.ids().find(|n| *n != 1 && Some(*n) != cluster.routes_leader(1)).unwrap();
     let mut clients: Vec<Client> =

@@ -227,10 +227,6 @@ fn a_node_that_stood_still_for_a_minute_has_what_was_retained_meanwhile() {
 #[ignore = "takes more than a minute"]
 fn nodes_that_were_cut_from_each_other_for_more_than_a_minute_are_one_cluster_again() {
     let mut cluster = Cluster::start_default();
-    if !cluster.can_cut() {
-        eprintln!("skipped: needs root and iptables");
-        return;
-    }
     let (root, ua, gone) = (cluster[1].superuser("root"), cluster[1].user("ua"), cluster[1].user("gone"));
     let cut = cluster.routes_leader(1).unwrap();
     let other = cut % 3 + 1;

@@ -21,7 +21,7 @@ fn options(bao: &OpenBao) -> BrokerOptions {
 
 #[test]
 fn a_token_from_openbao_rotates_under_load_and_sealing_is_noticed_by_nobody() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);
     let mut nodes = three_nodes(&options(&bao).outside_token(&old).env("VAULT_TOKEN", &bao.root));
@@ -52,7 +52,7 @@ fn a_token_from_openbao_rotates_under_load_and_sealing_is_noticed_by_nobody() {
 
 #[test]
 fn tokens_of_a_cluster_rotate_in_openbao_without_one_wrong_answer() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);
     let options = options(&bao).outside_token(&old).env("VAULT_TOKEN", &bao.root);
@@ -71,7 +71,7 @@ fn check(dir: &Path, config: &str, env: &[(&str, &str)]) -> (Option<i32>, String
 
 #[test]
 fn both_kv_engines_namespaces_and_templates_are_read() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     let dir = tempfile::TempDir::new().unwrap();
     let (url, token) = (bao.url(), random_token());
     let env = [("SECRETS_PROVIDER", "openbao"), ("VAULT_ADDR", url.as_str()), ("VAULT_TOKEN", bao.root.as_str())];
@@ -120,7 +120,7 @@ fn both_kv_engines_namespaces_and_templates_are_read() {
 
 #[test]
 fn only_the_authority_that_was_named_is_believed() {
-    let Some(bao) = OpenBao::start_tls() else { return };
+    let bao = OpenBao::start_tls();
     let dir = tempfile::TempDir::new().unwrap();
     let (url, ca) = (bao.url(), bao.ca_file().display().to_string());
     let env = [("SECRETS_PROVIDER", "vault"), ("VAULT_ADDR", url.as_str()), ("VAULT_TOKEN", bao.root.as_str())];
@@ -138,7 +138,7 @@ fn only_the_authority_that_was_named_is_believed() {
 
 #[test]
 fn a_node_with_an_approle_outlives_its_tokens() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);
     bao.allow_reading("node", "secret/data/ciqada");
@@ -166,7 +166,7 @@ fn a_node_with_an_approle_outlives_its_tokens() {
 
 #[test]
 fn a_token_in_a_file_is_read_again_when_the_vault_refuses_it() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);
     bao.allow_reading("node", "secret/data/ciqada");
@@ -190,7 +190,7 @@ fn a_token_in_a_file_is_read_again_when_the_vault_refuses_it() {
 
 #[test]
 fn a_pod_logs_in_with_its_service_account() {
-    let Some(bao) = OpenBao::start() else { return };
+    let bao = OpenBao::start();
     bao.put("api-token", &random_token());
     bao.allow_reading("node", "secret/data/ciqada");
     let reviewer = reviewer();

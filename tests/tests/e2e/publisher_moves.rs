@@ -81,9 +81,6 @@ fn a_qos_2_message_sent_again_on_another_node_is_delivered_once() {
 #[test]
 fn a_qos_2_message_sent_again_on_another_node_after_a_crash_reaches_those_whom_it_had_not_reached() {
     let mut cluster = Cluster::start_default();
-    if !cluster.can_cut() {
-        return;
-    }
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut readers = readers(&cluster, &root);
     for version in Version::COMMON {

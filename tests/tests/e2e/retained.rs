@@ -259,9 +259,6 @@ fn a_node_that_was_away_has_what_is_retained_and_brings_nothing_back_that_was_cl
 /// Cuts a node off, and changes what is retained on both sides.
 fn cut_off_and_back(is_killed: bool) {
     let mut cluster = Cluster::start_default();
-    if !cluster.can_cut() {
-        return println!("skipped: nodes can be cut off from each other by root only");
-    }
     let root = cluster[1].superuser("root");
     let mut here = cluster[1].client(&root, Version::V5, "here");
     let mut there = cluster[3].client(&root, Version::V5, "there");

@@ -222,7 +222,7 @@ fn what_is_too_large_for_a_member_leaves_nothing() {
         }
         broker.resident_kb()
     };
-    let Some(before) = publish(20) else { return };
+    let before = publish(20).expect("this test needs /proc");
     let grown = publish(200).unwrap().saturating_sub(before);
     assert!(grown < 200 * KB / 2, "{grown} KB");
     assert!(small.ping());

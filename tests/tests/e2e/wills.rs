@@ -218,7 +218,7 @@ fn a_client_that_comes_and_goes_leaves_nothing_of_its_connections() {
         }
         broker.resident_kb()
     };
-    let Some(before) = come_and_go(20) else { return };
+    let before = come_and_go(20).expect("this test needs /proc");
     let times = 300;
     let grown = come_and_go(times).unwrap().saturating_sub(before);
     assert!(grown < times * KB / 2, "{grown} KB");

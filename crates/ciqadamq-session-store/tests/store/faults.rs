@@ -154,7 +154,7 @@ fn once_there_is_room_messages_are_taken_again() {
 #[test]
 fn the_reserve_is_used_to_its_end_and_what_came_after_that_is_written_later() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(dir.path(), "size=32m") else { return };
+    let disk = SmallDisk::mount(dir.path(), "size=32m");
     let (path, ballast) = (disk.0.join("store"), disk.0.join("ballast"));
     let config = StoreConfig { segment_bytes: 4 << 20, reserve_bytes: 10 << 20, ..config(&path) };
     let store = Store::open(config.clone()).unwrap();
@@ -306,7 +306,7 @@ fn a_checkpoint_that_might_fill_the_disk_is_put_off_until_there_is_less_to_write
 #[cfg(target_os = "linux")]
 fn is_put_off(reserve_bytes: u64) {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(dir.path(), "size=48m") else { return };
+    let disk = SmallDisk::mount(dir.path(), "size=48m");
     let config = StoreConfig { segment_bytes: 4 << 20, reserve_bytes, ..config(&disk.0.join("store")) };
     let store = Store::open(config.clone()).unwrap();
     let no = store.begin(record("c"));

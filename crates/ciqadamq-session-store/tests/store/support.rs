@@ -148,14 +148,11 @@ pub struct SmallDisk(pub PathBuf);
 
 #[cfg(target_os = "linux")]
 impl SmallDisk {
-    /// `None`, with a word, where mounting is not allowed.
-    pub fn mount(at: &Path, size: &str) -> Option<Self> {
+    /// Panics if mounting is not allowed.
+    pub fn mount(at: &Path, size: &str) -> Self {
         let mount = std::process::Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(at).status();
-        if mount.is_ok_and(|status| status.success()) {
-            return Some(Self(at.to_owned()));
-        }
-        println!("SKIPPED: a disk cannot be mounted here; it takes root");
-        None
+        assert!(mount.is_ok_and(|status| status.success()), "this test needs the right to mount a tmpfs");
+        Self(at.to_owned())
     }
 }
 

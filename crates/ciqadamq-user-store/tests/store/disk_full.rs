@@ -93,21 +93,18 @@ async fn process_that_meets_the_limit() {
 
     let own = std::process::id().to_string();
     let lifted = Process::new("prlimit").args(["--pid", &own, "--fsize=unlimited"]).status();
-    if lifted.is_ok_and(|status| status.success()) {
-        // The disk takes writes again: so does the store, without a restart.
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while let Err(error) = store.execute(create("gone-on", "good")).await {
-            assert!(Instant::now() < deadline, "{error}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        gates += 1;
-        assert_eq!(store.status().read_only, None);
-        let users = store.status().users as usize;
-        assert!([0, 1, BATCH].contains(&(users - gates - others)), "half a batch");
-        assert_eq!(recorder.0.lock().len(), users, "an observer missed a change");
-    } else {
-        println!("no prlimit here: the way back is not tested");
+    assert!(lifted.is_ok_and(|status| status.success()), "this test needs prlimit");
+    // The disk takes writes again: so does the store, without a restart.
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while let Err(error) = store.execute(create("gone-on", "good")).await {
+        assert!(Instant::now() < deadline, "{error}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    gates += 1;
+    assert_eq!(store.status().read_only, None);
+    let users = store.status().users as usize;
+    assert!([0, 1, BATCH].contains(&(users - gates - others)), "half a batch");
+    assert_eq!(recorder.0.lock().len(), users, "an observer missed a change");
     store.close();
     // The test harness has begun a line.
     println!("\nacknowledged {}", gates + others);

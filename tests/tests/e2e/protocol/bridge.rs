@@ -28,7 +28,7 @@ fn mosquitto_bridge_with_default_settings_works_without_loops() {
         "connection site\naddress {}\nremote_username {}\nremote_password {}\ntopic site/# both 1\n",
         broker.tcp, root.username, root.password
     );
-    let Some(server) = mosquitto::Server::start(&settings) else { return };
+    let server = mosquitto::Server::start(&settings);
     let mut remote = server.client("remote");
     remote.subscribe(&["site/#"]);
     remote.expect("site/ready", "ready");

@@ -17,7 +17,7 @@ fn messages() -> [Publish; 4] {
 fn device_cannot_block_a_mosquitto_backend() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
-    let Some(backend) = mosquitto::Subscriber::start(&broker, &root, &["-c", "-t", "chatsync"]) else { return };
+    let backend = mosquitto::Subscriber::start(&broker, &root, &["-c", "-t", "chatsync"]);
     broker.client(&ua, Version::V5, "phone").publish(&messages()[0]);
     broker.client(&ua, Version::V5, "tablet").publish_ok("chatsync", "next", 1);
     assert_eq!(backend.until("next"), [""; 0]);
