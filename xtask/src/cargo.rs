@@ -57,6 +57,14 @@ pub fn is_there(command: &mut Command) -> bool {
     quiet.status().is_ok_and(|status| status.success())
 }
 
+/// Looks for a program on `PATH`, then in the `sbin` directories, as the tests do.
+pub fn locate(program: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH").unwrap_or_default())
+        .chain(["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from))
+        .map(|dir| dir.join(program).with_extension(env::consts::EXE_EXTENSION))
+        .find(|path| path.is_file())
+}
+
 /// What `cargo metadata` says; `args` are added to it.
 pub fn metadata(args: &[&str]) -> anyhow::Result<serde_json::Value> {
     let mut command = cargo(&["metadata", "--format-version", "1"])?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, cargo, execute, is_there, root};
-use crate::{cluster, haproxy};
+use crate::{cluster, haproxy, requirements};
 
 /// What to try.
 #[derive(Debug, clap::Args)]
@@ -82,7 +82,7 @@ fn local(release: bool) -> anyhow::Result<Site> {
     }
     let haproxy = haproxy::is_installed();
     if !haproxy {
-        println!("HAProxy is not installed: the stories about it are left out");
+        println!("HAProxy is not installed: its test is skipped");
     }
     cluster::begin(&broker_binary(release)?, 3, haproxy)?;
     let this = env::current_exe().context("this program cannot be found")?;
@@ -103,6 +103,8 @@ fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
     tests.env("CIQADAMQ_NODES", site.nodes.each_ref().map(|node| node.join(",")).join(" "));
     if let Some((doors, source)) = &site.front {
         tests.env("CIQADAMQ_FRONT", doors.join(",")).env("CIQADAMQ_FRONT_IP", source);
+    } else {
+        tests.args(["--skip", requirements::CROSS_NODE_HAPROXY_TEST]);
     }
     tests.env("CIQADAMQ_TOKEN", &site.token);
     tests.env("CIQADAMQ_KILL", &site.kill).env("CIQADAMQ_START", &site.start);

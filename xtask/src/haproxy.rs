@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
-use crate::cargo::{is_there, root};
+use crate::cargo::{locate, root};
 use crate::process;
 
 /// Where its connections to the nodes come from; what `mqtt.proxy_protocol_from` names.
@@ -17,7 +17,7 @@ pub const PORTS: [u16; 2] = [2883, 9083];
 
 /// Whether it can be started.
 pub fn is_installed() -> bool {
-    is_there(Command::new("haproxy").arg("-v"))
+    locate("haproxy").is_some()
 }
 
 /// Starts it in front of these nodes, unless it runs.
@@ -25,12 +25,12 @@ pub fn start(dir: &Path, nodes: &[Ipv4Addr]) -> anyhow::Result<()> {
     if process::find(dir, &config(dir)).is_some() {
         return Ok(());
     }
-    ensure!(is_installed(), "HAProxy is not installed");
+    let program = locate("haproxy").context("HAProxy is not installed")?;
     let source = root().join("deploy/haproxy/haproxy.cfg");
     let text = fs::read_to_string(&source).with_context(|| source.display().to_string())?;
     fs::create_dir_all(dir)?;
     fs::write(config(dir), rendered(&text, dir, nodes))?;
-    process::start(dir, Command::new("haproxy").arg("-db").arg("-f").arg(config(dir)))
+    process::start(dir, Command::new(program).arg("-db").arg("-f").arg(config(dir)))
 }
 
 /// Ends it, if it runs.

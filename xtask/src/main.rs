@@ -16,9 +16,11 @@ mod lint;
 mod perf;
 mod process;
 mod quick_start;
+mod requirements;
 mod run;
 mod spdx;
 mod test;
+mod tools;
 
 use std::process::ExitCode;
 
@@ -35,7 +37,7 @@ struct Cli {
 enum Task {
     /// Build and start the broker, and say what to do next; data goes to ./data
     Run(run::Args),
-    /// Build everything once and run all tests
+    /// Install the test tools, build everything and run the tests
     Test(test::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),

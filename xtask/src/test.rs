@@ -8,10 +8,17 @@ use anyhow::Context as _;
 
 use crate::cargo::{broker_binary, cargo, execute, is_there, target_directory};
 use crate::perf;
+use crate::requirements::Setup;
+
+/// Ignored tests that check nothing: entry points of child processes, and benchmarks.
+const NOT_CHECKS: [&str; 3] = ["::process_that_", "alone::throughput", "concurrency::throughput"];
 
 /// What to run.
 #[derive(Debug, Default, clap::Args)]
 pub struct Args {
+    /// Run the long checks, one at a time, instead of the other tests
+    #[arg(long)]
+    long: bool,
     /// Only tests whose names contain one of these
     filter: Vec<String>,
 }
@@ -24,6 +31,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 /// Everything is built. From here on the tests leave cargo's lock to others.
 pub struct Built {
     broker: PathBuf,
+    setup: Setup,
     /// what cargo-nextest has to know; `None` where there is none
     nextest: Option<Described>,
 }
@@ -37,44 +45,55 @@ struct Described {
 impl Built {
     /// The broker first, and once: tests in several packages need it. The end-to-end tests find it through `CIQADAMQ_BIN`.
     pub fn new() -> anyhow::Result<Self> {
+        let setup = Setup::prepare()?;
         execute(&mut cargo(&["build", "--workspace", "--bins", "--tests", "--locked"])?)?;
         let has_nextest = is_there(Command::new("cargo-nextest").args(["nextest", "--version"]));
         let nextest = if has_nextest { Some(Described::new()?) } else { None };
-        Ok(Self { broker: broker_binary(false)?, nextest })
+        Ok(Self { broker: broker_binary(false)?, setup, nextest })
     }
 
     /// Runs them; a failure of some does not hide the others.
     pub fn run(&self, args: &Args) -> anyhow::Result<()> {
-        let mut tests = match &self.nextest {
-            Some(described) => {
-                // They wait for brokers most of the time, and for time to pass.
-                let threads = 2 * std::thread::available_parallelism()?.get();
-                let mut tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
-                tests.arg("--cargo-metadata").arg(&described.packages);
-                tests.arg("--binaries-metadata").arg(&described.binaries);
-                tests.args(&args.filter);
-                tests
-            }
-            None => {
-                eprintln!("cargo-nextest is not installed: running cargo test");
-                let mut tests =
-                    cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--bins", "--lib", "--tests"])?;
-                if !args.filter.is_empty() {
-                    tests.arg("--").args(&args.filter);
-                }
-                tests
-            }
-        };
-        let tested = execute(tests.env("CIQADAMQ_BIN", &self.broker));
-        if !args.filter.is_empty() {
-            return tested;
+        let mut tested = execute(&mut self.runner(args)?);
+        if args.filter.is_empty() && !args.long {
+            tested = tested.and(self.run_perf_and_doc_tests());
         }
+        self.setup.report();
+        tested
+    }
+
+    fn runner(&self, args: &Args) -> anyhow::Result<Command> {
+        let mut tests;
+        if let Some(described) = &self.nextest {
+            // Most tests spend their time waiting for brokers. Some long checks measure speed and need an idle machine.
+            let threads = if args.long { 1 } else { 2 * std::thread::available_parallelism()?.get() };
+            tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
+            tests.arg("--cargo-metadata").arg(&described.packages);
+            tests.arg("--binaries-metadata").arg(&described.binaries).arg("--");
+        } else {
+            eprintln!("cargo-nextest is not installed: running cargo test");
+            tests = cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--bins", "--lib", "--tests", "--"])?;
+            tests.args(args.long.then_some("--test-threads=1"));
+        }
+        // Both runners accept these arguments after `--`.
+        let skip = |name| ["--skip", name];
+        tests.args(&args.filter).args(self.setup.skipped().flat_map(skip));
+        if args.long {
+            tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
+        }
+        tests.env("CIQADAMQ_BIN", &self.broker).envs(self.setup.env.iter().cloned());
+        // Tests run in parallel here, so they cannot share an external cluster.
+        tests.env_remove("CIQADAMQ_NODES");
+        Ok(tests)
+    }
+
+    fn run_perf_and_doc_tests(&self) -> anyhow::Result<()> {
         // The load generator is a workspace of its own; its tests measure the same broker.
         let mut measured = cargo(&["test", "--locked"])?;
         let measured = execute(measured.args(perf::package()?).env("CIQADAMQ_BIN", &self.broker));
         // nextest does not know documentation tests.
         let documented = execute(&mut cargo(&["test", "--workspace", "--locked", "--doc"])?);
-        tested.and(measured).and(documented)
+        measured.and(documented)
     }
 }
 

@@ -1,0 +1,133 @@
+//! The programs and privileges that some tests need.
+//!
+//! These tests fail if their requirement is missing. `cargo xtask test` probes each requirement first and tells the
+//! test runner to skip the tests that cannot run.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context as _, ensure};
+
+use crate::cargo::{is_there, locate, target_directory};
+use crate::tools::{self, Tool};
+
+/// The `cross_node` test that cannot run without HAProxy.
+pub const CROSS_NODE_HAPROXY_TEST: &str = "nodes::behind_haproxy_";
+
+/// Each requirement with the tests that need it, as substrings of their names.
+const REQUIREMENTS: &[(Requirement, &[&str])] = &[
+    (Requirement::Tool(tools::PAHO), &["clients::paho_"]),
+    (Requirement::Tool(tools::MQTT_JS), &["clients::mqtt_js_"]),
+    (Requirement::Tool(tools::OPENBAO), &["openbao::"]),
+    (Requirement::Programs(&["mosquitto"]), &["bridge::mosquitto_"]),
+    (
+        Requirement::Programs(&["mosquitto_sub", "mosquitto_pub"]),
+        &["clients::mosquitto_", "flow_control::burst_reaches_", "device_cannot_block_a_mosquitto_backend"],
+    ),
+    (Requirement::Programs(&["mosquitto_sub", "mosquitto_pub", "curl"]), &["clients::the_next_lines_of_the_readme_"]),
+    (
+        Requirement::Programs(&["haproxy"]),
+        &["haproxy::a_node_", "haproxy::clients_", "haproxy::haproxy_", CROSS_NODE_HAPROXY_TEST],
+    ),
+    (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
+    (
+        Requirement::Probe(mount),
+        &[
+            "disk::a_",
+            "faults::the_reserve_is_used_to_its_end_",
+            "faults::a_checkpoint_that_might_fill_the_disk_is_put_off_until_there_is_less_to_write",
+        ],
+    ),
+    (
+        Requirement::Probe(packet_filter),
+        &[
+            "failover::a_node_that_is_cut_off_",
+            "membership::nodes_that_were_cut_from_each_other_",
+            "publisher_moves::a_qos_2_message_sent_again_on_another_node_after_a_crash_reaches_those_",
+            "retained::nodes_that_were_cut_off_from_each_other_have_the_newest_of_both",
+            "retained::what_a_node_alone_had_retained_before_it_ended_is_everywhere_when_it_is_back",
+        ],
+    ),
+    (
+        Requirement::Probe(procfs),
+        &[
+            "shares::what_is_too_large_for_a_member_leaves_nothing",
+            "wills::a_client_that_comes_and_goes_leaves_nothing_",
+        ],
+    ),
+];
+
+enum Requirement {
+    Tool(Tool),
+    Programs(&'static [&'static str]),
+    Probe(fn() -> anyhow::Result<()>),
+}
+
+/// The result of probing all requirements.
+#[derive(Debug, Default)]
+pub struct Setup {
+    /// Environment variables that tell the tests where the tools are.
+    pub env: Vec<(&'static str, PathBuf)>,
+    missing: Vec<(anyhow::Error, &'static [&'static str])>,
+}
+
+impl Setup {
+    /// Installs the tools and probes the rest. With `CIQADAMQ_REQUIRE_CLIENTS=1`, a missing requirement is an error.
+    pub fn prepare() -> anyhow::Result<Self> {
+        let mut setup = Self::default();
+        for (requirement, tests) in REQUIREMENTS {
+            let result = match requirement {
+                Requirement::Tool(tool) => tool.provide().map(|path| setup.env.push((tool.variable, path))),
+                Requirement::Programs(names) => names.iter().try_for_each(|name| program(name).map(drop)),
+                Requirement::Probe(probe) => probe(),
+            };
+            if let Err(reason) = result {
+                setup.missing.push((reason, tests));
+            }
+        }
+        if env::var("CIQADAMQ_REQUIRE_CLIENTS").is_ok_and(|value| value == "1") {
+            let reasons: Vec<_> = setup.missing.iter().map(|(reason, _)| format!("{reason:#}")).collect();
+            ensure!(reasons.is_empty(), "CIQADAMQ_REQUIRE_CLIENTS=1 forbids skipping tests: {}", reasons.join("; "));
+        }
+        Ok(setup)
+    }
+
+    /// Substrings of the names of the tests that cannot run.
+    pub fn skipped(&self) -> impl Iterator<Item = &'static str> {
+        self.missing.iter().flat_map(|(_, tests)| tests.iter().copied())
+    }
+
+    /// Prints which tests were skipped, and why.
+    pub fn report(&self) {
+        for (reason, tests) in &self.missing {
+            eprintln!("{reason:#}; skipped the tests that match:\n    {}", tests.join("\n    "));
+        }
+    }
+}
+
+fn program(name: &str) -> anyhow::Result<Command> {
+    locate(name).map(Command::new).with_context(|| format!("`{name}` is not installed"))
+}
+
+/// Tries a mount, because root in a container often lacks the right.
+fn mount() -> anyhow::Result<()> {
+    let dir = target_directory()?.join("xtask/mount-probe");
+    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let mounted = is_there(program("mount")?.args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"]).arg(&dir));
+    ensure!(mounted, "cannot mount a tmpfs (needs root on Linux)");
+    ensure!(is_there(program("umount")?.arg(&dir)), "cannot unmount {}", dir.display());
+    Ok(())
+}
+
+/// Listing the rules needs the same capability as changing them.
+fn packet_filter() -> anyhow::Result<()> {
+    let allowed = is_there(program("iptables")?.args(["-w", "10", "-S", "OUTPUT"]));
+    ensure!(allowed, "cannot use iptables (needs root on Linux)");
+    Ok(())
+}
+
+fn procfs() -> anyhow::Result<()> {
+    ensure!(Path::new("/proc/self/status").exists(), "cannot read memory usage from /proc (needs Linux)");
+    Ok(())
+}
