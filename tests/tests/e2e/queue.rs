@@ -108,6 +108,6 @@ fn what_is_sent_during_the_return_comes_after_what_waited() {
 fn a_client_that_is_back_and_reads_nothing_for_ten_seconds_keeps_the_order() {
     let got = come_back(false, Duration::from_secs(10));
     in_order(&got);
-    // What is on its way (20) and what waits (1,000) is what it gets.
-    assert!((1_000..=1_020).contains(&got.len()), "{}", got.len());
+    // The queue of an online session is limited by bytes, not by its length.
+    assert_eq!(got.len(), 1_600);
 }
