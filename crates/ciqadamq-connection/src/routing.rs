@@ -6,7 +6,7 @@ use ciqadamq_core::excerpt;
 use ciqadamq_session_store::engine::codec::encode_message;
 use ciqadamq_session_store::{Commit, Notes, Recipient, Refusal};
 use rmqtt::types::{ForwardedRecipients, MsgID, QoS, Reason, Retain, SubRelations, SubscriptionOptions};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::broker::Broker;
 use crate::message::{Delivery, Message};
@@ -98,7 +98,14 @@ impl Broker {
         match self.scx.extends.router().await.matches(from.id.clone(), &publish.topic).await {
             Ok(mut nodes) => nodes.remove(&self.scx.node.id()).unwrap_or_default(),
             Err(error) => {
-                debug!(%error, "message cannot be routed");
+                if let Some(suppressed) = self.log.spend() {
+                    warn!(
+                        topic = excerpt(&publish.topic),
+                        error = excerpt(&error.to_string()),
+                        suppressed,
+                        "message cannot be routed"
+                    );
+                }
                 SubRelations::new()
             }
         }

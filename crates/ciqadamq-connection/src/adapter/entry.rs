@@ -121,7 +121,10 @@ impl Entry for SessionEntry {
 
     fn session(&self) -> Option<EngineSession> {
         Some(self.find()?.with(|state| {
-            mirror::resize(&state.engine, state.queue.counts());
+            // Automatic subscription asks for the session at every CONNECT, and does not read the lengths.
+            if state.subscribing == 0 {
+                mirror::resize(&state.engine, state.queue.counts());
+            }
             state.engine.clone()
         }))
     }

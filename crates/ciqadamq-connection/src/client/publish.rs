@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ciqadamq_core::MALFORMED;
-use ciqadamq_protocol::code;
+use ciqadamq_protocol::{Violation, code};
 use ciqadamq_session_store::engine::codec::{fingerprint, is_same};
 use ciqadamq_session_store::engine::defer_commit;
 use ciqadamq_session_store::{Commit, Inbound, Notes, Reached, Refusal};
@@ -72,11 +72,18 @@ impl Client {
             return Err(Refused { code, reason, disconnect: verdict.disconnect });
         }
         let is_trusted = self.broker.allows_control_characters(self.is_superuser, self.principal.as_deref());
-        validate(publish, is_trusted).map_err(|violation| {
+        let refuse = |violation: Violation, disconnect: bool| {
             self.broker.report_violation(&self.engine.id, &violation);
-            // A client resends its message first after each reconnect. Closing again would lock it out.
-            Refused { code: violation.code, reason: violation.reason.into(), disconnect: !publish.dup }
-        })
+            Refused { code: violation.code, reason: violation.reason.into(), disconnect }
+        };
+        // A client resends its message first after each reconnect. Closing again would lock it out.
+        validate(publish, is_trusted).map_err(|violation| refuse(violation, !publish.dup))?;
+        // MQTT allows such a topic, but neither rmqtt's router nor the rules of rmqtt-acl can match it.
+        if publish.target_clientid.is_none() && publish.topic.contains("/$") {
+            let reason = "only the first level of a topic may start with $";
+            return Err(refuse(Violation { code: code::TOPIC_NAME_INVALID, reason }, publish.retain && !self.is_v5));
+        }
+        Ok(())
     }
 
     /// Routes and stores a message, and submits its delivery and acknowledgement.
