@@ -142,9 +142,8 @@ impl Database {
     }
 
     /// Makes durable what was written.
-    pub(crate) fn sync(&self) -> Result<(), WriteError> {
-        self.db.flush()?;
-        self.disk.sync().map_err(|e| WriteError { reason: format!("fsync: {e}"), refused: false })
+    pub(crate) fn sync(&mut self) -> Result<(), WriteError> {
+        self.disk.sync(&self.db)
     }
 
     /// An empty tree for the users of the next generation.

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use ciqadamq_core::Revision;
 
+use crate::blobs::Blobs;
+use crate::database::WriteError;
+
 /// Free bytes that must be left before a commit is tried. A commit of the largest batch writes far less; what counts
 /// is that sled never meets a full disk in the middle of one, because it cannot recover from that without a restart.
 pub(crate) const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
@@ -47,6 +50,7 @@ fn warn_if_others_can_read(_path: &Path) {}
 pub(crate) struct Disk {
     path: PathBuf,
     data: File,
+    blobs: Blobs,
     watermark: File,
 }
 
@@ -66,7 +70,7 @@ impl Disk {
             let text = "`last-revision` is damaged, so nobody knows whether acknowledged changes are missing";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        Ok((Self { path: path.to_owned(), data, watermark }, last))
+        Ok((Self { path: path.to_owned(), data, blobs: Blobs::of(path), watermark }, last))
     }
 
     /// Whether a watermark file exists, without making one.
@@ -74,12 +78,13 @@ impl Disk {
         path.join(WATERMARK).exists()
     }
 
-    /// Makes the files and the directories that name them durable. Once, when the store is opened: afterwards no file
-    /// is added that must survive.
+    /// Makes the files and the directories that name them durable. Called once, when the store is opened.
     pub(crate) fn sync_everything(&mut self, last: Revision) -> io::Result<()> {
+        self.blobs.sync_new()?;
+        self.data.sync_all()?;
+        // The watermark must never be ahead of the durable data.
         self.acknowledge(last)?;
         self.watermark.sync_all()?;
-        self.data.sync_all()?;
         if cfg!(unix) {
             File::open(self.path.join("conf"))?.sync_all()?;
             File::open(&self.path)?.sync_all()?;
@@ -92,12 +97,17 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes what sled has written durable.
+    /// Flushes sled and makes its writes durable, blob files included.
     ///
     /// On Linux sled's flush ends in `sync_file_range`, which neither commits the file's new size nor empties the
     /// drive's cache, so a power cut can take away what was "flushed". Elsewhere sled itself calls fsync.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        if cfg!(target_os = "linux") { self.data.sync_data() } else { Ok(()) }
+    pub(crate) fn sync(&mut self, db: &sled::Db) -> Result<(), WriteError> {
+        let failed = |error| WriteError { reason: format!("fsync: {error}"), refused: false };
+        // Blobs go first, because the flush writes the pointers to them.
+        self.blobs.sync_new().map_err(failed)?;
+        db.flush()?;
+        self.blobs.sync_after_flush().map_err(failed)?;
+        if cfg!(target_os = "linux") { self.data.sync_data().map_err(failed) } else { Ok(()) }
     }
 
     /// Notes that changes up to `last` are durable. Not synced: a note that is too old does no harm.

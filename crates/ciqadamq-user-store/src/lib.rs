@@ -23,11 +23,12 @@
 //! | `state_machine.rs` | commands and snapshots into records |
 //! | `records.rs` | what readers see |
 //! | `snapshot.rs` | all records as of one revision |
-//! | `database.rs`, `disk.rs` | sled, opened with all its checks; directory, fsync, free space |
+//! | `database.rs`, `disk.rs`, `blobs.rs` | sled, opened with all its checks; directory, fsync, free space |
 //! | `codec.rs` | bytes on disk |
 //! | `raft/` | the replicated log, on openraft |
 //! | `plugin.rs` | the entry in rmqtt's list of plugins |
 
+mod blobs;
 mod codec;
 mod config;
 mod database;

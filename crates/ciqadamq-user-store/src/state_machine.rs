@@ -211,8 +211,8 @@ impl StateMachine {
     }
 
     /// Everything to the disk, before the end.
-    pub(crate) fn close(self) {
-        if let State::Open(database) = &self.database
+    pub(crate) fn close(mut self) {
+        if let State::Open(database) = &mut self.database
             && let Err(WriteError { reason, .. }) = database.sync()
         {
             tracing::error!(%reason, "user store not flushed; acknowledged changes are on disk all the same");

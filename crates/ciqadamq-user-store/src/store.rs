@@ -18,8 +18,7 @@ use crate::state_machine::StateMachine;
 use crate::writer::{Job, Observers, Tally, Writer, count};
 use crate::{OpenError, Snapshot, StoreConfig, disk};
 
-/// Longest password hash stored, in bytes; a PHC string of argon2 has about 100. Small records keep every page of the
-/// database inside its log, where it is synced; sled puts huge pages into files that it does not sync.
+/// Longest password hash stored, in bytes; a PHC string of argon2 has about 100.
 const PASSWORD_HASH_BYTES_MAX: usize = 1024;
 
 const CLOSED: &str = "the user store is closed; the broker is going down";

@@ -9,9 +9,11 @@
 //! | default | `purged` | the last entry that was dropped because a snapshot has it |
 //! | `log` | index, 8 bytes big endian | the entry |
 //!
-//! Every commit is one sled transaction in effect: a batch per tree, one flush, one fsync, and the number of commits is
+//! Every commit is one sled transaction over both trees, one flush and one fsync, and the number of commits is
 //! noted in a file beside it. A log that knows of fewer commits than the note has lost some: it is refused, because a
 //! node that forgets its votes or entries must not count as the member it was.
+//!
+//! An entry is purged only after the users on disk include it.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -25,7 +27,9 @@ use openraft::{
     StorageIOError, Vote,
 };
 use parking_lot::Mutex;
+use sled::transaction::{TransactionError, Transactional};
 use sled::{Batch, Db, Tree};
+use tokio::sync::watch;
 
 use super::types::{Entry, Incarnation, Types, decode, encode};
 use super::wire;
@@ -50,6 +54,8 @@ struct Inner {
     incarnation: Incarnation,
     db: Db,
     log: Tree,
+    /// The last entry that is durable in the state machine.
+    applied: watch::Receiver<Option<LogId<NodeId>>>,
     /// taken for each write
     writer: Mutex<Writer>,
 }
@@ -80,7 +86,7 @@ impl Drop for Inner {
 
 impl LogStore {
     /// Opens the log in this directory, or makes it.
-    pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
+    pub(crate) fn open(path: &Path, applied: watch::Receiver<Option<LogId<NodeId>>>) -> Result<Self, OpenError> {
         let directory = |source| OpenError::Directory { path: path.to_owned(), source };
         let corrupt = |reason: String| OpenError::Corrupt { path: path.to_owned(), reason };
         let disk_error = |e: &dyn std::fmt::Display| OpenError::Disk { path: path.to_owned(), reason: e.to_string() };
@@ -137,7 +143,7 @@ impl LogStore {
         };
         let writer = Mutex::new(Writer { disk, writes, purged, last, broken: None });
         let incarnation = Incarnation(incarnation);
-        Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), incarnation, db, log, writer }) })
+        Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), incarnation, db, log, applied, writer }) })
     }
 
     /// Which data directory this is.
@@ -153,6 +159,31 @@ impl LogStore {
     /// The last entry that was dropped.
     pub(crate) fn purged(&self) -> Option<LogId<NodeId>> {
         self.inner.writer.lock().purged
+    }
+
+    /// Whether entries were purged that the state machine lacks.
+    pub(crate) fn begins_after_applied(&self) -> bool {
+        self.purged() > self.applied()
+    }
+
+    /// Completes a purge that a crash prevented or interrupted. Blocks.
+    ///
+    /// openraft's own check at startup misses a gap at the front of the log, and a log that ends before the snapshot with
+    /// uncommitted entries of a later term.
+    pub(crate) fn finish_purge(&self) -> Result<(), String> {
+        let Some(applied) = self.applied().filter(|applied| Some(*applied) > self.purged()) else { return Ok(()) };
+        let has = |index: u64| self.inner.log.contains_key(index.to_be_bytes()).map_err(|e| e.to_string());
+        if has(self.purged().map_or(0, |purged| purged.index + 1))? && has(applied.index)? {
+            return Ok(());
+        }
+        if self.last().is_some_and(|last| last.index > applied.index) && !has(applied.index + 1)? {
+            return Err(format!("it is damaged: entry {} is missing", applied.index + 1));
+        }
+        self.drop_until(&applied)
+    }
+
+    fn applied(&self) -> Option<LogId<NodeId>> {
+        *self.inner.applied.borrow()
     }
 
     /// The last vote.
@@ -219,10 +250,9 @@ impl LogStore {
         for key in self.inner.log.range(..=to.index.to_be_bytes()).keys() {
             batch.remove(key.map_err(|e| e.to_string())?);
         }
-        // If only the first of the two batches gets to the disk, entries are left over that nobody asks for.
         self.write(default, Some(batch), |writer| {
             writer.purged = Some(*to);
-            writer.last = writer.last.max(Some(*to));
+            writer.last = writer.last.filter(|last| last.index > to.index).or(Some(*to));
         })
     }
 
@@ -244,17 +274,17 @@ impl LogStore {
         }
         let writes = writer.writes + 1;
         default.insert("writes", &writes.to_be_bytes());
-        let written = (|| {
-            // The entries first: a count without them would be a lie, they without it are only more than was promised.
-            if let Some(batch) = log {
-                self.inner.log.apply_batch(batch)?;
+        let staged = (&*self.inner.db, &self.inner.log).transaction(|(default_tree, log_tree)| {
+            if let Some(batch) = &log {
+                log_tree.apply_batch(batch)?;
             }
-            self.inner.db.apply_batch(default)?;
-            self.inner.db.flush()?;
-            writer.disk.sync().map_err(sled::Error::Io)
-        })();
-        if let Err(error) = written {
-            let WriteError { reason, refused } = error.into();
+            Ok(default_tree.apply_batch(&default)?)
+        });
+        let written = match staged {
+            Ok(()) => writer.disk.sync(&self.inner.db),
+            Err(TransactionError::Abort(error) | TransactionError::Storage(error)) => Err(error.into()),
+        };
+        if let Err(WriteError { reason, refused }) = written {
             let remedy = if refused { "free some space" } else { "check the disk, then restart the broker" };
             let reason = format!("the replicated log cannot be written ({reason}); {remedy}");
             tracing::error!(path = %self.inner.path.display(), %reason, "replicated log takes no writes");
@@ -344,7 +374,14 @@ impl RaftLogStorage<Types> for LogStore {
         self.blocking(ErrorVerb::Delete, move |this| this.cut(&log_id)).await
     }
 
+    /// Skips a purge that is ahead of the state machine.
+    ///
+    /// openraft requests one as soon as it begins to install a snapshot. The state machine repeats it when the snapshot is
+    /// durable, and openraft writes nothing else to the log in between.
     async fn purge(&mut self, log_id: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
+        if Some(log_id) > self.applied() {
+            return Ok(());
+        }
         self.blocking(ErrorVerb::Delete, move |this| this.drop_until(&log_id)).await
     }
 }

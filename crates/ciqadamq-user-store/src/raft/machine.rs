@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ciqadamq_core::NodeId;
-use openraft::storage::RaftStateMachine;
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{
     AnyError, EntryPayload, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
     StorageError, StorageIOError, StoredMembership,
@@ -17,6 +17,7 @@ use openraft::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
+use super::log::LogStore;
 use super::snapshot;
 use super::types::{Applied, BatchId, Entry, Member, Outcome, Reign, Types};
 use crate::UserStore;
@@ -33,9 +34,9 @@ pub(crate) struct Progress {
 
 /// The last snapshot.
 #[derive(Clone)]
-struct Kept {
-    meta: SnapshotMeta<NodeId, Member>,
-    bytes: Arc<Vec<u8>>,
+pub(crate) struct Kept {
+    pub(crate) meta: SnapshotMeta<NodeId, Member>,
+    pub(crate) bytes: Arc<Vec<u8>>,
 }
 
 impl Progress {
@@ -77,6 +78,29 @@ impl Progress {
         self.waiting.lock().remove(id);
     }
 
+    /// The last snapshot that was built or installed.
+    pub(crate) fn snapshot(&self) -> Option<Kept> {
+        self.current.read().clone()
+    }
+
+    /// Replaces all users with those of a snapshot, atomically and durably.
+    pub(crate) async fn install(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
+        let state = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        let (revision, records) = snapshot::decode(bytes.clone())?;
+        self.store.install_agreed(revision, records, state.encode()?).await.map_err(|e| e.to_string())?;
+        *self.current.write() = Some(Kept { meta: meta.clone(), bytes: Arc::new(bytes) });
+        self.jumps.fetch_add(1, Ordering::AcqRel);
+        self.applied.send_replace(meta.last_log_id);
+        Ok(())
+    }
+
+    /// Stores the first state of a new history.
+    pub(crate) async fn begin(&self, state: Applied) -> Result<(), String> {
+        self.store.apply_agreed(Vec::new(), state.encode()?).await?;
+        self.applied.send_replace(state.last);
+        Ok(())
+    }
+
     /// How often entries were skipped.
     pub(crate) fn jumps(&self) -> u64 {
         self.jumps.load(Ordering::Acquire)
@@ -86,11 +110,12 @@ impl Progress {
 /// The state machine as openraft wants it.
 pub(crate) struct Machine {
     progress: Arc<Progress>,
+    log: LogStore,
 }
 
 impl Machine {
-    pub(crate) fn new(progress: Arc<Progress>) -> Self {
-        Self { progress }
+    pub(crate) fn new(progress: Arc<Progress>, log: LogStore) -> Self {
+        Self { progress, log }
     }
 }
 
@@ -195,22 +220,15 @@ impl RaftStateMachine<Types> for Machine {
         meta: &SnapshotMeta<NodeId, Member>,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError<NodeId>> {
-        let bytes = snapshot.into_inner();
-        let state = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
-        let (revision, records) = snapshot::decode(bytes.clone()).map_err(unwritable)?;
-        self.progress
-            .store
-            .install_agreed(revision, records, state.encode().map_err(unwritable)?)
-            .await
-            .map_err(unwritable)?;
-        *self.progress.current.write() = Some(Kept { meta: meta.clone(), bytes: Arc::new(bytes) });
-        self.progress.jumps.fetch_add(1, Ordering::AcqRel);
-        self.progress.applied.send_replace(meta.last_log_id);
-        Ok(())
+        self.progress.install(meta, snapshot.into_inner()).await.map_err(unwritable)?;
+        match meta.last_log_id {
+            Some(last) => self.log.purge(last).await,
+            None => Ok(()),
+        }
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<NodeId>> {
-        let kept = self.progress.current.read().clone();
+        let kept = self.progress.snapshot();
         Ok(kept.map(|kept| Snapshot { meta: kept.meta, snapshot: Box::new(Cursor::new(kept.bytes.to_vec())) }))
     }
 }

@@ -24,6 +24,7 @@
 //! | `machine.rs`, `snapshot.rs` | entries into the user store; all users as bytes |
 //! | `network.rs`, `service.rs` | calls out, calls in |
 //! | `node.rs` | the raft of this node: started, watched, started again |
+//! | `repair.rs` | fetches a snapshot when the log was purged too early |
 //! | `formation.rs` | how a cluster begins, and how a node learns that it has caught up |
 //! | `proposer.rs`, `proposed.rs` | from a change to its outcome; what a leader was asked to put into the log |
 //! | `members.rs` | nodes taken in and out |
@@ -39,6 +40,7 @@ mod network;
 mod node;
 mod proposed;
 mod proposer;
+mod repair;
 mod service;
 mod snapshot;
 mod types;

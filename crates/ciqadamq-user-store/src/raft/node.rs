@@ -19,6 +19,7 @@ use super::machine::{Machine, Progress};
 use super::network::Network;
 use super::proposed::Proposed;
 use super::proposer::VISIBLE_WAIT;
+use super::repair;
 use super::types::{Applied, Entry, Incarnation, Member, Metrics, Raft, Reign};
 use crate::{OpenError, UserStore};
 
@@ -28,9 +29,9 @@ const LOG_DIRECTORY: &str = "raft";
 const SNAPSHOT_EVERY: u64 = 5000;
 /// Entries sent at once; with the bound on a batch this stays below the bound on a call.
 const PAYLOAD_ENTRIES: u64 = 32;
-const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
+pub(super) const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 /// Time to send a piece of a snapshot, and to install it after the last.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a raft that broke off is started again.
 const RESTART_EVERY: Duration = Duration::from_secs(1);
 /// How often this process notes that it runs, and after what pause it may have been given up: as long as others wait for it to show a
@@ -129,9 +130,9 @@ impl Node {
         health: Arc<Health>,
     ) -> Result<Arc<Self>, StartError> {
         let path = store.config().path.join(LOG_DIRECTORY);
-        let log = LogStore::open(&path)?;
         let corrupt = |reason: String| OpenError::Corrupt { path: store.config().path.clone(), reason };
         let progress = Progress::new(store.clone()).map_err(corrupt)?;
+        let log = LogStore::open(&path, progress.applied())?;
         let network = Network { peers, me: (config.node, log.incarnation()) };
         let reign = log.vote().map_err(corrupt)?.map(|vote| Reign::by(&vote));
         health.set(CONDITION, Condition::Unmet("not caught up yet".into()));
@@ -153,8 +154,18 @@ impl Node {
             watch: RwLock::new(None),
         });
         node.prepare(&log).await?;
-        node.run(log).await.map_err(StartError::Raft)?;
-        let watch = tokio::spawn(node.clone().watch());
+        let watch = if log.begins_after_applied() {
+            *node.problem.write() = Some(repair::WAITING.into());
+            drop(log);
+            let node = node.clone();
+            tokio::spawn(async move {
+                node.restart().await;
+                node.watch().await;
+            })
+        } else {
+            node.run(log).await.map_err(StartError::Raft)?;
+            tokio::spawn(node.clone().watch())
+        };
         *node.watch.write() = Some(watch);
         Ok(node)
     }
@@ -282,7 +293,7 @@ impl Node {
         if state.last.is_some_and(|last| last.index > 0) && vote.is_none() {
             return Err(corrupt("its replicated log is missing".into()).into());
         }
-        if log.purged() > state.last {
+        if log.begins_after_applied() && !(vote.is_some() && self.can_repair(log, &state)) {
             return Err(corrupt("its replicated log begins after what was applied".into()).into());
         }
         let rest = log.entries_after(state.last.map(|last| last.index)).map_err(corrupt)?;
@@ -325,13 +336,19 @@ impl Node {
         }
     }
 
+    /// Whether an interrupted snapshot install explains a log that begins too late. Only a member with peers receives
+    /// snapshots, and the purge empties its log.
+    fn can_repair(&self, log: &LogStore, state: &Applied) -> bool {
+        let is_new = state.last.is_none() && self.store.last_applied().0 == 0;
+        let has_peers = state.membership.nodes().any(|(_, member)| member.incarnation != self.incarnation());
+        self.config.nodes.len() > 1 && (is_new || has_peers) && log.last() == log.purged()
+    }
+
     /// Begins the history here: this node is the only member, and what users there are count as a snapshot.
     async fn found_alone(&self) -> Result<(), StartError> {
         let origin = LogId::new(CommittedLeaderId::new(0, 0), 0);
         let membership = StoredMembership::new(Some(origin), self.only_me());
-        let state = Applied { last: Some(origin), membership }.encode().map_err(StartError::Raft)?;
-        let written = self.store.apply_agreed(Vec::new(), state).await;
-        written.map(drop).map_err(StartError::Raft)
+        self.progress.begin(Applied { last: Some(origin), membership }).await.map_err(StartError::Raft)
     }
 
     /// Continues the history as its only member, under this node's number. Only where there is no other member that
@@ -356,6 +373,8 @@ impl Node {
     }
 
     async fn run(&self, log: LogStore) -> Result<(), String> {
+        repair::fill_gap(self, &log).await?;
+        log.finish_purge()?;
         let timing = self.config.timing;
         let millis = |duration: Duration| duration.as_millis() as u64;
         let config = openraft::Config {
@@ -372,7 +391,7 @@ impl Node {
             ..openraft::Config::default()
         };
         let config = Arc::new(config.validate().map_err(|e| e.to_string())?);
-        let machine = Machine::new(self.progress.clone());
+        let machine = Machine::new(self.progress.clone(), log.clone());
         let raft = Raft::new(self.id(), config, self.network.clone(), log.clone(), machine).await;
         let raft = raft.map_err(|e| e.to_string())?;
         let only_voter = raft.metrics().borrow().membership_config.voter_ids().eq([self.id()]);
@@ -406,19 +425,24 @@ impl Node {
             if is_lost {
                 return;
             }
-            loop {
-                tokio::time::sleep(RESTART_EVERY).await;
-                let started = match LogStore::open(&self.path) {
-                    Ok(log) => self.run(log).await,
-                    Err(error) => Err(error.to_string()),
-                };
-                match started {
-                    Ok(()) => break,
-                    Err(reason) => *self.problem.write() = Some(reason),
-                }
-            }
-            tracing::info!("the replicated log of users runs again");
+            self.restart().await;
         }
+    }
+
+    /// Reopens the log and starts the raft, retrying until that succeeds.
+    async fn restart(&self) {
+        loop {
+            tokio::time::sleep(RESTART_EVERY).await;
+            let started = match LogStore::open(&self.path, self.progress.applied()) {
+                Ok(log) => self.run(log).await,
+                Err(error) => Err(error.to_string()),
+            };
+            match started {
+                Ok(()) => break,
+                Err(reason) => *self.problem.write() = Some(reason),
+            }
+        }
+        tracing::info!("the replicated log of users runs again");
     }
 }
 

@@ -8,7 +8,6 @@ use ciqadamq_core::{InternalService, Reachability, ServiceError};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InstallSnapshotError};
 
 use super::formation::not_a_member;
-use super::members;
 use super::node::{Node, is_leader};
 use super::proposer::VISIBLE_WAIT;
 use super::types::{
@@ -16,6 +15,7 @@ use super::types::{
     decode, encode_reply,
 };
 use super::wire::Taken;
+use super::{members, repair};
 
 /// How long a node that is back is called.
 const CALL_BACK: Duration = Duration::from_millis(500);
@@ -59,6 +59,9 @@ impl InternalService for UsersService {
                     },
                     Err(RaftError::Fatal(error)) => return Err(broken(error)),
                 })
+            }
+            Call::FetchSnapshot { covering, offset } => {
+                Reply::FetchSnapshot(repair::serve(node, from, covering.into(), offset).await)
             }
             Call::Hello => Reply::Hello(hello(node)),
             Call::Announce => {

@@ -135,6 +135,11 @@ pub(crate) enum Call {
     RemoveMember(NodeId),
     /// you are no member any more
     Removed,
+    /// Requests one chunk of a snapshot that includes the entry `covering`.
+    FetchSnapshot {
+        covering: wire::Position,
+        offset: u64,
+    },
 }
 
 /// The answers, in the order of the calls.
@@ -151,6 +156,7 @@ pub(crate) enum Reply {
     Reached(Reached),
     ReadIndex(Result<u64, ReadIndexError>),
     Members(Result<(), ChangeError>),
+    FetchSnapshot(Result<wire::Piece, String>),
 }
 
 /// What a node says of itself.

@@ -3,6 +3,7 @@
 
 mod alone;
 mod faults;
+mod interrupted;
 mod log;
 mod members;
 mod plugin;

@@ -1,0 +1,91 @@
+//! Repairs a member whose log was purged for a snapshot that it never installed. Earlier versions left this state after a
+//! crash.
+//!
+//! Resetting the log would be unsafe: the member would forget entries that it acknowledged, and could elect a leader that
+//! lacks them. Instead it fetches a snapshot that covers the purged entries. Its raft starts only afterwards, so until then
+//! it neither votes nor serves logins. Any member's snapshot will do, because snapshots hold only committed entries.
+
+use std::time::Duration;
+
+use ciqadamq_core::NodeId;
+use openraft::raft::InstallSnapshotRequest;
+use openraft::{LogId, SnapshotMeta, Vote};
+
+use super::log::LogStore;
+use super::node::{Node, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_TIMEOUT};
+use super::types::{Call, Incarnation, Member, Reply, Types};
+use super::wire::Piece;
+
+/// Why the node is not ready.
+pub(super) const WAITING: &str = "a snapshot install was interrupted; waiting for a snapshot from another member";
+
+/// Time limit for one whole download.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Installs a peer's snapshot if the log begins after the last applied entry. Tries each configured node once.
+pub(super) async fn fill_gap(node: &Node, log: &LogStore) -> Result<(), String> {
+    let Some(purged) = log.purged().filter(|_| log.begins_after_applied()) else { return Ok(()) };
+    let mut problem = WAITING.to_owned();
+    for &peer in node.config.nodes.keys().filter(|peer| **peer != node.id()) {
+        let downloaded = tokio::time::timeout(DOWNLOAD_TIMEOUT, download(node, peer, purged)).await;
+        match downloaded.unwrap_or_else(|_| Err("the download timed out".into())) {
+            Ok((meta, bytes)) => {
+                // Raft requires a vote at least as new as the last entry.
+                let author = meta.last_log_id.unwrap_or(purged).leader_id;
+                if log.vote()?.is_none_or(|vote| vote.leader_id < author) {
+                    log.save_vote_blocking(&Vote::new(author.term, author.node_id))?;
+                }
+                tracing::warn!(peer, "repairing an interrupted snapshot install");
+                return node.progress.install(&meta, bytes).await;
+            }
+            Err(reason) => problem += &format!("; node {peer}: {reason}"),
+        }
+    }
+    Err(problem)
+}
+
+/// Returns the chunk at `offset` of a snapshot that includes the entry `covering`.
+pub(super) async fn serve(
+    node: &Node,
+    from: (NodeId, Incarnation),
+    covering: LogId<NodeId>,
+    offset: u64,
+) -> Result<Piece, String> {
+    let raft = node.raft()?;
+    if node.member(from.0).is_none_or(|member| member.incarnation != from.1) {
+        return Err(format!("node {} is not a member with this data directory", from.0));
+    }
+    let Some(snapshot) = node.progress.snapshot().filter(|kept| kept.meta.last_log_id >= Some(covering)) else {
+        if *node.progress.applied().borrow() >= Some(covering) {
+            raft.trigger().snapshot().await.map_err(|e| e.to_string())?;
+        }
+        return Err("no recent snapshot yet".into());
+    };
+    let rest = usize::try_from(offset).ok().and_then(|offset| snapshot.bytes.get(offset..));
+    let rest = rest.ok_or("the offset is beyond the end of the snapshot")?;
+    let data = rest[..rest.len().min(SNAPSHOT_CHUNK_BYTES as usize)].to_vec();
+    let done = data.len() == rest.len();
+    let vote = raft.metrics().borrow().vote;
+    Ok(InstallSnapshotRequest { vote, meta: snapshot.meta, offset, data, done }.into())
+}
+
+async fn download(
+    node: &Node,
+    peer: NodeId,
+    covering: LogId<NodeId>,
+) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), String> {
+    let (mut id, mut bytes) = (None, Vec::new());
+    loop {
+        let call = Call::FetchSnapshot { covering: covering.into(), offset: bytes.len() as u64 };
+        let reply = node.network.call(peer, None, call, SNAPSHOT_TIMEOUT).await.map_err(|e| e.to_string())?;
+        let Reply::FetchSnapshot(piece) = reply else { return Err("unexpected response".into()) };
+        let InstallSnapshotRequest::<Types> { meta, data, done, .. } = piece?.into();
+        if *id.get_or_insert_with(|| meta.snapshot_id.clone()) != meta.snapshot_id {
+            return Err("the snapshot was replaced during the download".into());
+        }
+        bytes.extend(data);
+        if done {
+            return Ok((meta, bytes));
+        }
+    }
+}
