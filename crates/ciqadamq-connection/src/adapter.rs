@@ -44,7 +44,7 @@ impl Shared for Adapter {
         publish: Publish,
     ) -> std::result::Result<ForwardedCount, (ForwardedCount, Undelivered)> {
         self.0.metrics.received.inc();
-        let routed = self.0.route(Arc::new(Message { from, publish }), msg_id).await;
+        let routed = self.0.route(Arc::new(Message::new(from, publish)), msg_id).await;
         let count = routed.targets.len() + routed.unassigned.len();
         forward(&self.0, routed).await;
         Ok(count)
@@ -56,7 +56,7 @@ impl Shared for Adapter {
         from: From,
         publish: Publish,
     ) -> std::result::Result<(SubRelationsMap, ForwardedRecipients), (ForwardedRecipients, Undelivered)> {
-        let routed = self.0.route(Arc::new(Message { from, publish }), None).await;
+        let routed = self.0.route(Arc::new(Message::new(from, publish)), None).await;
         let recipients = routed.targets.iter().map(|(session, _)| (session.client_id.clone(), None)).collect();
         forward(&self.0, routed).await;
         Ok((SubRelationsMap::default(), recipients))
@@ -69,7 +69,7 @@ impl Shared for Adapter {
         relations: SubRelations,
         _: Option<MsgID>,
     ) -> std::result::Result<ForwardedRecipients, (ForwardedRecipients, Undelivered)> {
-        let (message, recipients) = (Arc::new(Message { from, publish: publish.clone() }), recipients(&relations));
+        let (message, recipients) = (Arc::new(Message::new(from, publish.clone())), recipients(&relations));
         forward(&self.0, self.0.resolve(message, relations, self.0.table.next_serial())).await;
         Ok(recipients)
     }

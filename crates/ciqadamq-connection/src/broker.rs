@@ -12,6 +12,7 @@ use rmqtt::types::{Id, ListenerId, Tx};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
+use crate::backlog::Backlog;
 use crate::config::ConnectionConfig;
 use crate::metrics::Metrics;
 use crate::session::EngineSession;
@@ -28,6 +29,7 @@ pub(crate) struct Broker {
     pub(crate) config: ConnectionConfig,
     pub(crate) metrics: Metrics,
     pub(crate) table: Table,
+    pub(crate) backlog: Backlog,
     pub(crate) timers: Timers,
     /// `None` if sessions live in memory only.
     pub(crate) store: Option<Arc<Store>>,

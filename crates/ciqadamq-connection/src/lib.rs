@@ -14,6 +14,7 @@
 
 mod adapter;
 mod attach;
+mod backlog;
 mod broker;
 mod client;
 mod config;

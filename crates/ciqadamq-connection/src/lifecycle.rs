@@ -126,7 +126,7 @@ impl Broker {
         for subscription in subscriptions::list(&session.engine()).await {
             self.remove_route(&session.client_id, &subscription.topic_filter, subscription.opts.shared_group()).await;
         }
-        // The end of the session cuts the Will Delay Interval short (MQTT-3.1.3-9).
+        // The end of the session cuts the Will Delay Interval short (MQTT-3.1.2-8).
         if session.with(|state| state.will_at.take()).is_some() {
             self.publish_will(session).await;
         }
@@ -164,7 +164,7 @@ impl Broker {
         if session.with(|state| state.is_revoked()) {
             return;
         }
-        let message = Message { from, publish };
+        let message = Message::new(from, publish);
         let msg_id = self.archive(&engine, &message).await;
         if let Err(refusal) = self.retain(&engine, &message, msg_id).await {
             self.report_unstored(&message, &refusal);

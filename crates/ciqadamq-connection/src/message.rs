@@ -1,7 +1,7 @@
 //! A published message, and its delivery to one session.
 
 use std::num::{NonZeroU16, NonZeroU32};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ciqadamq_core::{USER_PROPERTIES_MAX, topic_name_fault};
@@ -9,6 +9,8 @@ use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_store::{Millis, Seq};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 use rmqtt::utils::timestamp_millis;
+
+use crate::backlog::Charge;
 
 /// Approximate memory of a queued message, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: usize = 384;
@@ -21,9 +23,14 @@ const LEVELS_MAX: usize = 1000;
 pub(crate) struct Message {
     pub(crate) from: From,
     pub(crate) publish: Publish,
+    pub(crate) charge: OnceLock<Charge>,
 }
 
 impl Message {
+    pub(crate) fn new(from: From, publish: Publish) -> Self {
+        Self { from, publish, charge: OnceLock::new() }
+    }
+
     /// Stands in where a hook needs a message whose content is gone, as it is after PUBREC and a restart.
     pub(crate) fn placeholder() -> Self {
         let packet = CodecPublish {
@@ -35,7 +42,7 @@ impl Message {
             payload: Default::default(),
             properties: None,
         };
-        Self { from: From::from_system(Id::from(0, Default::default())), publish: packet.into() }
+        Self::new(From::from_system(Id::from(0, Default::default())), packet.into())
     }
 
     /// The Message Expiry Interval that the publisher set, in seconds.
@@ -100,8 +107,8 @@ pub(crate) struct Delivery {
 impl Delivery {
     /// The recipient's copy, as hooks expect it.
     pub(crate) fn to_publish(&self, packet_id: Option<NonZeroU16>) -> (From, Publish) {
-        let Message { from, mut publish } = match &self.message {
-            Some(message) => Message { from: message.from.clone(), publish: message.publish.clone() },
+        let Message { from, mut publish, .. } = match &self.message {
+            Some(message) => Message::new(message.from.clone(), message.publish.clone()),
             None => Message::placeholder(),
         };
         (publish.qos, publish.retain, publish.dup, publish.packet_id) = (self.qos, self.retain, false, packet_id);

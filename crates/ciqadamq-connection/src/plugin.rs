@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::adapter::Adapter;
+use crate::backlog::Backlog;
 use crate::broker::{Broker, OTHER_LISTENER, TCP_LISTENER};
 use crate::client;
 use crate::config::ConnectionConfig;
@@ -58,6 +59,7 @@ pub async fn register(
     };
     let broker = Arc::new(Broker {
         scx: scx.clone(),
+        backlog: Backlog::new(&config, deps.store.as_deref()),
         config,
         metrics: Metrics::new(registry)?,
         table: Default::default(),

@@ -10,6 +10,9 @@ use crate::message::Delivery;
 
 /// Entries for which an empty collection keeps its memory.
 const IDLE_CAPACITY: usize = 8;
+/// Well below the number of the store's Packet Identifiers, so that none is reused before the end of its last exchange
+/// has been written.
+pub(crate) const STORED_IN_FLIGHT_MAX: usize = 32_768;
 
 /// A queue is full when it has reached both limits.
 #[derive(Clone, Copy)]
@@ -78,7 +81,7 @@ impl Queue {
 
     /// Appends a message, and returns what was dropped: a full queue refuses QoS 0, and otherwise drops its oldest.
     ///
-    /// A queue can be over its limit, because the limit is lower offline. It then keeps its size and does not grow.
+    /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
     pub(crate) fn push(&mut self, delivery: Delivery, limit: Limit) -> Vec<Delivery> {
         if self.is_full(limit) && delivery.qos == QoS::AtMostOnce {
             return vec![delivery];
@@ -102,6 +105,10 @@ impl Queue {
         self.waiting.push_back(delivery);
     }
 
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = &Delivery> {
+        self.waiting.iter().rev()
+    }
+
     pub(crate) fn mark(&self) -> Mark {
         Mark(self.pushed)
     }
@@ -121,7 +128,9 @@ impl Queue {
         }
         self.waiting.front().is_some_and(|next| {
             let has_id = match next.seq {
-                Some(seq) => !self.in_flight.contains_key(&stored_id(seq)),
+                Some(seq) => {
+                    self.in_flight.len() < STORED_IN_FLIGHT_MAX && !self.in_flight.contains_key(&stored_id(seq))
+                }
                 None => self.in_flight.len() < usize::from(u16::MAX - self.reserved_ids),
             };
             next.qos == QoS::AtMostOnce || has_id && window.quota > 0 && self.in_flight_bytes <= window.bytes_max

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::broker::Broker;
 use crate::message::{Delivery, MESSAGE_OVERHEAD, Message};
-use crate::queue::stored_id;
+use crate::queue::{STORED_IN_FLIGHT_MAX, stored_id};
 use crate::session::{EngineSession, State, identity};
 use crate::storage::Stored;
 use crate::subscriptions::{self, from_name, name};
@@ -135,7 +135,7 @@ impl Broker {
             session.with(|state| {
                 state.principal = who.principal;
                 set_deadlines(state, disconnected_at, Duration::from_secs(record.expiry_secs.into()), will_delay);
-                restore_messages(state, saved, &stored.store);
+                restore_messages(state, saved, &stored);
             });
         });
         self.start_expiry(&session);
@@ -166,7 +166,7 @@ impl Broker {
         let will_delay = info.last_will().filter(|_| disconnect.is_none()).and_then(|will| will.will_delay_interval());
         let in_flight = engine.out_inflight().write().await.to_inflight_messages();
         let expiry_max = self.config.listener.message_expiry_interval;
-        let delivery = |from: From, publish: Publish| Arc::new(Message { from, publish }).direct_delivery(expiry_max);
+        let delivery = |from: From, publish: Publish| Arc::new(Message::new(from, publish)).direct_delivery(expiry_max);
         let session = lock.create(engine.clone(), None, |session| {
             session.with(|state| {
                 set_deadlines(
@@ -210,8 +210,16 @@ fn set_deadlines(state: &mut State, disconnected_at: i64, expiry: Duration, will
     state.will_at = will_delay.map(|delay| Instant::now() + delay.saturating_sub(state.offline_for()));
 }
 
-fn restore_messages(state: &mut State, saved: &SessionState, store: &Store) {
-    for owed in &saved.queue {
+fn restore_messages(state: &mut State, saved: &SessionState, Stored { store, no }: &Stored) {
+    // A crash may have lost the record that a QoS 2 message was sent, while the client holds its Packet Identifier.
+    let last_doubtful = saved.queue.iter().take(STORED_IN_FLIGHT_MAX).rposition(|owed| owed.perhaps_sent);
+    let mut doubtful = last_doubtful.map_or(0, |last| last + 1);
+    for (index, owed) in saved.queue.iter().enumerate() {
+        let id = stored_id(owed.seq);
+        if state.queue.get_mut(id).is_some() {
+            // Sending has stopped here, to wait for the identifier.
+            doubtful = 0;
+        }
         // After PUBREC the content is gone.
         let (size, expires_at) = store.size_and_expiry(owed.message).unwrap_or_default();
         let delivery = Delivery {
@@ -225,8 +233,12 @@ fn restore_messages(state: &mut State, saved: &SessionState, store: &Store) {
             seq: Some(owed.seq),
         };
         match owed.stage {
+            Stage::Queued if index < doubtful => {
+                store.sent(*no, owed.seq);
+                state.queue.track(id, delivery, false);
+            }
             Stage::Queued => state.queue.append(delivery),
-            stage => state.queue.track(stored_id(owed.seq), delivery, stage == Stage::Received),
+            stage => state.queue.track(id, delivery, stage == Stage::Received),
         }
     }
     let unreleased =

@@ -6,6 +6,7 @@ use ciqadamq_core::excerpt;
 use ciqadamq_session_store::engine::codec::encode_message;
 use ciqadamq_session_store::{Commit, Notes, Recipient, Refusal};
 use rmqtt::types::{ForwardedRecipients, MsgID, QoS, Reason, Retain, SubRelations, SubscriptionOptions};
+use tokio::task::yield_now;
 use tracing::warn;
 
 use crate::broker::Broker;
@@ -14,8 +15,8 @@ use crate::session::{EngineSession, Session};
 use crate::storage::committed;
 use crate::subscriptions::split_route_key;
 
-/// Dropped messages that are read from the disk at once, for the MessageDropped hook.
-const LOAD_BATCH: usize = 32;
+/// Messages that a loop over a whole queue handles before it lets other tasks run.
+pub(crate) const BATCH: usize = 32;
 
 /// A message whose recipients are known and do not have it yet.
 pub(crate) struct Routed {
@@ -61,7 +62,7 @@ impl Broker {
         message: &Message,
         msg_id: Option<MsgID>,
     ) -> Result<(), Refusal> {
-        let Message { from, publish } = message;
+        let Message { from, publish, .. } = message;
         let retainer = self.scx.extends.retain().await;
         if !publish.retain || !retainer.enable() {
             return Ok(());
@@ -89,7 +90,7 @@ impl Broker {
     }
 
     pub(crate) async fn relations(&self, message: &Message) -> SubRelations {
-        let Message { from, publish } = message;
+        let Message { from, publish, .. } = message;
         if let Some(client_id) = &publish.target_clientid {
             let mut options = SubscriptionOptions::default();
             options.set_qos(publish.qos);
@@ -157,7 +158,7 @@ impl Broker {
         if recipients.is_empty() && notes.inbound.is_none() && notes.will_of.is_none() {
             return Ok(None);
         }
-        let Message { from, publish } = &*routed.message;
+        let Message { from, publish, .. } = &*routed.message;
         let bytes = encode_message(from, publish).map_err(|error| Refusal::Broken(error.to_string()))?;
         let expires_at = deliveries.first().map_or(0, |delivery| delivery.expires_at);
         let appended = store.append(&bytes, expires_at, &recipients, notes)?;
@@ -181,8 +182,7 @@ impl Broker {
                     _ => state.wake(),
                 }
                 let offline = state.link.is_none().then(|| delivery.to_publish(None));
-                let limit = state.queue_limit(&self.config);
-                (offline, state.queue.push(delivery, limit), Reason::MessageQueueFull)
+                (offline, self.backlog.push(state, delivery), Reason::MessageQueueFull)
             });
             if let Some((from, publish)) = offline {
                 session.hooks().offline_message(from, &publish).await;
@@ -215,12 +215,15 @@ impl Broker {
         let to = session.with(|state| state.engine.id.clone());
         let mut deliveries = deliveries.into_iter();
         while deliveries.len() > 0 {
-            let mut batch: Vec<Delivery> = deliveries.by_ref().take(LOAD_BATCH).collect();
+            let mut batch: Vec<Delivery> = deliveries.by_ref().take(BATCH).collect();
             session.load(batch.iter_mut().collect()).await;
             for delivery in batch {
                 session.forget(&delivery);
                 let (from, publish) = delivery.to_publish(None);
                 self.scx.extends.hook_mgr().message_dropped(Some(to.clone()), from, publish, reason.clone()).await;
+            }
+            if deliveries.len() > 0 {
+                yield_now().await;
             }
         }
     }

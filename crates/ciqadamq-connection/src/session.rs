@@ -14,8 +14,7 @@ use rmqtt::types::{ClientId, HashMap, Reason};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use crate::config::ConnectionConfig;
-use crate::queue::{Limit, Queue};
+use crate::queue::Queue;
 use crate::storage::Stored;
 
 /// The object that rmqtt's hooks take. It describes the latest connection and holds the subscriptions.
@@ -182,12 +181,6 @@ impl State {
         if let Some(waker) = self.link.as_mut().and_then(|link| link.waker.take()) {
             waker.wake();
         }
-    }
-
-    pub(crate) fn queue_limit(&self, config: &ConnectionConfig) -> Limit {
-        // No expiry time is set between the two connections of a takeover.
-        let bytes = if self.expires_at.is_none() { config.queue_bytes_max } else { 0 };
-        Limit { messages: config.listener.max_mqueue_len, bytes }
     }
 
     pub(crate) fn is_revoked(&self) -> bool {

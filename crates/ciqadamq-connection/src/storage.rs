@@ -57,7 +57,7 @@ impl Session {
             let mut decoder = Decoder::default();
             let read = |seq: Option<Seq>| {
                 let (from, publish) = decoder.message(&store.queued_message(no, seq?)?)?;
-                Some(Arc::new(Message { from, publish }))
+                Some(Arc::new(Message::new(from, publish)))
             };
             positions.into_iter().map(read).collect()
         });

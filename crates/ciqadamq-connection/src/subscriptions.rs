@@ -15,12 +15,13 @@ use rmqtt::types::{
     ClientId, Id, MsgID, Reason, SharedGroup, Subscribe, SubscribeReturn, SubscriptionOptions, TopicFilter, Unsubscribe,
 };
 use rmqtt::utils::timestamp_millis;
+use tokio::task::yield_now;
 use tracing::{debug, warn};
 
 use crate::broker::Broker;
 use crate::message::{Message, is_too_deep};
 use crate::queue::Mark;
-use crate::routing::Routed;
+use crate::routing::{BATCH, Routed};
 use crate::session::{EngineSession, Session};
 use crate::storage::committed;
 
@@ -109,10 +110,6 @@ impl<'a> Changes<'a> {
         if !has_valid_prefix || is_valid_filter(filter).is_err() || is_too_deep(filter) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::TopicFilterInvalid));
         }
-        // MQTT-3.8.3-4
-        if options.has_shared_group() && options.no_local() == Some(true) {
-            return Ok(SubscribeReturn::new_failure(SubscribeAckReason::ImplementationSpecificError));
-        }
 
         let mark = self.session.with(|state| state.queue.mark());
         self.join(&subscription).await?;
@@ -156,7 +153,7 @@ impl<'a> Changes<'a> {
             }
             Vec::new()
         });
-        let is_full = session.with(|state| state.queue.is_full(state.queue_limit(&broker.config)));
+        let is_full = session.with(|state| state.queue.is_full(broker.backlog.limit(state)));
         let mut deliveries = Vec::with_capacity(messages.len());
         for mut message in messages {
             message.publish.qos = message.publish.qos.less_value(subscription.opts.qos());
@@ -171,11 +168,18 @@ impl<'a> Changes<'a> {
                 }
             }
             deliveries.extend(routed.targets.into_iter().map(|(_, delivery)| delivery));
+            if deliveries.len() % BATCH == 0 {
+                yield_now().await;
+            }
         }
         if is_full {
             broker.discard(session, deliveries, Reason::MessageQueueFull).await;
         } else if !deliveries.is_empty() {
-            session.with(|state| state.queue.insert(mark, deliveries));
+            session.with(|state| {
+                let count = deliveries.len();
+                state.queue.insert(mark, deliveries);
+                broker.backlog.charge(state, count);
+            });
         }
     }
 
@@ -188,7 +192,7 @@ impl<'a> Changes<'a> {
                 let mut publish = retained.publish.create_time(timestamp_millis());
                 (publish.topic, publish.retain) = (topic, true);
                 retained_ids.extend(retained.msg_id);
-                messages.push(Message { from: retained.from, publish });
+                messages.push(Message::new(retained.from, publish));
             }
         }
         if extends.message_mgr().await.enable() {
@@ -198,7 +202,7 @@ impl<'a> Changes<'a> {
                 let recipient = (client_id.clone(), group.map(|group| (filter.clone(), group.clone())));
                 self.broker.mark_forwarded(msg_id, vec![recipient]).await;
                 publish.retain = false;
-                messages.push(Message { from, publish });
+                messages.push(Message::new(from, publish));
             }
         }
         Ok(messages)

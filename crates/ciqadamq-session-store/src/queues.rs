@@ -3,19 +3,33 @@
 use std::sync::atomic::Ordering;
 
 use crate::command::Command;
-use crate::{Commit, MessageId, Millis, Seq, SessionNo, Store};
+use crate::state::State;
+use crate::{Commit, MessageId, Millis, Notes, Recipient, Refusal, Seq, SessionNo, Store};
 
 /// The result of [`Store::append`].
 pub struct Appended {
     /// The number of the message.
     pub id: MessageId,
-    /// Its position in each recipient's queue. `None` if that session has ended or has no Packet Identifier left.
+    /// Its position in each recipient's queue. `None` if that session has ended.
     pub positions: Vec<Option<Seq>>,
     /// The message may be delivered and acknowledged when this is done.
     pub commit: Commit,
 }
 
 impl Store {
+    /// Like [`publish_with`](Self::publish_with), but a queue may be longer than there are Packet Identifiers.
+    ///
+    /// The caller must not send a message while an earlier one with the same identifier is in flight.
+    pub fn append(
+        &self,
+        message: &[u8],
+        expires_at: Millis,
+        recipients: &[Recipient],
+        notes: Notes,
+    ) -> Result<Appended, Refusal> {
+        self.append_at(State::next_position, message, expires_at, recipients, notes)
+    }
+
     /// Records that a message was sent, without waiting for the disk.
     pub fn sent(&self, no: SessionNo, seq: Seq) {
         self.command(no, |no| Command::Sent { no, seq });

@@ -455,6 +455,12 @@ impl SessionState {
         self.queue.iter_mut().filter(|owed| owed.stage == Stage::Queued && owed.qos == 2)
     }
 
+    /// The earlier messages with the Packet Identifier of position `seq`. An identifier recurs once a round.
+    pub(crate) fn sharing_packet_id(&self, seq: Seq) -> impl Iterator<Item = &Owed> {
+        let rounds = self.queue.front().map_or(0, |front| (seq - front.seq) / PACKET_IDS);
+        (1..=rounds).filter_map(move |round| self.queue.get(self.position(seq - round * PACKET_IDS)?))
+    }
+
     /// Where the message with this place in the queue stands.
     pub(crate) fn position(&self, seq: Seq) -> Option<usize> {
         self.queue.binary_search_by_key(&seq, |owed| owed.seq).ok()

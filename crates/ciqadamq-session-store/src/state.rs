@@ -226,13 +226,20 @@ impl State {
             return None;
         }
         let next = session.next_seq;
-        let front = session.queue.front().map_or(next, |front| front.seq);
-        let seq = (next..next + PACKET_IDS).find(|seq| {
-            // An identifier recurs once a round, so only those positions are checked, however long the queue is.
-            let is_owed =
-                (1..=(seq - front) / PACKET_IDS).any(|rounds| session.position(seq - rounds * PACKET_IDS).is_some());
-            !is_owed && !promised.contains(&packet_id(*seq))
-        })?;
+        let is_free =
+            |seq: &Seq| session.sharing_packet_id(*seq).next().is_none() && !promised.contains(&packet_id(*seq));
+        let seq = (next..next + PACKET_IDS).find(is_free)?;
+        session.next_seq = seq + 1;
+        Some(seq)
+    }
+
+    /// Reserves the next position, however long the queue is. It skips Packet Identifiers that are in flight, so that a
+    /// message that is never acknowledged does not block a later one. `None` if the session has ended.
+    pub(crate) fn next_position(&mut self, no: SessionNo) -> Option<Seq> {
+        let session = self.sessions.get_mut(&no)?;
+        let next = session.next_seq;
+        let is_free = |seq: &Seq| session.sharing_packet_id(*seq).all(|owed| owed.stage == Stage::Queued);
+        let seq = (next..next + PACKET_IDS).find(is_free).unwrap_or(next);
         session.next_seq = seq + 1;
         Some(seq)
     }

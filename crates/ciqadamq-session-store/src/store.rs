@@ -22,7 +22,7 @@ use crate::queues::Appended;
 use crate::records::{
     Heard, Inbound, MessageId, Millis, Owed, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord, SessionState, Stage,
 };
-use crate::state::{Key, Place};
+use crate::state::{Key, Place, State};
 use crate::{Durability, OpenError, Refusal, StoreConfig, open, writer};
 
 /// How often [`Store::beat`] is called, at least.
@@ -410,12 +410,14 @@ impl Store {
         recipients: &[Recipient],
         notes: Notes,
     ) -> Result<(MessageId, Commit), Refusal> {
-        self.append(message, expires_at, recipients, notes).map(|appended| (appended.id, appended.commit))
+        let reserve = |state: &mut State, no| state.reserve_seq(no, &HashSet::new());
+        self.append_at(reserve, message, expires_at, recipients, notes).map(|appended| (appended.id, appended.commit))
     }
 
-    /// Like [`publish_with`](Self::publish_with), and returns the message's position in each queue.
-    pub fn append(
+    /// Stores a message at the position that `reserve` chooses in each recipient's queue.
+    pub(crate) fn append_at(
         &self,
+        reserve: impl Fn(&mut State, SessionNo) -> Option<Seq>,
         message: &[u8],
         expires_at: Millis,
         recipients: &[Recipient],
@@ -436,7 +438,7 @@ impl Store {
         let mut positions = Vec::with_capacity(recipients.len());
         for recipient in recipients {
             let no = recipient.session;
-            let position = core.state.reserve_seq(no, &HashSet::new());
+            let position = reserve(&mut core.state, no);
             positions.push(position);
             let Some(seq) = position else {
                 self.count_unkept(&core, no);
@@ -807,6 +809,11 @@ impl Store {
     /// A message was refused before it got here.
     pub fn count_refused(&self) {
         count(&self.inner.tally.refused, 1);
+    }
+
+    /// The settings with which it was opened.
+    pub fn config(&self) -> &StoreConfig {
+        &self.inner.config
     }
 
     /// What the store promises.

@@ -685,18 +685,33 @@ fn subscriptions_of_one_filter_stay_apart_over_restarts() {
 }
 
 #[test]
-fn the_backlog_of_an_online_client_survives_a_crash_whole() {
-    let mut broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10));
+fn qos_2_messages_sent_just_before_a_crash_come_again_with_dup() {
+    let mut broker = Broker::start_default();
     let root = broker.superuser("root");
-    let connect = root.connect(Version::V5, "worker").persistent(600).receive_maximum(1);
+    let connect = root.connect(Version::V5, "worker").persistent(600);
     let (mut worker, _) = broker.connect(&connect).accepted();
-    worker.subscribe(&["jobs"]);
-    broker
-        .client(&root, Version::V5, "backend")
-        .publish_burst((0..100).map(|n| Publish::new("jobs", n.to_string(), 1)));
+    assert_eq!(worker.try_subscribe(&[("jobs", 2)]), [2]);
+    worker.auto_ack = false;
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    backend
+        .send(&(1..=20).flat_map(|id| publish(Version::V5, &Publish::new("jobs", "job", 2), id)).collect::<Vec<_>>());
+    let sent: Vec<_> = (0..20).map(|_| worker.message().packet_id).collect();
     come_back(&mut broker, End::Killed);
     let (mut worker, _) = broker.connect(&connect).accepted();
-    for n in 0..100 {
-        worker.expect("jobs", &n.to_string());
+    for packet_id in sent {
+        let again = worker.message();
+        assert_eq!((again.packet_id, again.dup), (packet_id, true));
     }
+}
+
+/// MQTT-4.3.3-10
+#[test]
+fn a_qos_2_message_sent_again_without_dup_is_delivered_once() {
+    let broker = Broker::start_default();
+    let (mut watcher, connect) = (broker.watch(), broker.user("ua").connect(Version::V5, "phone").persistent(600));
+    for _ in 0..2 {
+        let (mut phone, _) = broker.connect(&connect).accepted();
+        publish_and_hold(&mut phone, Version::V5, &Publish::new("chatsync", "once", 2), 9);
+    }
+    assert_eq!(watcher.seen().len(), 1);
 }

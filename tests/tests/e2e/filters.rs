@@ -96,7 +96,9 @@ fn a_group_has_no_member_that_wants_nothing_of_its_own() {
     const NO_LOCAL: u8 = 4;
     let broker = Broker::start_default();
     let mut device = broker.client(&broker.user("ua"), Version::V5, "device");
-    assert_eq!(device.try_subscribe(&[("$share/g/chat/ua/#", 1 | NO_LOCAL), ("chat/ua/#", 1 | NO_LOCAL)]), [0x83, 1]);
+    assert_eq!(device.try_subscribe(&[("chat/ua/#", 1 | NO_LOCAL)]), [1]);
+    device.send(&ciqadamq_tests::mqtt::subscribe(Version::V5, 9, &[("$share/g/chat/ua/#", 1 | NO_LOCAL)]));
+    assert_eq!(device.expect_closed(), Some(0x82));
 }
 
 #[test]

@@ -266,3 +266,50 @@ fn websocket_frame_may_exceed_the_maximum_packet_size() {
     assert_eq!([1, 2].map(|id| backend.expect_ack(kind::PUBACK, id)), [0, 0]);
     expect_numbers(&mut phone, 0..2);
 }
+
+#[test]
+fn stalled_devices_leave_room_in_the_store_for_the_others() {
+    let broker =
+        Broker::start(BrokerOptions::new().set("mqtt.msg_max_bytes", 4_000_000).set("mqtt.max_mqueue_len", 10));
+    let (ua, mut backend) = (broker.user("ua"), backend(&broker));
+    let device = |name: &str| {
+        let (mut device, _) =
+            broker.connect(&ua.connect(Version::V5, name).persistent(600).receive_maximum(1)).accepted();
+        device.subscribe(&[&format!("chat/ua/{name}")]);
+        device
+    };
+    let to = |name: &'static str| move |message| Publish { topic: format!("chat/ua/{name}").into(), ..message };
+    let _stalled = ["a", "b", "c"].map(|name| {
+        let stalled = device(name);
+        for first in (0..1200).step_by(100) {
+            backend.publish_burst(numbered(first..first + 100, 4000).map(to(name)));
+        }
+        stalled
+    });
+    let mut healthy = device("healthy");
+    backend.publish_burst(numbered(0..100, 0).map(to("healthy")));
+    expect_numbers(&mut healthy, 0..100);
+}
+
+#[test]
+fn backlog_survives_a_broken_connection() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10));
+    let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600).receive_maximum(1);
+    let (phone, mut backend) = (subscribed(&broker, &connect), backend(&broker));
+    backend.publish_burst(numbered(0..100, 0));
+    phone.cut();
+    broker.rest.wait_offline("phone");
+    backend.publish_burst(numbered(100..110, 50_000));
+    expect_numbers(&mut broker.connect(&connect).accepted().0, 0..110);
+}
+
+#[test]
+fn backlog_longer_than_the_packet_identifiers_survives_a_crash() {
+    let mut broker = Broker::start_default();
+    let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600);
+    let _stalled = subscribed(&broker, &connect.clone().receive_maximum(1));
+    backend(&broker).publish_burst(numbered(0..50_000, 0));
+    broker.kill9();
+    broker.start_again();
+    expect_numbers(&mut broker.connect(&connect).accepted().0, 0..50_000);
+}

@@ -41,7 +41,7 @@ impl SessionEntry {
         while let Some(request) = requests.next().await.filter(|_| !session.with(|state| state.has_ended)) {
             match request {
                 Request::Forward(from, publish) => {
-                    forward(&self.broker, Routed::direct(&self.broker, Message { from, publish }, &session)).await;
+                    forward(&self.broker, Routed::direct(&self.broker, Message::new(from, publish), &session)).await;
                 }
                 Request::Closed(reason) => session.request_close(Close::by_plugin(reason)),
                 Request::Kick(done, _, clean_start, is_admin) => {
@@ -160,7 +160,7 @@ impl Entry for SessionEntry {
 
     async fn publish(&self, from: From, publish: Publish) -> std::result::Result<(), (From, Publish, Reason)> {
         let Some(session) = self.find() else { return Err((from, publish, Reason::from_static("no such session"))) };
-        forward(&self.broker, Routed::direct(&self.broker, Message { from, publish }, &session)).await;
+        forward(&self.broker, Routed::direct(&self.broker, Message::new(from, publish), &session)).await;
         Ok(())
     }
 

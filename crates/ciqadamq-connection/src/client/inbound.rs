@@ -2,7 +2,7 @@
 
 use std::num::{NonZeroU16, NonZeroU32};
 
-use ciqadamq_protocol::{Event, code};
+use ciqadamq_protocol::{Event, Violation, code};
 use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
@@ -19,10 +19,7 @@ impl Client {
     /// Handles the packets that have been read, until reading must pause.
     pub(super) async fn handle_input(&mut self) -> Flow {
         while self.has_input && self.may_read() {
-            let event = self.socket.mqtt.poll_event().map_err(|violation| {
-                self.broker.report_violation(&self.engine.id, &violation);
-                Close::new(violation.code, Reason::ProtocolError(violation.reason.into()))
-            })?;
+            let event = self.socket.mqtt.poll_event().map_err(|violation| self.violation(violation))?;
             let Some(event) = event else {
                 self.has_input = false;
                 break;
@@ -38,6 +35,11 @@ impl Client {
             self.spend(1).await;
         }
         Ok(())
+    }
+
+    fn violation(&self, violation: Violation) -> Box<Close> {
+        self.broker.report_violation(&self.engine.id, &violation);
+        Close::new(violation.code, Reason::ProtocolError(violation.reason.into()))
     }
 
     async fn handle(&mut self, event: Event) -> Flow {
@@ -87,6 +89,11 @@ impl Client {
         let (mut changes, mut codes) = (Changes::begin(&broker, &session), Vec::new());
         for (filter, mut options) in filters {
             let is_shared = filter.starts_with("$share/");
+            // MQTT-3.8.3-4
+            if is_shared && options.no_local {
+                return Err(self
+                    .violation(Violation { code: code::PROTOCOL_ERROR, reason: "No Local in a Shared Subscription" }));
+            }
             if self.is_bridge {
                 (options.no_local, options.retain_as_published) = (!is_shared, true);
             }

@@ -39,7 +39,7 @@ impl Client {
         }
         let from = From::from_custom(self.engine.id.clone());
         let publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
-        let message = Arc::new(Message { from, publish });
+        let message = Arc::new(Message::new(from, publish));
         let refused = match self.authorize(&message.publish).await {
             Err(refused) => refused,
             Ok(()) => match self.stage(&message, ack).await {
@@ -92,7 +92,7 @@ impl Client {
         // The protocol machine detects repeats on one connection. A session that can be resumed remembers them too.
         let exchange =
             ack.filter(|ack| ack.qos == QoS::ExactlyOnce && self.is_resumable).map(|ack| (ack, fingerprint(publish)));
-        if let Some((ack, hash)) = exchange.filter(|_| publish.dup)
+        if let Some((ack, hash)) = exchange
             && self
                 .session
                 .with(|state| state.unreleased.get(&ack.packet_id).is_some_and(|known| is_same(*known, hash)))
@@ -131,7 +131,7 @@ impl Client {
 
     /// Hands a `$delayed/` message to rmqtt-delayed. It has no recipients yet.
     async fn delay(&self, message: &Arc<Message>) -> Result<Routed, Refusal> {
-        let (scx, Message { from, publish }) = (&self.broker.scx, &**message);
+        let (scx, Message { from, publish, .. }) = (&self.broker.scx, &**message);
         let has_archive = scx.extends.message_mgr().await.enable();
         let expiry = (has_archive || publish.retain).then(|| self.engine.fitter.message_expiry_interval(publish));
         let outcome = SessionState::forwards(scx, from.clone(), publish.clone(), has_archive, expiry).await;
