@@ -1,0 +1,161 @@
+//! Applies an entry: orders proposals, checks epochs and dispatches commands.
+
+mod attach;
+mod delivery;
+mod import;
+mod lifecycle;
+mod publish;
+mod subscribe;
+
+use std::collections::BTreeSet;
+
+use crate::state::{Data, Index, Member};
+use crate::{
+    Blob, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EndReason, Entry, Handle, Limits, Millis,
+    Notice, PayloadId, Process, Record, Refusal, Reply, Request, Session, ShareId, State,
+};
+
+type Outcome = Result<Reply, Refusal>;
+
+impl State {
+    /// Applies the committed entry at a log index. Indexes start at 1 and may have gaps; an old one is ignored.
+    pub fn apply(&mut self, log_index: u64, entry: &Entry) -> Effects {
+        if log_index <= self.data.applied {
+            return Effects::default();
+        }
+        self.data.applied = log_index;
+        let mut apply = Apply {
+            data: &mut self.data,
+            index: &mut self.index,
+            now: entry.time.min(Millis::MAX - 1),
+            limits: entry.limits,
+            changed_shares: BTreeSet::new(),
+            out: Output { origin: entry.leader, effects: Effects::default(), woken: BTreeSet::new(), unused: vec![] },
+        };
+        for record in &entry.records {
+            apply.out.origin = entry.leader;
+            apply.record(record);
+            while let Some(share) = apply.changed_shares.pop_first() {
+                apply.dispatch(share);
+            }
+            let released = apply.out.unused.drain(..).filter(|id| apply.index.payloads.release(*id));
+            apply.out.effects.released.extend(released);
+        }
+        let Output { mut effects, woken, .. } = apply.out;
+        effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
+        effects
+    }
+}
+
+struct Apply<'a> {
+    data: &'a mut Data,
+    index: &'a mut Index,
+    now: Millis,
+    limits: Limits,
+    /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
+    changed_shares: BTreeSet<ShareId>,
+    out: Output,
+}
+
+struct Output {
+    /// The process that fires the hooks for the current record.
+    origin: Process,
+    effects: Effects,
+    woken: BTreeSet<(Process, ConnectionId)>,
+    /// Payload references that end with the current record.
+    unused: Vec<PayloadId>,
+}
+
+impl Apply<'_> {
+    fn record(&mut self, record: &Record) {
+        match *record {
+            Record::Join { process, replaces } => {
+                let current = self.data.members.get(&process.node).map(|member| member.boot);
+                if current == replaces && current != Some(process.boot) {
+                    self.out.origin = process;
+                    if let Some(boot) = current {
+                        self.node_down(Process { boot, ..process });
+                    }
+                    self.data.members.insert(process.node, Member { boot: process.boot, sequence: 0, is_down: false });
+                }
+            }
+            Record::Proposal { process, sequence, ref command } => {
+                if let Some(member) = self.data.member_mut(process).filter(|member| sequence == member.sequence + 1) {
+                    member.sequence = sequence;
+                    self.out.origin = process;
+                    let outcome = self.command(sequence, command);
+                    self.out.tell(Effect::Reply(sequence, outcome));
+                }
+            }
+            Record::NodeDown(process) => self.node_down(process),
+            Record::Expire(limit) => self.expire(limit),
+        }
+    }
+
+    fn command(&mut self, sequence: u64, command: &Command) -> Outcome {
+        match command {
+            Command::Rejoin => {
+                self.data.member_mut(self.out.origin).ok_or(Refusal::NodeDown)?.is_down = false;
+                Ok(Reply::Done)
+            }
+            Command::Attach(attach) => self.attach(ConnectionId(sequence), attach),
+            Command::Session(handle, request) => self.request(*handle, request),
+            Command::Publish(message) => self.publish(message),
+            Command::PublishWill { client_id, epoch, message } => {
+                self.publish_will(client_id, *epoch, message.as_deref())
+            }
+            Command::Revoke { username, before, clear_retained } => {
+                self.revoke(username, *before, *clear_retained);
+                Ok(Reply::Done)
+            }
+            Command::Import(step) => self.import(step),
+        }
+    }
+
+    fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
+        let id = handle.session;
+        let session = self.data.sessions.get_mut(&id).filter(|session| session.epoch == handle.epoch);
+        let session = session.ok_or(Refusal::Stale)?;
+        match request {
+            Request::Publish(message, None) => return self.publish(message),
+            Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
+            Request::Release(packet_id) => return Ok(Reply::Existed(session.inbound.remove(packet_id).is_some())),
+            Request::Subscribe(subscription) => return self.subscribe(id, subscription),
+            Request::Unsubscribe(key) => return Ok(Reply::Existed(self.unsubscribe(id, key))),
+            Request::End { publish_will } => self.end(id, EndReason::Deleted, *publish_will),
+            Request::Acknowledge(acks) => self.acknowledge(id, acks),
+            Request::Bind(position) => {
+                let link = session.link.as_mut().ok_or(Refusal::Stale)?;
+                link.bound = link.bound.max(*position);
+                self.out.wake(session);
+            }
+            Request::Detach(detach, unsent) => self.detach(id, *detach, *unsent),
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Hands content to the driver. The caller owns one reference.
+    fn store(&mut self, content: &Blob, size: u32) -> PayloadId {
+        let id = PayloadId(self.data.next_id());
+        self.index.payloads.hold(id, size);
+        self.out.effects.stored.push((id, content.clone()));
+        id
+    }
+}
+
+impl Output {
+    fn tell(&mut self, effect: Effect) {
+        self.effects.addressed.push((self.origin, effect));
+    }
+
+    fn wake(&mut self, session: &Session) {
+        self.woken.extend(session.connection());
+    }
+
+    fn discard(&mut self, client_id: Option<&str>, all: impl IntoIterator<Item = Delivery>, reason: DropReason) {
+        for delivery in all {
+            self.unused.push(delivery.payload);
+            self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+        }
+    }
+}

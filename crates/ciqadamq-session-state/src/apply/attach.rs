@@ -1,0 +1,105 @@
+//! Gives a connection its session: ownership, the session limit and takeover.
+
+use super::{Apply, Outcome};
+use crate::session::Link;
+use crate::{Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Owner, Refusal, Reply, Session, SessionId};
+
+impl Apply<'_> {
+    pub(super) fn attach(&mut self, connection: ConnectionId, attach: &Attach) -> Outcome {
+        let process = self.out.origin;
+        if self.data.member(process).is_none_or(|member| member.is_down) {
+            return Err(Refusal::NodeDown);
+        }
+        if self.is_revoked(&attach.owner) {
+            return Err(Refusal::Revoked);
+        }
+        let resumed = self.take_over(attach)?.and_then(|id| self.data.sessions.remove(&id));
+        let (is_present, epoch) = (resumed.is_some(), Epoch(self.data.next_id()));
+        let mut session = resumed.unwrap_or_else(|| {
+            Box::new(Session {
+                id: SessionId(epoch.0),
+                client_id: attach.client_id.clone(),
+                is_persistent: attach.expiry_secs > 0,
+                created_at: self.now,
+                ..Session::default()
+            })
+        });
+        self.index.remove_session(&mut session);
+        // Resuming cancels a Will whose delay has not passed (MQTT-3.1.3-9).
+        self.out.unused.extend(session.will.map(|(payload, _)| payload));
+        session.will = attach.will.as_ref().map(|will| (self.store(&will.content, 0), will.delay_secs));
+        (session.epoch, session.attach_epoch) = (epoch, epoch);
+        (session.owner, session.details) = (attach.owner.clone(), attach.details.clone());
+        (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
+        let (start, window, window_bytes) = (session.window.end(), attach.window, attach.window_bytes);
+        session.link = Some(Box::new(Link { process, connection, window, window_bytes, start, bound: start }));
+        for id in &session.shares {
+            if let Some(share) = self.data.shares.get_mut(id) {
+                share.online.insert(session.id);
+            }
+        }
+        self.index.add_session(&mut session);
+        self.out.wake(&session);
+        let handle = session.handle();
+        self.data.sessions.insert(session.id, session);
+        self.refill(handle.session);
+        Ok(Reply::Attached { handle, is_present })
+    }
+
+    pub(super) fn is_revoked(&self, owner: &Owner) -> bool {
+        owner.user().and_then(|user| self.data.revocations.get(user)).is_some_and(|(before, _)| owner.login < *before)
+    }
+
+    pub(super) fn holder(&self, client_id: &str) -> Option<&Session> {
+        self.data.sessions.get(self.index.clients.get(client_id)?).map(|session| &**session)
+    }
+
+    /// Frees the Client Identifier, and returns the session to resume. A refusal leaves the holder connected.
+    fn take_over(&mut self, attach: &Attach) -> Result<Option<SessionId>, Refusal> {
+        if let Some(&id) = self.index.clients.get(&attach.client_id) {
+            self.check_deadlines(id);
+        }
+        let Some(holder) = self.holder(&attach.client_id) else { return self.make_room(attach).map(|()| None) };
+        let may_resume = match attach.claim.filter(|(epoch, _)| *epoch == holder.attach_epoch) {
+            None => return Err(Refusal::Conflict),
+            Some((_, Claim::Refuse)) => return Err(Refusal::NotOwner),
+            Some((_, claim)) => claim == Claim::Resume && !attach.clean_start && holder.expiry_secs > 0,
+        };
+        let id = holder.id;
+        if holder.owner.user() != attach.owner.user() {
+            self.make_room(attach)?;
+        }
+        self.close(id, CloseReason::TakenOver);
+        if may_resume {
+            self.check_deadlines(id);
+        } else {
+            self.end(id, EndReason::Replaced, true);
+        }
+        Ok(may_resume.then_some(id))
+    }
+
+    /// Makes room for one more session of the user. Expired sessions go first, then the longest offline empty ones.
+    fn make_room(&mut self, attach: &Attach) -> Result<(), Refusal> {
+        let Some(user) = attach.owner.user().filter(|_| attach.sessions_max > 0) else { return Ok(()) };
+        let excess = (self.index.sessions_of(user).count() + 1).saturating_sub(attach.sessions_max as usize);
+        if excess == 0 {
+            return Ok(());
+        }
+        let rank = |id| {
+            let session = self.data.sessions.get(&id).filter(|session| session.link.is_none())?;
+            // The last member of a group holds the group's messages.
+            let shares = session.shares.iter().filter_map(|id| self.data.shares.get(id));
+            let shared: usize =
+                shares.filter(|share| share.members.len() <= excess).map(|share| share.backlog.items().len()).sum();
+            let is_empty = session.queued() + session.in_flight().len() + session.inbound.len() + shared == 0;
+            let is_live = session.expires_at() > self.now;
+            (is_empty || !is_live).then_some((is_live, session.since, id))
+        };
+        let mut idle: Vec<_> = self.index.sessions_of(user).filter_map(rank).collect();
+        idle.sort_unstable();
+        for &(is_live, _, id) in idle.get(..excess).ok_or(Refusal::TooManySessions)? {
+            self.end(id, if is_live { EndReason::Evicted } else { EndReason::Expired }, true);
+        }
+        Ok(())
+    }
+}

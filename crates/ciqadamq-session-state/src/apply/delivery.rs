@@ -1,0 +1,135 @@
+//! Moves messages between backlogs and windows.
+//!
+//! After every record, a session with room in its window has an empty backlog, and so have all its groups.
+
+use std::ops::Bound::{Excluded, Unbounded};
+
+use super::{Apply, Output};
+use crate::queue::{Slot, Source};
+use crate::session::{Link, Share};
+use crate::state::Timer;
+use crate::{Ack, Delivery, DropReason, Effect, Limits, Millis, Notice, QoS, Recipient, Session, SessionId, ShareId};
+
+impl Apply<'_> {
+    /// The entry's limits, except that queues never overflow.
+    pub(super) fn without_queue_limit(&self) -> Limits {
+        Limits { queue_messages: u32::MAX, ..self.limits }
+    }
+
+    pub(super) fn enqueue(&mut self, id: SessionId, delivery: Delivery, limits: &Limits) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        self.index.payloads.hold(delivery.payload, delivery.size);
+        if session.has_room() {
+            return self.out.offer(session, delivery, None, self.now);
+        }
+        if session.link.is_none() {
+            self.out.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
+        }
+        let dropped = session.backlog.push(delivery, limits, session.link.is_some());
+        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        self.index.schedule(session);
+    }
+
+    pub(super) fn enqueue_shared(&mut self, id: ShareId, delivery: Delivery, limits: &Limits) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        self.index.payloads.hold(delivery.payload, delivery.size);
+        let were_members_busy = !share.backlog.items().is_empty();
+        // A group holds as many messages as its members could hold separately.
+        let queue_messages = limits.queue_messages.saturating_mul(share.members.len() as u32);
+        let dropped = share.backlog.push(delivery, &Limits { queue_messages, ..*limits }, !share.online.is_empty());
+        self.out.discard(None, dropped, DropReason::QueueFull);
+        if were_members_busy {
+            self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+        } else {
+            self.changed_shares.insert(id);
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, id: SessionId, acks: &[(u64, Ack)]) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        for &(position, ack) in acks {
+            match ack {
+                Ack::Received => {
+                    session.window.mark_received(position);
+                    self.out.wake(session);
+                }
+                Ack::Settled => self.out.unused.extend(session.window.settle(position).map(|sent| sent.payload)),
+            }
+        }
+        self.refill(id);
+    }
+
+    /// Fills a window from the backlogs of the session and its groups. The oldest message goes first, so none starves.
+    pub(super) fn refill(&mut self, id: SessionId) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        while session.has_room() {
+            let front = |id: &ShareId| Some((self.data.shares.get(id)?.backlog.items().front()?.payload, Some(*id)));
+            let own = session.backlog.items().front().map(|delivery| (delivery.payload, None));
+            let Some((_, source)) = session.shares.iter().filter_map(front).chain(own).min() else { break };
+            if let Some((id, share)) = source.and_then(|id| Some((id, self.data.shares.get_mut(&id)?))) {
+                self.out.offer_shared(session, id, share, self.now);
+                self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+            } else if let Some(delivery) = session.backlog.pop() {
+                self.out.offer(session, delivery, None, self.now);
+            }
+        }
+        self.index.schedule(session);
+    }
+
+    /// Gives a group's backlog to the connected members that have room, in turn.
+    pub(super) fn dispatch(&mut self, id: ShareId) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        while !share.backlog.items().is_empty() {
+            let last = share.last_served;
+            let mut members = share.online.range((Excluded(last), Unbounded)).chain(share.online.range(..=last));
+            let next = members.find(|id| self.data.sessions.get(id).is_some_and(|session| session.has_room()));
+            let Some(session) = next.and_then(|id| self.data.sessions.get_mut(id)) else { break };
+            self.out.offer_shared(session, id, share, self.now);
+        }
+        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+    }
+
+    /// Reduces the window of a lost connection to the exchanges that the client's next connection must resume.
+    pub(super) fn take_back(&mut self, id: SessionId, link: &Link, unsent: u64) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let is_unsent = |slot: &Slot| slot.position >= unsent || link.must_bind(slot);
+        let has_members = |source: Source| self.data.shares.get(&source.share).is_some_and(|s| !s.members.is_empty());
+        let shared = session.window.extract(|slot| {
+            slot.source.is_some_and(has_members) && (slot.delivery.qos == QoS::AtLeastOnce || is_unsent(slot))
+        });
+        if !shared.is_empty() {
+            self.out.tell(Effect::Notice(Notice::Returned(shared.len())));
+        }
+        for Slot { delivery, source, .. } in shared.into_iter().rev() {
+            if let Some(source) = source
+                && let Some(share) = self.data.shares.get_mut(&source.share)
+            {
+                let at = share.backlog.items().partition_point(|queued| queued.payload < delivery.payload);
+                share.backlog.insert(at, delivery.with(source.qos, source.retain, &[]));
+                self.changed_shares.insert(source.share);
+            }
+        }
+        for slot in session.window.extract(|slot| slot.position >= unsent).into_iter().rev() {
+            session.backlog.insert(0, slot.delivery);
+        }
+        let sent_once = session.window.extract(|slot| slot.delivery.qos == QoS::AtMostOnce);
+        self.out.unused.extend(sent_once.iter().map(|slot| slot.delivery.payload));
+    }
+}
+
+impl Output {
+    fn offer(&mut self, session: &mut Session, delivery: Delivery, source: Option<Source>, now: Millis) {
+        if delivery.expires_at <= now {
+            return self.discard(Some(&session.client_id), [delivery], DropReason::Expired);
+        }
+        session.window.push(delivery, source);
+        self.wake(session);
+    }
+
+    fn offer_shared(&mut self, session: &mut Session, id: ShareId, share: &mut Share, now: Millis) {
+        let Some((delivery, options)) = share.backlog.pop().zip(share.members.get(&session.id)) else { return };
+        share.last_served = session.id;
+        let source = Source { share: id, qos: delivery.qos, retain: delivery.retain };
+        self.offer(session, delivery.copy_for(&Recipient::new(session.id, options)), Some(source), now);
+    }
+}

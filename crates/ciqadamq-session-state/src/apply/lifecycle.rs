@@ -1,0 +1,181 @@
+//! The end of connections and sessions: detach, node loss, Wills, revocation and deadlines.
+
+use ciqadamq_core::Revision;
+
+use super::{Apply, Outcome};
+use crate::state::Timer;
+use crate::types::after;
+use crate::{
+    CloseReason, Detach, DropReason, DueWill, Effect, EndReason, Epoch, Message, Notice, Process, Reply, Session,
+    SessionId,
+};
+
+/// How long a process has to publish a Will before the leader is asked too.
+const WILL_RETRY_SECS: u32 = 2;
+/// How long a revocation refuses logins that a lagging user directory has accepted.
+const REVOCATION_SECS: u32 = 3600;
+
+impl Apply<'_> {
+    pub(super) fn detach(&mut self, id: SessionId, detach: Detach, unsent: u64) {
+        self.unlink(id, unsent);
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        self.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|(payload, _)| payload));
+        if session.expiry_secs > 0 {
+            session.expiry_secs = detach.expiry_secs.unwrap_or(session.expiry_secs);
+        }
+        if detach.truncate {
+            let dropped = session.backlog.truncate(self.limits.queue_messages as usize);
+            self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        }
+        self.check_deadlines(id);
+    }
+
+    pub(super) fn node_down(&mut self, process: Process) {
+        let Some(member) = self.data.member_mut(process).filter(|member| !member.is_down) else { return };
+        member.is_down = true;
+        let is_there = |session: &Session| session.connection().is_some_and(|(at, _)| at == process);
+        let ids: Vec<_> = self.data.sessions.values().filter(|s| is_there(s)).map(|session| session.id).collect();
+        for id in ids {
+            self.close(id, CloseReason::NodeDown);
+            self.check_deadlines(id);
+        }
+    }
+
+    /// Takes a session offline without its node, which may have sent the whole window.
+    pub(super) fn close(&mut self, id: SessionId, reason: CloseReason) {
+        if let Some((process, connection)) = self.data.sessions.get(&id).and_then(|session| session.connection()) {
+            self.out.effects.addressed.push((process, Effect::Close(connection, reason)));
+            self.unlink(id, u64::MAX);
+        }
+    }
+
+    fn unlink(&mut self, id: SessionId, unsent: u64) {
+        let epoch = Epoch(self.data.next_id());
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let Some(link) = session.link.take() else { return };
+        (session.epoch, session.since) = (epoch, self.now);
+        if self.data.wills.contains_key(&session.client_id) {
+            // The connection was still waiting for its predecessor's Will, so it was never accepted.
+            self.out.unused.extend(session.will.take().map(|(payload, _)| payload));
+        }
+        for share in &session.shares {
+            if let Some(share) = self.data.shares.get_mut(share) {
+                share.online.remove(&id);
+            }
+        }
+        self.take_back(id, &link, unsent.max(link.start));
+    }
+
+    pub(super) fn end(&mut self, id: SessionId, reason: EndReason, publish_will: bool) {
+        self.close(id, CloseReason::Administrative);
+        if publish_will {
+            // The end of the session cuts the Will Delay Interval short (MQTT-3.1.3-9).
+            self.make_will_due(id);
+        }
+        while let Some(last) = self.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
+            if !self.unsubscribe(id, &last.key.clone()) {
+                break;
+            }
+        }
+        let Some(mut session) = self.data.sessions.remove(&id) else { return };
+        self.index.remove_session(&mut session);
+        let Session { client_id, owner, details, will, mut window, mut backlog, .. } = *session;
+        self.out.unused.extend(will.map(|(payload, _)| payload));
+        self.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
+        let left = window.extract(|_| true).into_iter().map(|slot| slot.delivery).chain(backlog.truncate(0));
+        self.out.discard(Some(&client_id), left, DropReason::Ended);
+        self.out.tell(Effect::Notice(Notice::Ended { client_id, owner, details, reason }));
+    }
+
+    pub(super) fn revoke(&mut self, username: &str, before: Revision, clear_retained: bool) {
+        let (until, mut floor) = (after(self.now, REVOCATION_SECS), before);
+        if let Some((earlier, at)) = self.data.revocations.remove(username) {
+            self.index.timers.remove(&(at, Timer::Revocation(username.into())));
+            floor = floor.max(earlier);
+        }
+        self.data.revocations.insert(username.into(), (floor, until));
+        self.index.timers.insert((until, Timer::Revocation(username.into())));
+
+        for id in self.index.sessions_of(username).collect::<Vec<_>>() {
+            if self.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
+                self.end(id, EndReason::Revoked, false);
+            }
+        }
+        let wills = self.data.wills.iter().filter(|(_, will)| will.owner.is_revoked_by(username, before));
+        for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
+            self.clear_will(&client_id);
+        }
+        for topic in self.index.retained_by_user.get(username).filter(|_| clear_retained).cloned().unwrap_or_default() {
+            let owner = self.data.retained.get(&topic).and_then(|retained| retained.owner.as_ref());
+            if owner.is_some_and(|owner| owner.is_revoked_by(username, before)) {
+                self.clear_retained(&topic);
+            }
+        }
+    }
+
+    pub(super) fn expire(&mut self, limit: u32) {
+        let due = self.index.timers.iter().take_while(|(at, _)| *at <= self.now).take(limit as usize);
+        for key in due.cloned().collect::<Vec<_>>() {
+            match &key.1 {
+                Timer::Session(id) => self.check_deadlines(*id),
+                Timer::Share(id) => self.expire_share(*id),
+                Timer::Retained(topic) => self.clear_retained(topic),
+                Timer::Will(client_id) => self.ask_for_will(client_id),
+                Timer::Revocation(username) => {
+                    self.data.revocations.remove(username);
+                    self.index.timers.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// Acts on a session's deadlines that have passed, and schedules the next one.
+    pub(super) fn check_deadlines(&mut self, id: SessionId) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        if session.expires_at() <= self.now {
+            return self.end(id, EndReason::Expired, true);
+        }
+        self.out.discard(Some(&session.client_id), session.backlog.expire(self.now), DropReason::Expired);
+        self.index.schedule(session);
+        if session.will_at() <= self.now {
+            self.make_will_due(id);
+        }
+    }
+
+    /// A Will that the store refuses is cleared too, because it would otherwise lock its client out.
+    pub(super) fn publish_will(&mut self, client_id: &str, epoch: Epoch, message: Option<&Message>) -> Outcome {
+        if self.data.wills.get(client_id).is_none_or(|will| will.epoch != epoch) {
+            return Ok(Reply::Duplicate);
+        }
+        self.clear_will(client_id);
+        let Some(message) = message else { return Ok(Reply::Done) };
+        self.data.last_will_index = self.data.applied;
+        self.out.effects.wills.push(message.clone());
+        self.publish(message)
+    }
+
+    fn make_will_due(&mut self, id: SessionId) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let Some((payload, _)) = session.will.take() else { return };
+        self.index.schedule(session);
+        let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: self.now };
+        let client_id = session.client_id.clone();
+        self.data.wills.insert(client_id.clone(), will);
+        self.ask_for_will(&client_id);
+    }
+
+    fn ask_for_will(&mut self, client_id: &str) {
+        let Some(will) = self.data.wills.get_mut(client_id) else { return };
+        self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        will.retry_at = after(self.now, WILL_RETRY_SECS);
+        self.index.timers.insert((will.retry_at, Timer::Will(client_id.into())));
+        self.out.tell(Effect::WillDue(client_id.into()));
+    }
+
+    pub(super) fn clear_will(&mut self, client_id: &str) {
+        let Some((key, will)) = self.data.wills.remove_entry(client_id) else { return };
+        self.index.timers.remove(&(will.retry_at, Timer::Will(key)));
+        self.out.unused.push(will.payload);
+        self.out.woken.extend(self.holder(client_id).and_then(Session::connection));
+    }
+}

@@ -1,0 +1,129 @@
+//! Subscriptions: subscriber limits, group membership and the replay of Retained Messages.
+
+use ciqadamq_core::is_valid_filter;
+
+use super::{Apply, Outcome};
+use crate::routes::Subscriber;
+use crate::session::Share;
+use crate::state::Timer;
+use crate::types::after;
+use crate::{
+    Delivery, DropReason, Effect, Millis, Notice, Options, Recipient, Refusal, Reply, RetainHandling, SessionId,
+    ShareId, Subscription, SubscriptionKey, retained,
+};
+
+/// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
+const MEMBER_WAIT_SECS: u32 = 2;
+
+impl Apply<'_> {
+    pub(super) fn subscribe(&mut self, id: SessionId, subscription: &Subscription) -> Outcome {
+        let Subscription { key, options } = subscription;
+        // MQTT-3.8.3-4 forbids No Local in a Shared Subscription.
+        if is_valid_filter(&key.filter).is_err() || key.share.is_some() && options.no_local {
+            return Err(Refusal::Invalid);
+        }
+        let existed = self.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok());
+        if !existed && options.limit.is_some_and(|limit| self.has_subscribers(&key.filter, limit as usize)) {
+            return Err(Refusal::TooManySubscribers);
+        }
+        self.add_subscription(id, subscription);
+        let wants_retained = match options.retain_handling {
+            RetainHandling::Always => true,
+            RetainHandling::IfNew => !existed,
+            RetainHandling::Never => false,
+        };
+        if wants_retained && key.share.is_none() {
+            self.replay(id, subscription);
+        }
+        Ok(Reply::Existed(existed))
+    }
+
+    pub(super) fn add_subscription(&mut self, id: SessionId, subscription: &Subscription) {
+        let Subscription { key, options } = subscription;
+        let share_id = key
+            .share
+            .as_ref()
+            .map(|_| *self.index.shares.entry(key.clone()).or_insert_with(|| ShareId(self.data.next_id())));
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        match session.find(key) {
+            Ok(at) => session.subscriptions[at].options = *options,
+            Err(at) => {
+                if session.subscriptions.is_empty() {
+                    // Many sessions have only one.
+                    session.subscriptions.reserve_exact(1);
+                }
+                session.subscriptions.insert(at, subscription.clone());
+            }
+        }
+        let Some(share_id) = share_id else {
+            return self.index.routes.insert(&key.filter, session.subscriber(), *options);
+        };
+        let share = self.data.shares.entry(share_id).or_insert_with(|| Share::new(key.clone()));
+        share.add(share_id, session, *options);
+        share.ends_at = Millis::MAX;
+        self.index.routes.insert(&key.filter, Subscriber::Share(share_id), Options::default());
+        self.changed_shares.insert(share_id);
+    }
+
+    /// Returns whether the subscription existed. Messages that the session already has stay with it.
+    pub(super) fn unsubscribe(&mut self, id: SessionId, key: &SubscriptionKey) -> bool {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return false };
+        let Ok(at) = session.find(key) else { return false };
+        session.subscriptions.remove(at);
+        if let Some(&share_id) = self.index.shares.get(key)
+            && let Some(share) = self.data.shares.get_mut(&share_id)
+        {
+            session.shares.remove(&share_id);
+            share.members.remove(&id);
+            share.online.remove(&id);
+            if share.members.is_empty() {
+                share.ends_at = after(self.now, MEMBER_WAIT_SECS);
+                self.changed_shares.insert(share_id);
+            }
+        } else {
+            self.index.routes.remove(&key.filter, session.subscriber());
+        }
+        true
+    }
+
+    pub(super) fn expire_share(&mut self, id: ShareId) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        self.out.discard(None, share.backlog.expire(self.now), DropReason::Expired);
+        self.changed_shares.insert(id);
+        if share.ends_at <= self.now {
+            self.out.discard(None, share.backlog.truncate(0), DropReason::Ended);
+            self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
+            self.index.routes.remove(&share.key.filter, Subscriber::Share(id));
+            self.index.shares.remove(&share.key);
+            self.data.shares.remove(&id);
+        }
+    }
+
+    /// Whether at least `limit` subscriptions have exactly this filter, with any prefix or none.
+    fn has_subscribers(&self, filter: &str, limit: usize) -> bool {
+        let counts = self.index.routes.of(filter.into()).map(|(subscriber, _)| match subscriber {
+            Subscriber::Share(id) => self.data.shares.get(&id).map_or(0, |share| share.members.len()),
+            _ => 1,
+        });
+        counts.filter(|count| *count > 0).take(limit).sum::<usize>() >= limit
+    }
+
+    /// Queues all matching Retained Messages, or none if the queue is already full.
+    fn replay(&mut self, id: SessionId, subscription: &Subscription) {
+        let Some(session) = self.data.sessions.get(&id).filter(|session| session.is_persistent) else { return };
+        let recipient = Recipient { retain_as_published: true, ..Recipient::new(id, &subscription.options) };
+        let copies = retained::matching(&self.data.retained, &subscription.key.filter).map(|(_, retained)| Delivery {
+            expires_at: retained.delivery.expires_at.min(after(self.now, retained.queue_expiry_secs)),
+            ..retained.delivery.copy_for(&recipient)
+        });
+        let copies: Vec<_> = copies.filter(|copy| copy.expires_at > self.now).collect();
+        if session.backlog.is_full(&self.limits, session.link.is_some()) {
+            for copy in copies {
+                let client_id = Some(session.client_id.clone());
+                self.out.tell(Effect::Notice(Notice::Dropped(client_id, copy, DropReason::QueueFull)));
+            }
+        } else {
+            copies.into_iter().for_each(|copy| self.enqueue(id, copy, &self.without_queue_limit()));
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The unreplicated half: one process's connections and proposals.
+
+mod outbound;
+mod proposer;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use thiserror::Error;
+
+pub use self::outbound::Outbound;
+use self::outbound::Progress;
+use self::proposer::{Proposer, Purpose};
+use crate::{
+    Attach, CloseReason, Command, ConnectionId, Detach, DueWill, Effect, Epoch, Handle, Notice, Process, Record,
+    Refusal, Reply, Request, State,
+};
+
+/// Limits of the proposals that a node has made and not yet applied.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeConfig {
+    /// New work is refused at this many encoded bytes. Acknowledgements wait at twice as many. Each connection may
+    /// still detach.
+    pub pending_bytes_max: usize,
+    /// All are sent again when none has been applied for this long.
+    pub retry_millis: u64,
+}
+
+/// Why nothing was proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ProposeError {
+    #[error("too many proposals are waiting for the session log")]
+    Full,
+    #[error("the connection is not accepted or has been closed")]
+    NotAttached,
+}
+
+/// An instruction to the driver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// Send CONNACK.
+    Accepted {
+        /// The connection.
+        connection: ConnectionId,
+        /// Session Present.
+        is_present: bool,
+        /// Messages of this connection that bypass the log must carry this log index. A node delivers them only
+        /// after it has applied the index, so that they follow the Will of the previous connection.
+        barrier: u64,
+    },
+    /// The connection has no session.
+    Refused(ConnectionId, Refusal),
+    /// Close the connection, which may not have been accepted yet. There is no need to detach it.
+    Close(ConnectionId, CloseReason),
+    /// Call [`Node::poll_send`].
+    Ready(ConnectionId),
+    /// The result for a sequence number from [`Node::request`] or [`Node::propose`]. Results arrive in order.
+    Reply(u64, Result<Reply, Refusal>),
+    /// Fire hooks and count.
+    Notice(Notice),
+}
+
+/// The sessions as one process sees them. Every `state` argument is that process's replica.
+#[derive(Debug)]
+pub struct Node {
+    process: Process,
+    proposer: Proposer,
+    /// Connections whose `Attach` is pending and whose clients still wait.
+    attaching: BTreeSet<ConnectionId>,
+    connections: BTreeMap<ConnectionId, Connection>,
+    /// Connections with acknowledgements that have not been proposed.
+    unflushed: BTreeSet<ConnectionId>,
+    due_wills: BTreeSet<Box<str>>,
+    proposed_wills: BTreeSet<Epoch>,
+    is_rejoining: bool,
+}
+
+#[derive(Debug)]
+struct Connection {
+    handle: Handle,
+    is_present: bool,
+    is_accepted: bool,
+    progress: Progress,
+}
+
+impl Node {
+    /// A process without connections. It registers itself through [`Node::poll_records`].
+    pub fn new(process: Process, config: NodeConfig) -> Self {
+        let (attaching, connections, unflushed, due_wills, proposed_wills) = Default::default();
+        let proposer = Proposer::new(process, config);
+        Self { process, proposer, attaching, connections, unflushed, due_wills, proposed_wills, is_rejoining: false }
+    }
+
+    /// Whether a new proposal would be taken. The driver stops reading from publishers while this is `false`.
+    pub fn has_room(&self) -> bool {
+        self.proposer.has_room()
+    }
+
+    /// The number of proposals that have not been applied.
+    pub fn pending(&self) -> usize {
+        self.proposer.len()
+    }
+
+    /// Asks for a session. `Accepted`, `Refused` or `Close` follows, unless the driver detaches first.
+    pub fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError> {
+        self.check_room()?;
+        // A takeover would make the old connection's acknowledgements stale.
+        self.flush_all();
+        let purpose = Purpose::Attach(attach.client_id.clone());
+        let id = ConnectionId(self.proposer.push(Command::Attach(Box::new(attach)), purpose));
+        self.attaching.insert(id);
+        Ok(id)
+    }
+
+    /// Reports the end of a connection at any stage. One that was never accepted leaves no Will.
+    pub fn detach(&mut self, id: ConnectionId, mut detach: Detach) {
+        self.attaching.remove(&id);
+        self.flush(id);
+        if let Some(connection) = self.connections.remove(&id) {
+            detach.publish_will &= connection.is_accepted;
+            self.proposer.push_request(connection.handle, Request::Detach(detach, connection.progress.unsent));
+        }
+    }
+
+    /// Proposes a client's request, and returns its sequence number.
+    pub fn request(&mut self, id: ConnectionId, request: Request) -> Result<u64, ProposeError> {
+        let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
+        let handle = connection.ok_or(ProposeError::NotAttached)?.handle;
+        self.check_room()?;
+        Ok(self.proposer.push(Command::Session(handle, request), Purpose::Request(id)))
+    }
+
+    /// Proposes a command that belongs to no connection, and returns its sequence number.
+    pub fn propose(&mut self, command: Command) -> Result<u64, ProposeError> {
+        self.check_room()?;
+        let mut purpose = Purpose::Command;
+        if let Command::PublishWill { epoch, .. } = command {
+            self.proposed_wills.insert(epoch);
+            purpose = Purpose::Will(epoch);
+        }
+        Ok(self.proposer.push(command, purpose))
+    }
+
+    /// The next Will to run through the hooks and propose, with its Client Identifier.
+    pub fn poll_will<'a>(&mut self, state: &'a State) -> Option<(Box<str>, &'a DueWill)> {
+        while self.has_room() {
+            let client_id = self.due_wills.pop_first()?;
+            let will = state.data.wills.get(&client_id);
+            if let Some(will) = will.filter(|will| !self.proposed_wills.contains(&will.epoch)) {
+                return Some((client_id, will));
+            }
+        }
+        None
+    }
+
+    /// The next records for the leader: up to `bytes_max`, or a single larger one. They may be lost, repeated or
+    /// reordered on the way. Call this after other calls, and periodically for retries, with a monotonic clock.
+    pub fn poll_records(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Record> {
+        self.flush_all();
+        self.proposer.poll(state, now_millis, bytes_max)
+    }
+
+    /// Sends all pending proposals again without waiting. Call it when the leader changes or a send fails.
+    pub fn retry(&mut self) {
+        self.proposer.rewind();
+    }
+
+    /// Takes [`crate::Effects::addressed`] after each entry, before any other call.
+    pub fn applied(&mut self, state: &State, effects: Vec<(Process, Effect)>) -> Vec<Event> {
+        let (mut events, process) = (Vec::new(), self.process);
+        for (_, effect) in effects.into_iter().filter(|(to, _)| *to == process) {
+            match effect {
+                Effect::Reply(sequence, outcome) => {
+                    if let Some((_, purpose)) = self.proposer.pop(sequence) {
+                        self.complete(sequence, purpose, outcome, &mut events);
+                    }
+                }
+                Effect::Wake(id) => self.wake(state, id, &mut events),
+                Effect::Close(id, reason) => {
+                    events.extend(self.connections.remove(&id).map(|_| Event::Close(id, reason)));
+                }
+                Effect::WillDue(client_id) => self.due_wills.extend([client_id]),
+                Effect::Notice(notice) => events.push(Event::Notice(notice)),
+            }
+        }
+        self.rejoin_if_down(state);
+        events
+    }
+
+    /// Catches up after a snapshot has replaced the replica. The effects of the skipped entries are lost.
+    pub fn installed(&mut self, state: &State) -> Vec<Event> {
+        let mut events = Vec::new();
+        self.connections.retain(|id, connection| {
+            let is_current = state.data.current(connection.handle).is_some();
+            events.extend((!is_current).then_some(Event::Close(*id, CloseReason::Snapshot)));
+            is_current
+        });
+        let applied = state.data.member(self.process).map_or(0, |member| member.sequence);
+        while let Some((sequence, purpose)) = self.proposer.pop(applied) {
+            let mut outcome = Err(Refusal::Unknown);
+            match &purpose {
+                Purpose::Attach(client_id) => {
+                    let own = Some((self.process, ConnectionId(sequence)));
+                    if let Some(session) = state.session(client_id).filter(|session| session.connection() == own) {
+                        // A session takes its identifier from its first epoch.
+                        let is_present = session.id.0 != session.epoch.0;
+                        outcome = Ok(Reply::Attached { handle: session.handle(), is_present });
+                    }
+                }
+                Purpose::Request(id) if self.connections.contains_key(id) => {
+                    self.detach(*id, Detach { publish_will: true, ..Detach::default() });
+                    events.push(Event::Close(*id, CloseReason::Snapshot));
+                }
+                _ => {}
+            }
+            self.complete(sequence, purpose, outcome, &mut events);
+        }
+        for id in self.connections.keys().copied().collect::<Vec<_>>() {
+            self.wake(state, id, &mut events);
+        }
+        self.rejoin_if_down(state);
+        events
+    }
+
+    fn check_room(&self) -> Result<(), ProposeError> {
+        if self.has_room() { Ok(()) } else { Err(ProposeError::Full) }
+    }
+
+    fn complete(&mut self, sequence: u64, purpose: Purpose, outcome: Result<Reply, Refusal>, events: &mut Vec<Event>) {
+        match purpose {
+            Purpose::Attach(_) => {
+                let id = ConnectionId(sequence);
+                let is_wanted = self.attaching.remove(&id);
+                if let Ok(Reply::Attached { handle, is_present }) = outcome {
+                    let progress = Progress::default();
+                    self.connections.insert(id, Connection { handle, is_present, is_accepted: false, progress });
+                }
+                if !is_wanted {
+                    self.detach(id, Detach::default());
+                } else if let Err(refusal) = outcome {
+                    events.push(Event::Refused(id, refusal));
+                }
+            }
+            Purpose::Will(epoch) => {
+                self.proposed_wills.remove(&epoch);
+                events.push(Event::Reply(sequence, outcome));
+            }
+            Purpose::Request(_) | Purpose::Command => events.push(Event::Reply(sequence, outcome)),
+            Purpose::Rejoin => self.is_rejoining = false,
+            Purpose::Internal => {}
+        }
+    }
+
+    fn wake(&mut self, state: &State, id: ConnectionId, events: &mut Vec<Event>) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        if !connection.is_accepted {
+            let Some(session) = state.data.current(connection.handle) else { return };
+            if state.data.wills.contains_key(&session.client_id) {
+                // The Will must precede this connection's messages. The process that was asked first may be paused.
+                self.due_wills.insert(session.client_id.clone());
+                return;
+            }
+            (connection.is_accepted, connection.progress) = (true, Progress::resume(session));
+            let (is_present, barrier) = (connection.is_present, state.data.last_will_index);
+            events.push(Event::Accepted { connection: id, is_present, barrier });
+        }
+        events.push(Event::Ready(id));
+    }
+
+    /// `Rejoin` follows all earlier proposals, so the logins that waited through the outage are refused.
+    fn rejoin_if_down(&mut self, state: &State) {
+        if !self.is_rejoining && state.data.member(self.process).is_some_and(|member| member.is_down) {
+            self.is_rejoining = true;
+            self.proposer.push(Command::Rejoin, Purpose::Rejoin);
+        }
+    }
+}

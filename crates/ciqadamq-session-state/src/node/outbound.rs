@@ -1,0 +1,136 @@
+//! Sends a session's window to its client, and collects the client's acknowledgements.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
+
+use super::Node;
+use crate::{Ack, ConnectionId, Delivery, QoS, Request, Session, State};
+
+/// A packet to write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outbound {
+    /// PUBLISH. If the driver discards it as expired or too large, it calls [`Node::settled`].
+    Publish {
+        /// The message.
+        delivery: Delivery,
+        /// `None` at QoS 0.
+        packet_id: Option<NonZeroU16>,
+        /// An earlier connection may have sent it. At QoS 2 it must then be sent even if it has expired.
+        dup: bool,
+    },
+    /// PUBREL.
+    Release(NonZeroU16),
+}
+
+/// A connection's progress through its window, by position.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) unsent: u64,
+    /// The last proposed `Bind`.
+    binding: u64,
+    /// Exchanges that need a PUBREL once their PUBREC is committed.
+    releases: BTreeSet<u64>,
+    acks: BTreeMap<u64, Ack>,
+}
+
+impl Progress {
+    /// MQTT-4.4.0-1
+    pub(super) fn resume(session: &Session) -> Self {
+        let received = session.window.slots().iter().filter(|slot| slot.is_received);
+        Self { releases: received.map(|slot| slot.position).collect(), ..Self::default() }
+    }
+}
+
+impl Node {
+    /// The next packet. `has_quota` says whether Receive Maximum allows another QoS 1 or 2 PUBLISH.
+    ///
+    /// Call it after [`Event::Ready`](super::Event::Ready), and when the socket or the quota has room again.
+    pub fn poll_send(&mut self, state: &State, id: ConnectionId, has_quota: bool) -> Option<Outbound> {
+        let connection = self.connections.get_mut(&id).filter(|connection| connection.is_accepted)?;
+        let (session, progress) = (state.data.current(connection.handle)?, &mut connection.progress);
+        let (window, link) = (&session.window, session.link.as_ref()?);
+        while let Some(slot) = progress.releases.first().map(|position| window.get(*position))
+            && slot.is_none_or(|slot| slot.is_received)
+        {
+            progress.releases.pop_first();
+            if let Some(slot) = slot {
+                return Some(Outbound::Release(slot.packet_id()));
+            }
+        }
+        let mut slot = window.first_from(progress.unsent)?;
+        // The client may have acknowledged a message before this connection could send it again.
+        while slot.is_received
+            || progress.acks.contains_key(&slot.position)
+            || progress.releases.contains(&slot.position)
+        {
+            progress.unsent = slot.position + 1;
+            slot = window.first_from(progress.unsent)?;
+        }
+        let packet_id = (slot.delivery.qos != QoS::AtMostOnce).then(|| slot.packet_id());
+        if packet_id.is_some() && !has_quota {
+            return None;
+        }
+        if link.must_bind(slot) {
+            if progress.binding <= slot.position {
+                progress.binding = window.end();
+                self.proposer.push_request(connection.handle, Request::Bind(window.end()));
+            }
+            return None;
+        }
+        progress.unsent = slot.position + 1;
+        if packet_id.is_none() {
+            progress.acks.insert(slot.position, Ack::Settled);
+            self.unflushed.insert(id);
+        }
+        Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
+    }
+
+    /// PUBREC. Returns whether the exchange exists; if so, [`Node::poll_send`] yields PUBREL after the commit.
+    pub fn received(&mut self, state: &State, id: ConnectionId, packet_id: NonZeroU16) -> bool {
+        self.acknowledge(state, id, packet_id, QoS::ExactlyOnce, Ack::Received).is_some()
+    }
+
+    /// Ends an exchange of this QoS, and returns its message if it exists. See [`Ack::Settled`].
+    pub fn settled(&mut self, state: &State, id: ConnectionId, packet_id: NonZeroU16, qos: QoS) -> Option<Delivery> {
+        self.acknowledge(state, id, packet_id, qos, Ack::Settled)
+    }
+
+    fn acknowledge(
+        &mut self,
+        state: &State,
+        id: ConnectionId,
+        packet_id: NonZeroU16,
+        qos: QoS,
+        ack: Ack,
+    ) -> Option<Delivery> {
+        let connection = self.connections.get_mut(&id).filter(|connection| connection.is_accepted)?;
+        let (session, progress) = (state.data.current(connection.handle)?, &mut connection.progress);
+        let unsent = progress.unsent.max(session.link.as_ref()?.start);
+        let slot = session.window.find(packet_id).filter(|slot| slot.delivery.qos == qos && slot.position < unsent)?;
+        progress.acks.entry(slot.position).and_modify(|known| *known = ack.max(*known)).or_insert(ack);
+        match ack {
+            Ack::Received => progress.releases.insert(slot.position),
+            Ack::Settled => progress.releases.remove(&slot.position),
+        };
+        self.unflushed.insert(id);
+        Some(slot.delivery.clone())
+    }
+
+    /// Flushes all connections or none, so that none starves.
+    pub(super) fn flush_all(&mut self) {
+        if self.proposer.has_room_for_acks() {
+            while let Some(&id) = self.unflushed.first() {
+                self.flush(id);
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self, id: ConnectionId) {
+        if self.unflushed.remove(&id)
+            && let Some(connection) = self.connections.get_mut(&id)
+        {
+            let acks = std::mem::take(&mut connection.progress.acks).into_iter().collect();
+            self.proposer.push_request(connection.handle, Request::Acknowledge(acks));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Reference counts of the content that the driver stores.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use crate::PayloadId;
+
+/// The use of the store. A message counts once, however many queues hold it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Queued and Retained Messages.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Payloads {
+    counts: BTreeMap<PayloadId, Count>,
+    pub(crate) usage: Usage,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Count {
+    references: u32,
+    size: u32,
+}
+
+impl Payloads {
+    /// Adds a reference. Content of size 0, such as an unpublished Will, does not count as a message.
+    pub(crate) fn hold(&mut self, id: PayloadId, size: u32) {
+        let count = self.counts.entry(id).or_insert_with(|| {
+            self.usage.messages += u64::from(size > 0);
+            self.usage.bytes += u64::from(size);
+            Count { references: 0, size }
+        });
+        count.references += 1;
+    }
+
+    /// Removes a reference, and returns whether it was the last.
+    pub(crate) fn release(&mut self, id: PayloadId) -> bool {
+        let Entry::Occupied(mut count) = self.counts.entry(id) else { return false };
+        count.get_mut().references -= 1;
+        if count.get().references > 0 {
+            return false;
+        }
+        let size = count.remove().size;
+        self.usage.messages -= u64::from(size > 0);
+        self.usage.bytes -= u64::from(size);
+        true
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = PayloadId> {
+        self.counts.keys().copied()
+    }
+}

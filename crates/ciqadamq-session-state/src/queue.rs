@@ -1,0 +1,227 @@
+//! The two halves of a queue: the backlog, which no client has seen, and the window, which may be in flight.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU16;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Limits, Millis, PayloadId, QoS, Recipient, ShareId};
+
+/// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
+pub const PACKET_IDS: u16 = 49_151;
+const CYCLE: u64 = PACKET_IDS as u64;
+/// The least time between two searches of one backlog for expired messages.
+const SWEEP_INTERVAL: Millis = 1000;
+
+/// A message on its way to one session or group.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The content.
+    pub payload: PayloadId,
+    /// Bytes that count against the limits.
+    pub size: u32,
+    /// When it expires.
+    pub expires_at: Millis,
+    /// The QoS to send it with.
+    pub qos: QoS,
+    /// The RETAIN flag to send it with.
+    pub retain: bool,
+    /// The second box saves eight bytes in every delivery that has none.
+    pub(crate) ids: Option<Box<Box<[u32]>>>,
+}
+
+impl Delivery {
+    /// The Subscription Identifiers.
+    pub fn subscription_ids(&self) -> &[u32] {
+        self.ids.as_deref().map_or(&[], |ids| ids)
+    }
+
+    pub(crate) fn with(&self, qos: QoS, retain: bool, ids: &[u32]) -> Self {
+        Self { qos, retain, ids: (!ids.is_empty()).then(|| Box::new(ids.into())), ..*self }
+    }
+
+    pub(crate) fn copy_for(&self, to: &Recipient) -> Self {
+        self.with(self.qos.min(to.qos), self.retain && to.retain_as_published, &to.subscription_ids)
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Backlog {
+    items: VecDeque<Delivery>,
+    bytes: u64,
+    sweep_at: Option<Millis>,
+}
+
+impl Backlog {
+    pub(crate) fn items(&self) -> &VecDeque<Delivery> {
+        &self.items
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        self.sweep_at.unwrap_or(Millis::MAX)
+    }
+
+    pub(crate) fn is_full(&self, limits: &Limits, is_online: bool) -> bool {
+        self.items.len() >= limits.queue_messages.max(1) as usize && (!is_online || self.bytes >= limits.queue_bytes)
+    }
+
+    /// Appends a message, and returns what was dropped: a full backlog refuses QoS 0, and otherwise drops its oldest.
+    ///
+    /// A backlog can be over its limit, because the limit is lower offline. It then keeps its size and does not grow.
+    pub(crate) fn push(&mut self, delivery: Delivery, limits: &Limits, is_online: bool) -> Vec<Delivery> {
+        if delivery.qos == QoS::AtMostOnce && self.is_full(limits, is_online) {
+            return vec![delivery];
+        }
+        let (mut dropped, before) = (Vec::new(), self.bytes);
+        while before - self.bytes < delivery.size.into() && self.is_full(limits, is_online) {
+            dropped.extend(self.pop());
+        }
+        self.insert(self.items.len(), delivery);
+        dropped
+    }
+
+    /// Inserts a message regardless of the limit.
+    pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
+        if self.items.len() == self.items.capacity() {
+            // Doubling would waste up to half the memory of many short queues.
+            self.items.reserve_exact(self.items.len() / 4 + 2);
+        }
+        self.bytes += u64::from(delivery.size);
+        self.sweep_at = Some(self.deadline().min(delivery.expires_at));
+        self.items.insert(at, delivery);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Delivery> {
+        let delivery = self.items.pop_front()?;
+        self.bytes -= u64::from(delivery.size);
+        if self.items.is_empty() {
+            *self = Self::default();
+        }
+        Some(delivery)
+    }
+
+    /// Removes the oldest messages until `len` are left.
+    pub(crate) fn truncate(&mut self, len: usize) -> Vec<Delivery> {
+        (len..self.items.len()).filter_map(|_| self.pop()).collect()
+    }
+
+    pub(crate) fn expire(&mut self, now: Millis) -> Vec<Delivery> {
+        let mut expired = Vec::new();
+        if self.deadline() <= now {
+            for delivery in std::mem::take(self).items {
+                if delivery.expires_at <= now {
+                    expired.push(delivery)
+                } else {
+                    self.insert(self.items.len(), delivery)
+                }
+            }
+            self.sweep_at = self.sweep_at.map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
+        }
+        expired
+    }
+}
+
+/// A message that the attached node may send.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slot {
+    /// Never reused within a session.
+    pub(crate) position: u64,
+    pub(crate) delivery: Delivery,
+    /// The client's PUBREC is committed.
+    pub(crate) is_received: bool,
+    pub(crate) source: Option<Source>,
+}
+
+/// The group that a message came from, and the message's flags there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub(crate) share: ShareId,
+    pub(crate) qos: QoS,
+    pub(crate) retain: bool,
+}
+
+impl Slot {
+    pub(crate) fn packet_id(&self) -> NonZeroU16 {
+        NonZeroU16::MIN.saturating_add((self.position % CYCLE) as u16)
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    slots: VecDeque<Slot>,
+    bytes: u64,
+    end: u64,
+}
+
+impl Window {
+    pub(crate) fn slots(&self) -> &VecDeque<Slot> {
+        &self.slots
+    }
+
+    /// The position of the next message.
+    pub(crate) fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub(crate) fn has_room(&self, len_max: NonZeroU16, bytes_max: u64) -> bool {
+        let is_id_free = self.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE);
+        is_id_free && self.slots.len() < len_max.get().into() && self.bytes <= bytes_max
+    }
+
+    pub(crate) fn push(&mut self, delivery: Delivery, source: Option<Source>) {
+        self.bytes += u64::from(delivery.size);
+        self.slots.push_back(Slot { position: self.end, delivery, is_received: false, source });
+        self.end += 1;
+    }
+
+    /// Makes `id` the Packet Identifier of the next message.
+    pub(crate) fn skip_to(&mut self, id: NonZeroU16) {
+        self.end = position_of(id, self.end);
+    }
+
+    pub(crate) fn first_from(&self, position: u64) -> Option<&Slot> {
+        self.slots.get(self.slots.partition_point(|slot| slot.position < position))
+    }
+
+    pub(crate) fn get(&self, position: u64) -> Option<&Slot> {
+        self.slots.get(self.index(position)?)
+    }
+
+    pub(crate) fn find(&self, id: NonZeroU16) -> Option<&Slot> {
+        // Only an imported window can span more than one cycle.
+        let mut positions = (position_of(id, self.slots.front()?.position)..self.end).step_by(PACKET_IDS.into());
+        positions.find_map(|position| self.get(position)).filter(|slot| slot.packet_id() == id)
+    }
+
+    pub(crate) fn mark_received(&mut self, position: u64) {
+        if let Some(index) = self.index(position) {
+            self.slots[index].is_received = self.slots[index].delivery.qos == QoS::ExactlyOnce;
+        }
+    }
+
+    pub(crate) fn settle(&mut self, position: u64) -> Option<Delivery> {
+        let Slot { delivery, .. } = self.slots.remove(self.index(position)?)?;
+        self.bytes -= u64::from(delivery.size);
+        if self.slots.is_empty() {
+            self.slots.shrink_to_fit();
+        }
+        Some(delivery)
+    }
+
+    /// Removes the slots that meet a condition, oldest first.
+    pub(crate) fn extract(&mut self, condition: impl FnMut(&Slot) -> bool) -> VecDeque<Slot> {
+        let removed: VecDeque<Slot>;
+        (removed, self.slots) = std::mem::take(&mut self.slots).into_iter().partition(condition);
+        self.bytes -= removed.iter().map(|slot| u64::from(slot.delivery.size)).sum::<u64>();
+        removed
+    }
+
+    fn index(&self, position: u64) -> Option<usize> {
+        self.slots.binary_search_by_key(&position, |slot| slot.position).ok()
+    }
+}
+
+/// The first position at or after `from` that has this Packet Identifier.
+fn position_of(id: NonZeroU16, from: u64) -> u64 {
+    from + (u64::from(id.get() - 1) + CYCLE - from % CYCLE) % CYCLE
+}

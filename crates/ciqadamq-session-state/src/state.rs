@@ -1,0 +1,217 @@
+//! One replica and the queries on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use ciqadamq_core::Revision;
+use serde::{Deserialize, Serialize};
+
+use crate::import::Migration;
+use crate::payloads::Payloads;
+use crate::routes::Routes;
+use crate::session::Share;
+use crate::{
+    DueWill, Handle, ImportPhase, Millis, NodeId, PayloadId, Process, Recipient, Retained, Route, Session, SessionId,
+    ShareId, SubscriptionKey, Usage, retained,
+};
+
+/// A replica. The default is the state before the first entry, and only [`State::apply`] changes it.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct State {
+    pub(crate) data: Data,
+    pub(crate) index: Index,
+}
+
+/// The contents of a snapshot.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Data {
+    pub(crate) applied: u64,
+    pub(crate) last_id: u64,
+    pub(crate) last_will_index: u64,
+    pub(crate) members: BTreeMap<NodeId, Member>,
+    pub(crate) sessions: BTreeMap<SessionId, Box<Session>>,
+    pub(crate) shares: BTreeMap<ShareId, Share>,
+    pub(crate) retained: BTreeMap<Box<str>, Retained>,
+    /// By Client Identifier.
+    pub(crate) wills: BTreeMap<Box<str>, DueWill>,
+    /// By user name: the first valid login revision, and when it is forgotten.
+    pub(crate) revocations: BTreeMap<Box<str>, (Revision, Millis)>,
+    pub(crate) migration: Migration,
+}
+
+/// Derived from [`Data`], and rebuilt when a snapshot is decoded.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Index {
+    pub(crate) clients: BTreeMap<Box<str>, SessionId>,
+    pub(crate) users: BTreeSet<(Box<str>, SessionId)>,
+    pub(crate) shares: BTreeMap<SubscriptionKey, ShareId>,
+    pub(crate) retained_by_user: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
+    pub(crate) routes: Routes,
+    pub(crate) payloads: Payloads,
+    pub(crate) timers: BTreeSet<(Millis, Timer)>,
+}
+
+/// The registered process of a node.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) boot: u64,
+    /// Its last applied proposal.
+    pub(crate) sequence: u64,
+    pub(crate) is_down: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    Session(SessionId),
+    Share(ShareId),
+    Retained(Box<str>),
+    Will(Box<str>),
+    Revocation(Box<str>),
+}
+
+impl State {
+    /// The log index of the last applied entry, or 0.
+    pub fn applied(&self) -> u64 {
+        self.data.applied
+    }
+
+    /// The session that holds a Client Identifier.
+    pub fn session(&self, client_id: &str) -> Option<&Session> {
+        self.session_by_id(*self.index.clients.get(client_id)?)
+    }
+
+    /// A session that has not ended.
+    pub fn session_by_id(&self, id: SessionId) -> Option<&Session> {
+        self.data.sessions.get(&id).map(|session| &**session)
+    }
+
+    /// The sessions whose Client Identifiers sort after this one, in order. The empty string lists all.
+    pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = &Session> {
+        let ids = self.index.clients.range::<str, _>((Excluded(client_id), Unbounded));
+        ids.filter_map(|(_, id)| self.session_by_id(*id))
+    }
+
+    /// The number of sessions, clean ones included.
+    pub fn session_count(&self) -> usize {
+        self.data.sessions.len()
+    }
+
+    /// The recipients that a message from this Client Identifier would have if it were applied now.
+    pub fn route(&self, topic: &str, publisher: &str) -> Route {
+        self.index.route(&self.data, topic, publisher)
+    }
+
+    /// The group of a Shared Subscription.
+    pub fn share(&self, key: &SubscriptionKey) -> Option<ShareId> {
+        self.index.shares.get(key).copied()
+    }
+
+    /// The connected members of a group. The driver picks one for a QoS 0 message.
+    pub fn online_members(&self, id: ShareId) -> impl Iterator<Item = Recipient> {
+        let share = self.data.shares.get(&id).into_iter();
+        share.flat_map(|share| share.online.iter().filter_map(|id| Some(Recipient::new(*id, share.members.get(id)?))))
+    }
+
+    /// The unexpired Retained Messages that match a valid filter, in topic order.
+    pub fn retained<'a>(&'a self, filter: &str, now: Millis) -> impl Iterator<Item = (&'a str, &'a Retained)> {
+        retained::matching(&self.data.retained, filter).filter(move |(_, retained)| retained.delivery.expires_at > now)
+    }
+
+    /// All Retained Messages, including those under `$` topics.
+    pub fn all_retained(&self) -> impl ExactSizeIterator<Item = (&str, &Retained)> {
+        self.data.retained.iter().map(|(topic, retained)| (&**topic, retained))
+    }
+
+    /// The processes that are not marked down. The leader watches these.
+    pub fn live_processes(&self) -> impl Iterator<Item = Process> {
+        let live = self.data.members.iter().filter(|(_, member)| !member.is_down);
+        live.map(|(node, member)| Process { node: *node, boot: member.boot })
+    }
+
+    /// When the leader should write [`crate::Record::Expire`].
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.index.timers.first().map(|(at, _)| *at).filter(|at| *at < Millis::MAX)
+    }
+
+    /// The content that must accompany a snapshot of this state, in ascending order.
+    pub fn payloads(&self) -> impl Iterator<Item = PayloadId> {
+        self.index.payloads.ids()
+    }
+
+    /// The use of the store.
+    pub fn usage(&self) -> Usage {
+        self.index.payloads.usage
+    }
+
+    /// The progress of a node's import.
+    pub fn import_phase(&self, node: NodeId) -> ImportPhase {
+        self.data.migration.phases.get(&node).copied().unwrap_or_default()
+    }
+}
+
+impl Data {
+    /// One counter serves sessions, groups, epochs and payloads.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// The session, unless the handle is stale.
+    pub(crate) fn current(&self, handle: Handle) -> Option<&Session> {
+        self.sessions.get(&handle.session).map(|session| &**session).filter(|session| session.epoch == handle.epoch)
+    }
+
+    pub(crate) fn member(&self, process: Process) -> Option<&Member> {
+        self.members.get(&process.node).filter(|member| member.boot == process.boot)
+    }
+
+    pub(crate) fn member_mut(&mut self, process: Process) -> Option<&mut Member> {
+        self.members.get_mut(&process.node).filter(|member| member.boot == process.boot)
+    }
+}
+
+impl Index {
+    pub(crate) fn route(&self, data: &Data, topic: &str, publisher: &str) -> Route {
+        let mut route = self.routes.route(topic, self.clients.get(publisher).copied());
+        route.shares.retain(|id| data.shares.get(id).is_some_and(|share| !share.members.is_empty()));
+        route
+    }
+
+    pub(crate) fn add_session(&mut self, session: &mut Session) {
+        self.clients.insert(session.client_id.clone(), session.id);
+        self.users.extend(session.owner.user().map(|user| (user.into(), session.id)));
+        self.schedule(session);
+    }
+
+    pub(crate) fn remove_session(&mut self, session: &mut Session) {
+        self.clients.remove(&session.client_id);
+        self.users.remove(&(session.owner.username.clone(), session.id));
+        self.set_timer(Timer::Session(session.id), Millis::MAX, &mut session.timer);
+    }
+
+    pub(crate) fn sessions_of(&self, username: &str) -> impl Iterator<Item = SessionId> {
+        self.users.range((username.into(), SessionId(0))..(username.into(), SessionId(u64::MAX))).map(|(_, id)| *id)
+    }
+
+    pub(crate) fn add_retained(&mut self, topic: &str, retained: &Retained) {
+        self.payloads.hold(retained.delivery.payload, retained.delivery.size);
+        self.set_timer(Timer::Retained(topic.into()), retained.delivery.expires_at, &mut None);
+        if let Some(owner) = &retained.owner {
+            self.retained_by_user.entry(owner.username.clone()).or_default().insert(topic.into());
+        }
+    }
+
+    pub(crate) fn schedule(&mut self, session: &mut Session) {
+        self.set_timer(Timer::Session(session.id), session.deadline(), &mut session.timer);
+    }
+
+    pub(crate) fn set_timer(&mut self, timer: Timer, at: Millis, current: &mut Option<Millis>) {
+        let at = (at < Millis::MAX).then_some(at);
+        if at != *current {
+            if let Some(old) = std::mem::replace(current, at) {
+                self.timers.remove(&(old, timer.clone()));
+            }
+            self.timers.extend(at.map(|at| (at, timer)));
+        }
+    }
+}
