@@ -1,0 +1,69 @@
+//! Commands with ordinary settings.
+
+use ciqadamq_session_state::*;
+
+pub const GROUP: RaftGroupId = RaftGroupId(7);
+pub const Q0: QoS = QoS::AtMostOnce;
+pub const Q1: QoS = QoS::AtLeastOnce;
+pub const Q2: QoS = QoS::ExactlyOnce;
+pub const LOST: Detach = Detach { publish_will: true, expiry_secs: None, truncate: false };
+pub const LIMITS: Limits =
+    Limits { queue_messages: 1000, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+
+pub fn owner(username: &str, login: u64) -> Owner {
+    Owner { username: username.into(), userid: Some(username.into()), login: ciqadamq_core::Revision(login) }
+}
+
+pub fn persistent(client_id: &str) -> Attach {
+    Attach {
+        client_id: client_id.into(),
+        owner: owner("user", 1),
+        claim: None,
+        clean_start: false,
+        expiry_secs: 7200,
+        will: None,
+        details: Blob::default(),
+        window: 100.try_into().unwrap(),
+        window_bytes: u64::MAX,
+        sessions_max: 0,
+    }
+}
+
+pub fn clean(client_id: &str) -> Attach {
+    Attach { clean_start: true, expiry_secs: 0, ..persistent(client_id) }
+}
+
+pub fn will(text: &str, delay_secs: u32) -> Option<Will> {
+    Some(Will { delay_secs, content: text.as_bytes().into() })
+}
+
+/// A message that counts as 10 bytes.
+pub fn message(topic: &str, qos: QoS, text: &str) -> Message {
+    Message {
+        topic: topic.into(),
+        qos,
+        retain: Retain::No,
+        publisher: "publisher".into(),
+        expiry_secs: 7200,
+        size: 10.try_into().unwrap(),
+        content: text.as_bytes().into(),
+        audience: Audience::All,
+    }
+}
+
+pub fn retained(topic: &str, text: &str) -> Message {
+    Message { retain: Retain::Set { expiry_secs: 60, owner: Some(owner("user", 1)) }, ..message(topic, Q1, text) }
+}
+
+pub fn subscription(filter: &str, qos: QoS) -> Subscription {
+    use ciqadamq_core::FilterPrefix;
+    let (prefix, filter) = ciqadamq_core::split_prefix(filter).unwrap();
+    let (share, limit) = match prefix {
+        Some(FilterPrefix::Share(name)) => (Some(name.into()), None),
+        Some(FilterPrefix::Exclusive) => (None, Some(1)),
+        Some(FilterPrefix::Limit(limit)) => (None, Some(limit as u32)),
+        None => (None, None),
+    };
+    let options = Options { qos, limit, is_v5: true, ..Options::default() };
+    Subscription { key: SubscriptionKey { filter: filter.into(), share }, options }
+}
