@@ -14,6 +14,9 @@ use crate::records::Millis;
 use crate::state::{Place, State, Stored};
 use crate::wire::{Put, Take};
 
+/// A frame that is longer than this is written at once.
+pub(crate) const FRAME_MAX: usize = 4 << 20;
+
 /// Where the outcome of a commit goes.
 pub(crate) type Waiter = oneshot::Sender<Result<(), Refusal>>;
 
@@ -61,6 +64,19 @@ pub(crate) struct Frame {
     pub(crate) since: Option<Instant>,
     /// what is in it should be with the operating system soon, although nobody waits
     pub(crate) urgent: bool,
+    /// The priority for which the writer was last woken.
+    announced: Priority,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
+enum Priority {
+    #[default]
+    Empty,
+    Background,
+    Urgent,
+    /// This many callers wait for the frame. The writer waits for a certain number, so each one is news.
+    Awaited(usize),
+    Full,
 }
 
 impl Core {
@@ -169,6 +185,18 @@ impl Core {
 }
 
 impl Frame {
+    /// Returns whether the frame's priority has risen since the last call. Other commands need not wake the writer.
+    pub(crate) fn raise_priority(&mut self) -> bool {
+        let priority = match self.waiters.len() {
+            _ if self.bytes.is_empty() => Priority::Empty,
+            _ if self.bytes.len() >= FRAME_MAX => Priority::Full,
+            0 if self.urgent => Priority::Urgent,
+            0 => Priority::Background,
+            waiters => Priority::Awaited(waiters),
+        };
+        std::mem::replace(&mut self.announced, priority) < priority
+    }
+
     fn begin(&mut self) {
         if self.bytes.is_empty() {
             self.bytes.resize(FRAME_HEAD, 0);

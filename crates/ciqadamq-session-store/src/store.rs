@@ -848,9 +848,9 @@ impl Store {
         Commit(answer)
     }
 
-    /// Wakes the writer, if there is something for it to do.
-    pub(crate) fn notify(&self, core: MutexGuard<'_, Core>) {
-        let wakes = !core.frame.bytes.is_empty() && core.frame.waiters.len() >= core.enough;
+    /// Wakes the writer, if the frame is due sooner than it knows.
+    pub(crate) fn notify(&self, mut core: MutexGuard<'_, Core>) {
+        let wakes = core.frame.waiters.len() >= core.enough && core.frame.raise_priority();
         drop(core);
         if wakes {
             self.inner.wake.notify_one();

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
 
-use crate::core::{Core, Frame};
+use crate::core::{Core, FRAME_MAX, Frame};
 use crate::journal::is_no_room;
 use crate::store::{Disk, Inner, count};
 use crate::{Durability, OpenError, Refusal, StoreConfig, checkpoint};
@@ -34,8 +34,8 @@ const GATHER_URGENT: Duration = Duration::from_micros(200);
 const COMPANY: Duration = Duration::from_millis(1);
 /// How often it is tried to write again after a failure, and looked whether a disk that was short of space still is.
 const RETRY: Duration = Duration::from_secs(1);
-/// A frame that is longer than this is written at once.
-const FRAME_MAX: usize = 4 << 20;
+/// After a commit with this many waiters the next one follows soon, so urgent commands wait for it.
+const BUSY: usize = 32;
 
 /// Starts the writer and the thread that makes checkpoints.
 pub(crate) fn start(inner: &Arc<Inner>) -> Result<Vec<thread::JoinHandle<()>>, OpenError> {
@@ -179,7 +179,7 @@ impl Writer {
                 continue;
             }
             let until = match (frame.since, self.unsynced) {
-                (Some(since), _) => since + if frame.urgent { GATHER_URGENT } else { GATHER },
+                (Some(since), _) => since + if frame.urgent && self.seen < BUSY { GATHER_URGENT } else { GATHER },
                 (None, Some(since)) => since + self.inner.config.flush_every,
                 (None, None) => match &self.short {
                     Some((at, _)) => *at + RETRY,
