@@ -74,7 +74,7 @@ fn serve(global: &Global) -> ExitCode {
     }
     limits::raise_open_files();
     banner::print(&loaded);
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match runtime(&loaded.config) {
         Ok(runtime) => runtime,
         Err(error) => return failed(&format!("runtime cannot be started: {error}")),
     };
@@ -98,6 +98,16 @@ fn serve(global: &Global) -> ExitCode {
             if error.is::<StartError>() { ExitCode::from(secrets_check::NO_SECRET) } else { ExitCode::FAILURE }
         }
     }
+}
+
+fn runtime(config: &config::Config) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if !config.cluster.enabled {
+        // A burst wakes more subscribers than a worker's run queue holds. The rest wait in the global queue while
+        // publishers run ahead. Visiting it more often halves the p99 latency at saturation; see docs/performance.md.
+        builder.global_queue_interval(5).event_interval(16);
+    }
+    builder.enable_all().build()
 }
 
 fn check_config(global: &Global, print: bool) -> ExitCode {
