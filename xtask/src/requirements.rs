@@ -17,8 +17,8 @@ pub const CROSS_NODE_HAPROXY_TEST: &str = "nodes::behind_haproxy_";
 
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
-    (Requirement::Tool(tools::PAHO), &["clients::paho_"]),
-    (Requirement::Tool(tools::MQTT_JS), &["clients::mqtt_js_"]),
+    (Requirement::Tool(tools::PAHO), &["clients::paho_", "clients::documented_examples_"]),
+    (Requirement::Tool(tools::MQTT_JS), &["clients::mqtt_js_", "clients::documented_examples_"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::"]),
     (Requirement::Programs(&["mosquitto"]), &["bridge::mosquitto_"]),
     (

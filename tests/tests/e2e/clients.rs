@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use ciqadamq_tests::{Account, Broker, BrokerOptions, WAIT, programs};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, programs};
 
 /// A program whose lines are awaited; killed when dropped.
 struct Running {
@@ -184,4 +184,59 @@ fn the_next_lines_of_the_readme_work_word_for_word() {
     for wanted in ["chat/u1/m/all hello, all devices of u1", "chatsync hello, backend"] {
         assert!(said.contains(wanted), "no `{wanted}` in:\n{said}\n{error}");
     }
+}
+
+/// The code block of `docs/examples.md` in this language, with the broker's ports.
+fn example(language: &str, broker: &Broker) -> String {
+    let page = include_str!("../../../docs/examples.md");
+    let (_, rest) = page.split_once(&format!("```{language}\n")).expect("the code block");
+    let (code, _) = rest.split_once("```").expect("the end of the block");
+    code.replace(":8090/", &format!(":{}/", broker.rest.addr.port()))
+        .replace(":8083/", &format!(":{}/", broker.ws.port()))
+        .replace(", 1883)", &format!(", {})", broker.tcp.port()))
+}
+
+/// The browser example runs under Node.js, with `clients/page.js` as a stand-in for the page.
+#[test]
+fn documented_examples_relay_messages_and_resume_the_session() {
+    let broker = Broker::start_default();
+    let backend = broker.superuser("backend");
+    let wait_subscribed = |client_id: &str| {
+        ciqadamq_tests::eventually("the example is subscribed", || {
+            broker.rest.session(client_id).filter(|session| session["subscriptions"] == 1)
+        })
+    };
+    let open_page = |text: &str| {
+        let mut node = programs::mqtt_js();
+        node.arg(programs::script("page.js")).args([&example("html", &broker), text]).current_dir(broker.dir());
+        Running::start(node)
+    };
+    let _workers = ["worker-1", "worker-2"].map(|name| {
+        let mut python = programs::paho();
+        python.args(["-c", &example("python", &broker), name]).env("no_proxy", "127.0.0.1");
+        python.env("API_TOKEN", &broker.rest.token).env("BACKEND_PASSWORD", &backend.password);
+        let worker = Running::start(python);
+        wait_subscribed(name);
+        worker
+    });
+
+    let page = open_page("");
+    let client_id = ciqadamq_tests::eventually("the page has stored its client id", || {
+        let storage = std::fs::read(broker.dir().join("session-storage.json")).ok()?;
+        serde_json::from_slice::<serde_json::Value>(&storage).ok()?["clientId"].as_str().map(str::to_owned)
+    });
+    wait_subscribed(&client_id);
+    drop(page);
+    broker.rest.wait_offline(&client_id);
+
+    let mut last_member = broker.client(&broker.user("u100"), Version::V5, "phone");
+    last_member.subscribe(&["chat/u100/#"]);
+    last_member.publish_ok("chatsync", "sent while offline", 1);
+    last_member.expect("chat/u100/m/all", "sent while offline");
+
+    // If both workers forwarded a message, its duplicate would arrive before the reply.
+    let page = open_page("<b>reply</b>");
+    page.expect_line("sent while offline");
+    page.expect_line("<b>reply</b>");
+    last_member.expect("chat/u100/m/all", "<b>reply</b>");
 }
