@@ -216,8 +216,8 @@ impl RetainStorage for Retained {
     async fn set(&self, name: &TopicName, mut retain: Retain, expiry_interval: Option<Duration>) -> Result<()> {
         let topic = Topic::from_str(name)?;
         let is_clear = retain.publish.payload.is_empty();
-        // A restart would bring the message back. In a cluster it goes regardless, because other nodes have cleared it.
-        if is_clear && self.0.scx.is_none() && self.0.store.retained_until(name).is_some() {
+        // A restart would bring the message back. Only a client can be refused; a deleted user's message goes regardless.
+        if is_clear && DEFERRED.try_with(|_| ()).is_ok() && self.0.store.retained_until(name).is_some() {
             self.0.store.fault().map_or(Ok(()), Err)?;
         }
         let interval = expiry_interval.filter(|interval| *interval < NO_END && !interval.is_zero());
