@@ -236,13 +236,14 @@ impl Client {
                 "connection closed: the client stopped reading"
             );
         }
-        // A session that ends now passes its shared messages on, so it must keep them all.
         let surplus = self.session.with(|state| {
-            state.queue.truncate(if state.expiry.is_zero() {
-                usize::MAX
-            } else {
-                broker.config.listener.max_mqueue_len
-            })
+            if state.expiry.is_zero() {
+                // A session that ends now passes its shared messages on, so it must keep them all.
+                return Vec::new();
+            }
+            // This selects the offline limit, so that no new backlog begins before the connection has detached.
+            state.expires_at = Some(Instant::now() + state.expiry);
+            state.queue.truncate(broker.config.listener.max_mqueue_len)
         });
         broker.discard(&self.session, surplus, Reason::MessageQueueFull).await;
     }
