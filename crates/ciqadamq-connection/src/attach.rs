@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ciqadamq_codec::{encode_connection, encode_details};
 use ciqadamq_core::{AUDIT, Claim, Identity, Principal};
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, Refusal, Will};
-use ciqadamq_session_store::codec::{encode_connection, encode_details};
 use rmqtt::acl::AuthInfo;
 use rmqtt::types::{ConnectInfo, FitterType};
 use rmqtt::utils::timestamp_millis;

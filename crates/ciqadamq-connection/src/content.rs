@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
+use ciqadamq_codec::{Decoder, from_qos};
 use ciqadamq_session_log::{Payload, SessionLog};
 use ciqadamq_session_state::{self as state, Blob, PayloadId};
-use ciqadamq_session_store::codec::{Decoder, from_qos};
 use parking_lot::Mutex;
 use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;

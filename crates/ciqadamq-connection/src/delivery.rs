@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use ciqadamq_codec::{encode_message, from_qos, to_qos};
 use ciqadamq_core::excerpt;
 use ciqadamq_session_state::{self as state, Audience, Command, NodeId, Retain, SessionId};
-use ciqadamq_session_store::codec::{encode_message, from_qos, to_qos};
 use rmqtt::types::{ForwardedRecipients, MsgID, QoS, Reason};
 use tokio::task::yield_now;
 use tokio::time::timeout;

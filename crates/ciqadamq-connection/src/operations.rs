@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use ciqadamq_codec::from_subscription;
 use ciqadamq_core::{
     ApplicationMessage, ClientHistory, Diagnosis, InternalService, Lane, NodeId, NodeStatistics, OperationError,
     Operations, RetainedInfo, ServiceError, SessionControl as _, SessionQuery, Statistics, Trace, TraceBatch,
 };
-use ciqadamq_session_store::codec::from_subscription;
 use futures::future::{join, join_all};
 use rmqtt::types::Subscribe;
 use serde::de::DeserializeOwned;

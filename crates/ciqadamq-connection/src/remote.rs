@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_codec::encode_message;
 use ciqadamq_core::{Forwarding, FrameHandler};
 use ciqadamq_session_state::NodeId;
-use ciqadamq_session_store::codec::encode_message;
 use rmqtt::shared::Shared;
 use rmqtt::types::{MsgID, Reason, Retain};
 use serde::{Deserialize, Serialize};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ciqadamq_codec::to_qos;
 use ciqadamq_core::excerpt;
 use ciqadamq_session_state::{
     self as state, Audience, ConnectionId, NodeId, Process, Recipient, Route, SessionId, ShareId, State,
 };
-use ciqadamq_session_store::codec::to_qos;
 use rmqtt::types::{ClientId, ForwardedRecipients, MsgID, QoS, SharedGroup, SubscriptionOptions};
 use serde::{Deserialize, Serialize};
 use tracing::warn;

@@ -9,10 +9,10 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use ciqadamq_codec::{from_subscription, to_subscription};
 use ciqadamq_core::{is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, Refusal, Request, SubscriptionKey};
-use ciqadamq_session_store::codec::{from_subscription, to_subscription};
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
 use rmqtt::hook::Hook;
 use rmqtt::topic::Topic;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ciqadamq_codec::{decode_connection, from_subscription};
 use ciqadamq_session_state::{self as state, Blob, Millis, NodeId, Owner, State, Subscription};
-use ciqadamq_session_store::codec::{decode_connection, from_subscription};
 use futures::FutureExt as _;
 use rmqtt::types::{ConnectInfo, DisconnectInfo, Id, SessionSubMap, SessionSubs};
 use tokio::task::unconstrained;

@@ -1,6 +1,6 @@
 //! The unreplicated store of sessions, queues and Retained Messages, and its [`migration`] into the session log.
 //!
-//! The broker uses only [`codec`] and [`migration`]. [`Store`] and [`engine`] remain for programs that embed them.
+//! The broker uses only [`migration`]. [`Store`], [`engine`] and [`codec`] remain for programs that embed them.
 
 mod base;
 mod checkpoint;

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ciqadamq_codec::{Decoder, encode_message, to_qos};
 use ciqadamq_core::{Condition, Health, Revision};
 use ciqadamq_session_state::{Audience, Import, Message, NodeId, Owner, Retain};
 use rmqtt::types::{From, Publish};
 use tracing::error;
 
-use crate::codec::{Decoder, encode_message, to_qos};
 use crate::core::now;
 use crate::journal::sync_dir;
 use crate::open::{base_path, generations};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ciqadamq_codec::from_subscription;
 use ciqadamq_core::filter_matches;
 use ciqadamq_session_state::{Session, Subscription};
-use ciqadamq_session_store::codec::from_subscription;
 use rmqtt::Result;
 use rmqtt::router::Router;
 use rmqtt::types::{

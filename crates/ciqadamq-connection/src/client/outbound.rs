@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU32};
 
+use ciqadamq_codec::to_qos;
 use ciqadamq_protocol::{Expiry, Outgoing};
 use ciqadamq_session_state::{self as state, PACKET_IDS, PayloadId};
-use ciqadamq_session_store::codec::to_qos;
 use rmqtt::types::{QoS, Reason};
 use rmqtt::utils::timestamp_millis;
 use tracing::error;

@@ -3,11 +3,11 @@
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use ciqadamq_codec::fingerprint;
 use ciqadamq_core::MALFORMED;
 use ciqadamq_protocol::{Violation, code};
 use ciqadamq_session_log::{Availability, Fault};
 use ciqadamq_session_state::{Audience, CloseReason, Command, Inbound, Request, Retain};
-use ciqadamq_session_store::codec::fingerprint;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::session::SessionState;
 use rmqtt::types::{CodecPublish, From, Publish, PublishResult, QoS, Reason};

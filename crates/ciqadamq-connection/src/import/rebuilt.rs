@@ -3,8 +3,8 @@
 use std::num::NonZeroU16;
 
 use anyhow::Context as _;
+use ciqadamq_codec::{encode_connection, encode_details, to_qos, to_subscription};
 use ciqadamq_session_state::{Audience, Import, ImportedDelivery, ImportedSession, PACKET_IDS, Retain, Stage, Will};
-use ciqadamq_session_store::codec::{encode_connection, encode_details, to_qos, to_subscription};
 use rmqtt::inflight::MomentStatus;
 use rmqtt::types::{self, ConnectInfo, From, Publish};
 use tokio::sync::oneshot;

@@ -1,8 +1,8 @@
 //! Lists, reads and deletes Retained Messages, in the log or in a plugin.
 
+use ciqadamq_codec::from_qos;
 use ciqadamq_core::{ApplicationMessage, RetainedInfo, topic_name_fault};
 use ciqadamq_session_state::{Millis, Retained};
-use ciqadamq_session_store::codec::from_qos;
 use rmqtt::Result;
 use rmqtt::types::{Retain, TopicName};
 use rmqtt::utils::timestamp_millis;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ciqadamq_codec::encode_options;
 use rmqtt::Result;
 use rmqtt::session::Session;
 use rmqtt::shared::Entry;
@@ -10,7 +11,6 @@ use rmqtt::types::*;
 use tracing::warn;
 
 use super::SessionKeeper;
-use crate::codec::encode_options;
 use crate::{Commit, SessionNo};
 
 pub(super) struct KeptEntry {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_codec::{encode_details, encode_message};
 use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
 use rmqtt::session::Session;
@@ -11,7 +12,6 @@ use rmqtt::shared::Shared;
 use rmqtt::types::{ClientId, From, Id, Publish, SubRelation};
 
 use super::Deps;
-use crate::codec::{encode_details, encode_message};
 use crate::core::now;
 use crate::{Millis, Owner, Recipient, SessionNo, SessionRecord};
 

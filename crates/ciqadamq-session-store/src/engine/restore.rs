@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ciqadamq_codec::{Decoder, decode_connection};
 use rmqtt::codec::types::Publish as Packet;
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 use rmqtt::session::{Session, SessionState as Task};
@@ -12,7 +13,7 @@ use rmqtt::types::{ConnectInfo, DisconnectInfo, From, Id, Publish, QoS, SessionS
 use tracing::warn;
 
 use super::SessionKeeper;
-use crate::codec::{Decoder, decode_connection, decode_subscription};
+use crate::codec::decode_subscription;
 use crate::core::now;
 use crate::{Owed, Owner, SessionNo, SessionRecord, SessionState, Stage};
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_codec::{Decoder, encode_message};
 use ciqadamq_core::filter_matches;
 use parking_lot::RwLock;
 use rmqtt::Result;
@@ -15,7 +16,6 @@ use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use tracing::warn;
 
-use crate::codec::{Decoder, encode_message};
 use crate::core::now;
 use crate::{Millis, Store};
 

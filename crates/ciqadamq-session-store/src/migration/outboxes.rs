@@ -3,13 +3,13 @@
 //! An outbox is stored as a session named `\0outbox/TARGET/BOOT/FIRST`. Its messages are rmqtt's `ForwardsTo`, and the
 //! two Subscription Identifiers of each are the halves of its number on the link.
 
+use ciqadamq_codec::{to_qos, to_subscription};
 use ciqadamq_session_state::{Addressee, Import, Letter, NodeId, Receipt};
 use rmqtt::grpc::Message;
 use rmqtt::types::{Publish, SubRelation, Subscribe};
 use tracing::error;
 
 use super::{Emit, OldStore};
-use crate::codec::{to_qos, to_subscription};
 use crate::{Leaving, MessageId, SessionRecord};
 
 const OUTBOX: &str = "\0outbox/";

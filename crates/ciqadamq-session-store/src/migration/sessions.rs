@@ -4,13 +4,14 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU16;
 
+use ciqadamq_codec::{Decoder, decode_connection, encode_details, to_subscription};
 use ciqadamq_core::{Revision, is_valid_filter};
 use ciqadamq_session_state::{self as state, Import, ImportedDelivery, ImportedSession, QoS, Will};
 use rmqtt::types::{ConnectInfo, Id};
 use tracing::error;
 
 use super::{Emit, OldStore};
-use crate::codec::{Decoder, decode_connection, decode_subscription, encode_details, to_subscription};
+use crate::codec::decode_subscription;
 use crate::core::now;
 use crate::{MessageId, SessionRecord, SessionState, Stage};
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use ciqadamq_codec::{decode_connection, from_subscription, to_subscription};
 use ciqadamq_core::Condition;
-use ciqadamq_session_store::codec::{decode_connection, from_subscription, to_subscription};
 use tempfile::TempDir;
 
 use super::*;

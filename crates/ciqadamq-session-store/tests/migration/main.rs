@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use ciqadamq_codec::Decoder;
 use ciqadamq_core::Health;
 use ciqadamq_session_state::*;
-use ciqadamq_session_store::codec::Decoder;
 use ciqadamq_session_store::migration::OldStore;
 
 const PROCESS: Process = Process { node: 1, boot: 1 };

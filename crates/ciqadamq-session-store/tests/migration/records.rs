@@ -1,6 +1,6 @@
 //! Records that the fixtures do not contain.
 
-use ciqadamq_session_store::codec::{encode_message, encode_options};
+use ciqadamq_codec::{encode_message, encode_options};
 use ciqadamq_session_store::{Recipient, SessionRecord, Store, StoreConfig};
 use rmqtt::codec::types::Publish as Packet;
 use rmqtt::types::{self, From, Id, Publish, Subscribe};

@@ -1,0 +1,253 @@
+//! Encodes rmqtt's messages, connections and subscriptions for the session log and for other nodes.
+//!
+//! The log keeps these bytes without reading them. They are a stored format: what a release wrote must stay readable.
+
+use std::collections::HashMap;
+
+use ciqadamq_session_state as state;
+use rmqtt::codec::types::Publish as Packet;
+use rmqtt::codec::v5::RetainHandling;
+use rmqtt::types::{ConnectInfo, From, Publish, QoS, SubOptionsV3, SubOptionsV5, Subscribe, SubscriptionOptions};
+use serde::{Deserialize, Serialize};
+
+/// Version of the encodings here.
+const VERSION: u8 = 1;
+/// Origins remembered while many messages are read.
+const ORIGINS_MAX: usize = 10_000;
+
+#[derive(Serialize)]
+struct Written<'a> {
+    version: u8,
+    // A value of its own inside, so that one of many messages is decoded once.
+    from: serde_bytes_like::Bytes<'a>,
+    created: Option<i64>,
+    packet: &'a Packet,
+}
+
+#[derive(Deserialize)]
+struct Read<'a> {
+    version: u8,
+    #[serde(borrow)]
+    from: &'a [u8],
+    created: Option<i64>,
+    packet: Packet,
+}
+
+/// A slice that is written as bytes, and not as a sequence of numbers.
+mod serde_bytes_like {
+    pub(super) struct Bytes<'a>(pub(super) &'a [u8]);
+
+    impl serde::Serialize for Bytes<'_> {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.serialize_bytes(self.0)
+        }
+    }
+}
+
+/// A message with its origin and its age.
+pub fn encode_message(from: &From, publish: &Publish) -> postcard::Result<Vec<u8>> {
+    let from = postcard::to_stdvec(from)?;
+    let mut out = Vec::with_capacity(64 + from.len() + publish.topic.len() + publish.payload.len());
+    let (from, created) = (serde_bytes_like::Bytes(&from), publish.create_time);
+    postcard::to_io(&Written { version: VERSION, from, created, packet: &publish.inner }, &mut out)?;
+    Ok(out)
+}
+
+/// Decodes messages, and shares what they have in common.
+#[derive(Default)]
+pub struct Decoder {
+    origins: HashMap<Vec<u8>, From>,
+}
+
+impl Decoder {
+    /// `None` if it was written by another version.
+    pub fn message(&mut self, bytes: &[u8]) -> Option<(From, Publish)> {
+        let read: Read<'_> = postcard::from_bytes(bytes).ok()?;
+        if read.version != VERSION {
+            return None;
+        }
+        let from = match self.origins.get(read.from) {
+            Some(from) => from.clone(),
+            None => {
+                let from: From = postcard::from_bytes(read.from).ok()?;
+                if self.origins.len() >= ORIGINS_MAX {
+                    self.origins.clear();
+                }
+                self.origins.insert(read.from.to_vec(), from.clone());
+                from
+            }
+        };
+        Some((from, Publish::new(Box::new(read.packet), None, None, read.created)))
+    }
+}
+
+/// How a client connected: without password, certificate, and what else may be secret.
+pub fn encode_connection(connection: &ConnectInfo) -> postcard::Result<Vec<u8>> {
+    encode_without_secrets(connection.clone())
+}
+
+fn encode_without_secrets(mut connection: ConnectInfo) -> postcard::Result<Vec<u8>> {
+    match &mut connection {
+        ConnectInfo::V3(_, connect) => {
+            connect.password = None;
+            connect.cert = None;
+        }
+        ConnectInfo::V5(_, connect) => {
+            connect.password = None;
+            connect.cert = None;
+            connect.auth_data = None;
+            connect.user_properties.clear();
+        }
+    }
+    postcard::to_stdvec(&(VERSION, connection))
+}
+
+/// Like [`encode_connection`], without the Will.
+pub fn encode_details(connection: &ConnectInfo) -> postcard::Result<Vec<u8>> {
+    let mut connection = connection.clone();
+    match &mut connection {
+        ConnectInfo::V3(_, connect) => connect.last_will = None,
+        ConnectInfo::V5(_, connect) => connect.last_will = None,
+    }
+    encode_without_secrets(connection)
+}
+
+/// `None` if it was written by another version.
+pub fn decode_connection(bytes: &[u8]) -> Option<ConnectInfo> {
+    let (version, connection): (u8, ConnectInfo) = postcard::from_bytes(bytes).ok()?;
+    (version == VERSION).then_some(connection)
+}
+
+/// The options of a subscription.
+pub fn encode_options(options: &SubscriptionOptions) -> postcard::Result<Vec<u8>> {
+    postcard::to_stdvec(&(VERSION, options))
+}
+
+/// `None` if they were written by another version.
+pub fn decode_options(bytes: &[u8]) -> Option<SubscriptionOptions> {
+    let (version, options): (u8, SubscriptionOptions) = postcard::from_bytes(bytes).ok()?;
+    (version == VERSION).then_some(options)
+}
+
+/// Converts a subscription for the session log.
+pub fn to_subscription(Subscribe { topic_filter, opts }: &Subscribe) -> state::Subscription {
+    let share = opts.shared_group().map(|group| (**group).into());
+    let limit = opts.limit_subs().map(|limit| limit.try_into().unwrap_or(u32::MAX));
+    let common = state::Options { qos: to_qos(opts.qos()), limit, ..Default::default() };
+    let options = match opts {
+        SubscriptionOptions::V3(_) => common,
+        SubscriptionOptions::V5(opts) => state::Options {
+            is_v5: true,
+            no_local: opts.no_local,
+            retain_as_published: opts.retain_as_published,
+            retain_handling: match opts.retain_handling {
+                RetainHandling::AtSubscribe => state::RetainHandling::Always,
+                RetainHandling::AtSubscribeNew => state::RetainHandling::IfNew,
+                RetainHandling::NoAtSubscribe => state::RetainHandling::Never,
+            },
+            id: opts.id,
+            ..common
+        },
+    };
+    state::Subscription { key: state::SubscriptionKey { filter: (**topic_filter).into(), share }, options }
+}
+
+/// Converts a subscription for rmqtt.
+pub fn from_subscription(state::Subscription { key, options }: &state::Subscription) -> Subscribe {
+    let (qos, shared_group) = (from_qos(options.qos), key.share.as_deref().map(Into::into));
+    let limit_subs = options.limit.map(|limit| limit as usize);
+    let opts = if options.is_v5 {
+        SubscriptionOptions::V5(SubOptionsV5 {
+            qos,
+            shared_group,
+            limit_subs,
+            no_local: options.no_local,
+            retain_as_published: options.retain_as_published,
+            retain_handling: match options.retain_handling {
+                state::RetainHandling::Always => RetainHandling::AtSubscribe,
+                state::RetainHandling::IfNew => RetainHandling::AtSubscribeNew,
+                state::RetainHandling::Never => RetainHandling::NoAtSubscribe,
+            },
+            id: options.id,
+        })
+    } else {
+        SubscriptionOptions::V3(SubOptionsV3 { qos, shared_group, limit_subs })
+    };
+    Subscribe { topic_filter: (*key.filter).into(), opts }
+}
+
+/// Converts a QoS for the session log.
+pub fn to_qos(qos: QoS) -> state::QoS {
+    match qos {
+        QoS::AtMostOnce => state::QoS::AtMostOnce,
+        QoS::AtLeastOnce => state::QoS::AtLeastOnce,
+        QoS::ExactlyOnce => state::QoS::ExactlyOnce,
+    }
+}
+
+/// Converts a QoS for rmqtt.
+pub fn from_qos(qos: state::QoS) -> QoS {
+    match qos {
+        state::QoS::AtMostOnce => QoS::AtMostOnce,
+        state::QoS::AtLeastOnce => QoS::AtLeastOnce,
+        state::QoS::ExactlyOnce => QoS::ExactlyOnce,
+    }
+}
+
+/// The high half is a checksum that tells a repeat from a new message. The low half is the time of publication.
+pub fn fingerprint(publish: &Publish) -> u64 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(publish.topic.as_bytes());
+    hasher.update(&[0, publish.retain.into()]);
+    hasher.update(&publish.payload);
+    let at = publish.create_time.unwrap_or_default() as u32;
+    u64::from(hasher.finalize()) << 32 | u64::from(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use rmqtt::codec::types::QoS;
+    use rmqtt::codec::v5::PublishProperties;
+    use rmqtt::types::{ClientId, Id};
+
+    #[test]
+    fn a_message_comes_back_as_it_was() {
+        let packet = Packet {
+            dup: false,
+            retain: true,
+            qos: QoS::ExactlyOnce,
+            topic: "a/b".into(),
+            packet_id: std::num::NonZeroU16::new(7),
+            payload: vec![1u8; 1000].into(),
+            properties: Some(PublishProperties { content_type: Some("x".into()), ..Default::default() }),
+        };
+        let publish = Publish::from(packet.clone()).create_time(123);
+        let from = From::from_custom(Id::from(1, ClientId::from("c")));
+        let bytes = encode_message(&from, &publish).unwrap();
+        assert!(bytes.len() < 1100, "{} bytes", bytes.len());
+        let mut decoder = Decoder::default();
+        for _ in 0..2 {
+            let (origin, back) = decoder.message(&bytes).unwrap();
+            assert_eq!((*back.inner == packet, back.create_time, origin.id == from.id), (true, Some(123), true));
+        }
+        assert!(decoder.message(&bytes[..10]).is_none());
+    }
+
+    #[test]
+    fn a_connection_is_kept_without_its_password() {
+        let connect = rmqtt::codec::v5::Connect {
+            username: Some("alice".into()),
+            password: Some("correct horse".into()),
+            session_expiry_interval_secs: 77,
+            ..Default::default()
+        };
+        let id = Id::from(1, ClientId::from("c"));
+        let bytes = encode_connection(&ConnectInfo::V5(id, Box::new(connect))).unwrap();
+        assert!(!bytes.windows(7).any(|w| w == b"correct"));
+        let Some(ConnectInfo::V5(_, back)) = decode_connection(&bytes) else { panic!("lost") };
+        assert_eq!((back.password, back.session_expiry_interval_secs), (None, 77));
+        assert!(decode_connection(b"").is_none());
+    }
+}
