@@ -12,9 +12,37 @@ pub const PACKET_IDS: &str = "packet-ids.json";
 /// The Packet Identifier of the QoS 2 message that a client has published and not released.
 pub const UNRELEASED_ID: u16 = 77;
 
-/// The path of a fixture of the released version.
-pub fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/d2901d0").join(name)
+/// The backup file in the archive `backup`.
+pub const BACKUP: &str = "broker.backup";
+
+/// A released version that has fixtures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// 2.0.0
+    V2_0,
+    /// 2.1.0
+    V2_1,
+}
+
+impl Release {
+    /// All releases, oldest first.
+    pub const ALL: [Self; 2] = [Self::V2_0, Self::V2_1];
+
+    /// The path of one of its fixtures.
+    pub fn path(self, name: &str) -> PathBuf {
+        let commit = match self {
+            Self::V2_0 => "d2901d0",
+            Self::V2_1 => "1762b51",
+        };
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
+    }
+
+    /// Extracts the archive `name` into a broker's working directory.
+    pub fn unpack(self, name: &str, dir: &Path) {
+        let archive = self.path(&format!("{name}.tar.gz"));
+        println!("unpacking {}", archive.display());
+        run(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir));
+    }
 }
 
 /// Settings with which sessions and messages last 136 years.
@@ -48,16 +76,11 @@ pub fn properties() -> Properties {
         .with(id::USER_PROPERTY, Value::Pair("name".into(), "second".into()))
 }
 
-/// Archives the data in a broker's working directory.
-pub fn pack(dir: &Path, archive: &Path) {
-    let files = ["data", PACKET_IDS].into_iter().filter(|name| dir.join(name).exists());
+/// Archives `contents`, such as `data`, from a broker's working directory.
+pub fn pack(dir: &Path, contents: &str, archive: &Path) {
+    let files = [contents, PACKET_IDS].into_iter().filter(|name| dir.join(name).exists());
     let flags = ["--owner=0", "--group=0", "-czf"];
     run(Command::new("tar").args(flags).arg(archive).arg("-C").arg(dir).args(files));
-}
-
-/// Extracts the archive `name` into a broker's working directory.
-pub fn unpack(name: &str, dir: &Path) {
-    run(Command::new("tar").arg("-xzf").arg(path(&format!("{name}.tar.gz"))).arg("-C").arg(dir));
 }
 
 fn run(command: &mut Command) {

@@ -11,7 +11,7 @@
 //! | [`Detour`] | a way to a port that can be closed without a word |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
-//! | [`fixtures`], [`interface`] | data and public names of a released version |
+//! | [`fixtures`], [`interface`] | data and public names of the released versions |
 //! | [`vault`] | vaults: a small one that can misbehave, and a real OpenBao |
 //! | [`programs`] | external clients and servers |
 //!

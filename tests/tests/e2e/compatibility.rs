@@ -1,4 +1,5 @@
-//! The interface and the data of the released version keep working. See `fixtures/README.md`.
+//! The interface and the data of the released versions keep working. See `fixtures/README.md`.
 
 pub(crate) mod data;
 mod interface;
+mod vault_refusal;

@@ -1,54 +1,72 @@
-//! Opens data directories of the released version. `examples/fixtures/contents.rs` writes each part.
+//! Opens data directories and backups of the released versions. `examples/fixtures/contents.rs` writes each part.
 
 use std::collections::BTreeMap;
 
-use ciqadamq_tests::fixtures::{PACKET_IDS, UNRELEASED_ID, account, options, properties, session, unpack};
+use ciqadamq_tests::fixtures::{BACKUP, PACKET_IDS, Release, UNRELEASED_ID, account, options, properties, session};
 use ciqadamq_tests::mqtt::{Packet, Publish, id, kind, publish, reason};
 use ciqadamq_tests::{Broker, Client, Cluster, Message, Version, WAIT, eventually};
 
-fn open(name: &str) -> Broker {
-    Broker::start_with_files(options(), |dir| unpack(name, dir))
+fn open(release: Release, name: &str) -> Broker {
+    Broker::start_with_files(options(), |dir| release.unpack(name, dir))
 }
 
 #[test]
 fn node_that_was_stopped() {
-    check(&open("stopped"));
+    for release in Release::ALL {
+        check(&open(release, "stopped"));
+    }
 }
 
 #[test]
 fn node_that_was_killed() {
-    let broker = open("killed");
-    check(&broker);
-    assert_properties(&retained(&broker, "will/online"));
+    for release in Release::ALL {
+        let broker = open(release, "killed");
+        check(&broker);
+        assert_properties(&retained(&broker, "will/online"));
+    }
 }
 
 #[test]
 fn node_with_a_checkpoint() {
-    check(&open("checkpointed"));
+    for release in Release::ALL {
+        check(&open(release, "checkpointed"));
+    }
 }
 
 #[test]
 fn crash_after_the_first_start_loses_nothing() {
-    let mut broker = open("stopped");
-    broker.kill9();
-    broker.start_again();
-    check(&broker);
+    for release in Release::ALL {
+        let mut broker = open(release, "stopped");
+        broker.kill9();
+        broker.start_again();
+        check(&broker);
+    }
+}
+
+#[test]
+fn backup_is_restored() {
+    let broker = open(Release::V2_1, "backup");
+    let output = broker.run(&["--config", "ciqadamq.toml", "restore", BACKUP]);
+    assert!(output.status.success(), "{output:?}");
+    check_without_wills(&broker);
 }
 
 #[test]
 fn three_nodes_with_messages_for_a_down_node() {
-    let mut cluster = unpack_cluster();
-    for node in cluster.ids() {
-        cluster[node].spawn();
+    for release in Release::ALL {
+        let mut cluster = unpack_cluster(release);
+        for node in cluster.ids() {
+            cluster[node].spawn();
+        }
+        cluster.wait_ready();
+        check_cluster(&cluster);
     }
-    cluster.wait_ready();
-    check_cluster(&cluster);
 }
 
-pub(crate) fn unpack_cluster() -> Cluster {
+pub(crate) fn unpack_cluster(release: Release) -> Cluster {
     let cluster = Cluster::prepare(3, |_| options());
     for node in cluster.ids() {
-        unpack(&format!("cluster-node{node}"), cluster[node].dir());
+        release.unpack(&format!("cluster-node{node}"), cluster[node].dir());
     }
     cluster
 }
@@ -71,6 +89,15 @@ pub(crate) fn check_cluster(cluster: &Cluster) {
 }
 
 fn check(broker: &Broker) {
+    check_without_wills(broker);
+    assert_properties(&retained(broker, "will/due"));
+    for topic in ["will/discarded", "will/distant"] {
+        assert_not_retained(broker, topic);
+    }
+}
+
+/// Checks the parts that a backup also has.
+fn check_without_wills(broker: &Broker) {
     check_users(broker);
     let mut backend = backend(broker);
     let ids = std::fs::read(broker.dir().join(PACKET_IDS)).unwrap();
@@ -81,10 +108,6 @@ fn check(broker: &Broker) {
     check_subscriptions(broker, &mut backend);
     check_unreleased(broker);
     check_retained(broker);
-    assert_properties(&retained(broker, "will/due"));
-    for topic in ["will/discarded", "will/distant"] {
-        assert_not_retained(broker, topic);
-    }
     // The store still knows who published a Retained Message.
     broker.rest.delete_user(&account("ua").username);
     eventually("a deleted user's message is cleared", || (!is_retained(broker, "updates")).then_some(()));

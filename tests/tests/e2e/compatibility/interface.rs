@@ -2,21 +2,29 @@
 
 use std::fs;
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::interface::{self, Names};
-use ciqadamq_tests::{Broker, Version, command, fixtures};
+use ciqadamq_tests::{Broker, Version, command};
 use serde_json::json;
 use tempfile::TempDir;
 
-fn released(file: &str) -> Names {
-    let names: Names = fs::read_to_string(fixtures::path(file)).unwrap().lines().map(String::from).collect();
+fn released(release: Release, file: &str) -> Names {
+    let names: Names = fs::read_to_string(release.path(file)).unwrap().lines().map(String::from).collect();
     assert!(!names.is_empty(), "{file} is empty");
     names
 }
 
 #[track_caller]
 fn assert_kept(file: &str, current: &Names) {
-    let missing = &released(file) - current;
-    assert!(missing.is_empty(), "in {file}, but not in this binary: {missing:#?}");
+    for release in Release::ALL {
+        assert_kept_from(release, file, current);
+    }
+}
+
+#[track_caller]
+fn assert_kept_from(release: Release, file: &str, current: &Names) {
+    let missing = &released(release, file) - current;
+    assert!(missing.is_empty(), "in {file} of {release:?}, but not in this binary: {missing:#?}");
 }
 
 #[test]
@@ -67,9 +75,11 @@ fn plugins_and_metrics_of_a_cluster() {
 fn plugins_can_be_disabled_by_name() {
     let dir = TempDir::new().unwrap();
     let mut command = command(dir.path());
-    let lines = released("single-node.txt");
-    let names: Vec<_> =
+    let lines: Names = Release::ALL.into_iter().flat_map(|release| released(release, "single-node.txt")).collect();
+    let mut names: Vec<_> =
         lines.iter().filter_map(|line| line.strip_prefix("plugin ")?.strip_suffix(" in ciqadamq-rest")).collect();
+    // No release could run without this plugin.
+    names.retain(|name| *name != "ciqadamq-connection");
     assert!(names.contains(&"ciqadamq-auth"));
     interface::stdout(command.arg("check-config").args(names.iter().flat_map(|name| ["--disable", name])));
 }
@@ -77,8 +87,10 @@ fn plugins_can_be_disabled_by_name() {
 #[test]
 fn config_keys_accept_their_released_values() {
     let dir = TempDir::new().unwrap();
-    let current = interface::config(command(dir.path()).arg("--config").arg(fixtures::path("config.toml")));
-    assert_kept("config.toml", &current);
+    for release in Release::ALL {
+        let current = interface::config(command(dir.path()).arg("--config").arg(release.path("config.toml")));
+        assert_kept_from(release, "config.toml", &current);
+    }
 }
 
 const SECRET: &str = "5f0c9e1b7a3d48c2b6e4";
@@ -91,6 +103,7 @@ const ENVIRONMENT: &[(&str, &str, &str)] = &[
     ("MSG_MAX_BYTES", "mqtt.msg_max_bytes", "7000000"),
     ("MSG_MAX_MSGS", "mqtt.msg_max_msgs", "7"),
     ("API_TOKEN", "api.token", SECRET),
+    ("API_READ_TOKEN", "api.read_token", SECRET),
     ("REPL_TOKEN", "api.repl_token", SECRET),
     ("API_TOKEN_OVERLAP_SECS", "api.token_overlap_secs", "7"),
     ("DB_URL", "db.url", "sled://other/users"),

@@ -2,6 +2,7 @@
 
 use std::env;
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::{Broker, WAIT, eventually_within, request};
 
 use crate::compatibility::data::{check_cluster, unpack_cluster};
@@ -15,7 +16,7 @@ fn applied_index(node: &Broker) -> Option<u64> {
 /// Kills each node, then all of them, as soon as the log has advanced. The import starts with the log's first entries.
 #[test]
 fn interrupted_import_loses_and_repeats_nothing() {
-    let mut cluster = unpack_cluster();
+    let mut cluster = unpack_cluster(Release::V2_0);
     cluster.ids().for_each(|node| cluster[node].spawn());
     let mut reached = 0;
     for victims in [&[1][..], &[2], &[3], &[1, 2, 3]] {
@@ -37,7 +38,7 @@ fn mixed_cluster_refuses_and_damages_nothing() {
     let old = env::var_os("CIQADAMQ_OLD_BIN").expect("set CIQADAMQ_OLD_BIN to a binary built from d2901d0");
     // The new nodes are first a minority, then a majority. Afterwards the operator completes the upgrade, or goes back.
     for (new, then) in [(&[3][..], None), (&[1, 2], None), (&[1, 2], Some(&old))] {
-        let mut cluster = unpack_cluster();
+        let mut cluster = unpack_cluster(Release::V2_0);
         for node in cluster.ids() {
             cluster[node].binary = (!new.contains(&node)).then(|| old.clone().into());
             cluster[node].spawn();
