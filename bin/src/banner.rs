@@ -1,10 +1,10 @@
 //! What an operator wants to see first: what this is, what it read, where it listens, what runs, what it promises.
 
+use ciqadamq_config::{Config, Durability, Loaded, plugins};
 use tracing::{info, warn};
 
-use crate::cli::ENGINE;
-use crate::config::{Config, Durability, Loaded, OWN_PLUGINS};
-use crate::official;
+/// The engine whose behaviour the hooks rest on.
+const ENGINE: &str = "rmqtt 0.24.0";
 
 /// Logs the start of this process.
 pub fn print(loaded: &Loaded) {
@@ -15,7 +15,7 @@ pub fn print(loaded: &Loaded) {
         info!(protocol = protocol(key), %addr, "mqtt listener");
     }
     info!(addr = %config.api.addr, "api listener");
-    info!(started = %running(config).join(", "), "plugins");
+    info!(started = %plugins::running(config).join(", "), "plugins");
     info!("{}", durability(config));
     for warning in warnings {
         warn!("{warning}");
@@ -46,27 +46,6 @@ fn durability(config: &Config) -> String {
          {sessions}{retained}",
         config.db.url.path.display()
     )
-}
-
-/// The plugins that start, ours first.
-pub fn running(config: &Config) -> Vec<&'static str> {
-    let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
-    let own = own.filter(|name| config.plugins.starts(name, true));
-    // It is no plugin that starts and does nothing.
-    let own = own.filter(|name| match *name {
-        "ciqadamq-session-store" => config.keeps_sessions(),
-        _ => true,
-    });
-    let cluster: &[&str] = if config.cluster.enabled { &["ciqadamq-cluster", "rmqtt-cluster-raft"] } else { &[] };
-    own.chain(cluster.iter().copied())
-        .chain(official::PLUGINS.iter().filter(|plugin| plugin.starts(config)).map(|plugin| plugin.name))
-        .collect()
-}
-
-/// All plugins of this build, ours first.
-pub fn all() -> Vec<&'static str> {
-    let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
-    own.chain(official::PLUGINS.iter().map(|plugin| plugin.name)).collect()
 }
 
 fn protocol(key: &str) -> &'static str {

@@ -7,13 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ciqadamq_config::Config;
 use ciqadamq_core::file_text;
 use ciqadamq_gate::{ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
 use tracing::{error, info};
-
-use crate::config::Config;
 
 const POLL: Duration = Duration::from_secs(1);
 

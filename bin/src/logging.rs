@@ -9,6 +9,8 @@ use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 
 use anyhow::Context as _;
+use ciqadamq_cli::LogFormat;
+use ciqadamq_config::LogFilter;
 use ciqadamq_core::LogBudget;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -16,9 +18,6 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_log::{AsLog, LogTracer};
 use tracing_subscriber::layer::{Context, Filter, SubscriberExt};
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
-
-use crate::cli::LogFormat;
-use crate::config::LogFilter;
 
 /// Libraries that say much at `info`: quieter, unless the operator's filter names them.
 const CHATTY: &[&str] =

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 
 use anyhow::anyhow;
+use ciqadamq_cli::Global;
+use ciqadamq_config::{Config, changed_keys, load, settings};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 
-use crate::cli::Global;
-use crate::config::{self, Config};
 use crate::drain::Running;
-use crate::{logging, settings};
+use crate::logging;
 
 /// Reloads at each request, until it is cancelled. `started` is the configuration that the process began with.
 pub async fn run(requests: &Notify, global: &Global, started: &Config, running: &Running) -> Infallible {
@@ -23,10 +23,11 @@ pub async fn run(requests: &Notify, global: &Global, started: &Config, running: 
 }
 
 async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::Result<()> {
-    let config = spawn_blocking(move || crate::load(&global)).await?.map_err(|problems| anyhow!("{problems}"))?.config;
+    let config =
+        spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
     logging::set_filter(&config.log)?;
-    let mut changed = config::changed_keys(started, &config);
+    let mut changed = changed_keys(started, &config);
     let certificates = running.certificates.clone();
     let tls_keys = spawn_blocking(move || certificates.reload(&config)).await?;
     if running.rules.replace(&rules) {

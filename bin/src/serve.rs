@@ -1,9 +1,9 @@
 //! The life of the broker: started, run, drained.
 
+use ciqadamq_cli::Global;
+use ciqadamq_config::Config;
 use tracing::info;
 
-use crate::cli::Global;
-use crate::config::Config;
 use crate::lost::{Lost, lost};
 use crate::{reload, signals, start};
 

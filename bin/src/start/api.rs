@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ciqadamq_config::{SecretsProvider, settings};
 use ciqadamq_core::SessionControl;
 use ciqadamq_rest::{RestDeps, RestHandle, RestTransport};
 
-use super::{Node, has_acl};
-use crate::config::SecretsProvider;
-use crate::settings;
+use super::{Node, has_acl, secrets};
 
 impl Node<'_> {
     /// Opens it and RabbitMQ's management API, unless they are switched off.
@@ -27,11 +26,11 @@ impl Node<'_> {
             internal: self.internal.clone(),
             peers: self.peers.clone(),
             cluster: self.parts.clone(),
-            tokens: settings::tokens(self.config, &self.secrets)?,
+            tokens: secrets::tokens(self.config, &self.secrets)?,
             refresh: rotates.then(|| self.secrets.clone() as _),
             metrics: self.metrics.clone(),
         };
-        let config = settings::rest(self.config, has_acl(self.config));
+        let config = settings::rest(self.config, has_acl(self.config), env!("CARGO_PKG_VERSION"));
         let transport = RestTransport {
             tls: self.certificates.api.clone(),
             proxy_protocol: settings::proxy_protocol(&self.config.mqtt),

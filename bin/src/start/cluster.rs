@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_cluster::{Cluster, ClusterConfig, ClusterDeps, ClusterMetrics, RoutesPart};
+use ciqadamq_config::{official, settings};
 use ciqadamq_connection::Connections;
 use ciqadamq_core::FrameHandler;
 
 use super::Node;
 use crate::lost::Lost;
-use crate::{official, restart, settings};
+use crate::restart;
 
 impl Node<'_> {
     /// Offers the cluster's service to the other nodes. Nothing runs yet.

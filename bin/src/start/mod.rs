@@ -6,6 +6,7 @@ mod cluster;
 mod open;
 mod plugins;
 mod rabbitmq;
+mod secrets;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
+use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -21,10 +23,8 @@ use prometheus::Registry;
 use rmqtt::context::ServerContext;
 
 use crate::certificates::Certificates;
-use crate::config::Config;
 use crate::drain::Running;
 use crate::lost::{lost, unless};
-use crate::settings;
 
 /// The condition of readiness that stands for the MQTT listeners.
 const LISTENERS: &str = "listeners";

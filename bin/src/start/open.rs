@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::HashPool;
+use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{ClusterParts, Condition, Health, InternalServices, Principals};
 use ciqadamq_gate::Gate;
+use ciqadamq_peers::HttpPeers;
 use ciqadamq_session_log::{Durability, SessionLog};
 use ciqadamq_session_store::migration::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 
-use super::{LISTENERS, Node};
+use super::{LISTENERS, Node, secrets};
 use crate::certificates::Certificates;
-use crate::config::Config;
-use crate::{engine, settings};
+use crate::engine;
 
 impl<'a> Node<'a> {
     /// Also returns the unreplicated session store, if it has not been imported yet.
@@ -27,9 +28,9 @@ impl<'a> Node<'a> {
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
-        let gate = settings::gate(config, &metrics)?;
-        let secrets = settings::load_secrets(config, health.clone(), &metrics).await?;
-        let peers = settings::peers(config, &secrets)?;
+        let gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        let secrets = secrets::load(config, health.clone(), &metrics).await?;
+        let peers = Arc::new(HttpPeers::new(settings::peers(config, &secrets)?)?);
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone())?;
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
         let auth = settings::auth(config, secrets.pepper());

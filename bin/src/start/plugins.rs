@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AdmissionDeps, Authenticator};
+use ciqadamq_config::{official, settings};
 use ciqadamq_connection::{ConnectionDeps, Connections, RetainedBy};
 use ciqadamq_core::RetainedQuota;
 use ciqadamq_retain::Keeper;
@@ -12,7 +13,6 @@ use ciqadamq_session_log::ClusterDeps;
 use tracing::warn;
 
 use super::{Node, has_acl};
-use crate::{official, settings};
 
 /// The plugins that later steps need.
 pub(super) struct Plugins {

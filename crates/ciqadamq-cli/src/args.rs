@@ -1,0 +1,352 @@
+//! The command line.
+
+mod files;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use ciqadamq_config::Overrides;
+use clap::{Args, Parser, Subcommand, ValueEnum};
+
+pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
+use crate::remote::{SessionsCommand, TraceArgs};
+
+const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
+ required secret is unavailable";
+
+/// An MQTT broker for backends that talk to every device of every user
+#[derive(Debug, Parser)]
+#[command(name = "ciqadamq", after_help = EXIT_CODES)]
+pub struct Cli {
+    #[command(flatten)]
+    pub global: Global,
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+/// The options that every command takes.
+#[derive(Debug, Clone, Args)]
+pub struct Global {
+    /// Configuration file [default: $CIQADAMQ_CONFIG, else ./config.toml, else configs/ciqadamq.toml, else built in]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
+    pub config: Option<PathBuf>,
+    /// Enable a plugin, overriding the configuration; may be repeated
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
+    pub enable: Vec<String>,
+    /// Disable a plugin, overriding the configuration; may be repeated
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
+    pub disable: Vec<String>,
+    /// Log format
+    #[arg(long, global = true, value_name = "FORMAT", default_value = "human", help_heading = "Global options")]
+    pub log_format: LogFormat,
+}
+
+impl Global {
+    /// The part that belongs to the configuration.
+    pub fn overrides(&self) -> Overrides {
+        Overrides { file: self.config.clone(), enable: self.enable.clone(), disable: self.disable.clone() }
+    }
+}
+
+/// Log format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// Plain text, coloured on a terminal
+    Human,
+    /// One JSON object per line
+    Json,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Run the broker (the default)
+    Serve,
+    /// Validate the configuration and exit
+    CheckConfig {
+        /// Print the effective configuration as TOML, with secrets redacted and the plugins listed
+        #[arg(long)]
+        print: bool,
+    },
+    /// Manage users on a running node
+    #[command(after_help = EXIT_CODES)]
+    Users {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: UsersCommand,
+    },
+    /// Import the users of another broker into a running node
+    #[command(after_help = EXIT_CODES)]
+    Import {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: ImportCommand,
+    },
+    /// List, diagnose and kick the sessions of all nodes
+    #[command(after_help = EXIT_CODES)]
+    Sessions {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: SessionsCommand,
+    },
+    /// Follow the packets and ACL decisions of a client or user, without passwords or payloads
+    #[command(after_help = EXIT_CODES)]
+    Trace {
+        #[command(flatten)]
+        trace: TraceArgs,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Query the ACL of a running node
+    #[command(after_help = EXIT_CODES)]
+    Acl {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: AclCommand,
+    },
+    /// Show the cluster status, or add and remove nodes
+    #[command(after_help = EXIT_CODES)]
+    Cluster {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: ClusterCommand,
+    },
+    /// Save the users, sessions and retained messages of a running broker; takes the replication token
+    #[command(after_help = EXIT_CODES)]
+    Backup {
+        /// The file to write, with mode 0600. It contains password hashes and messages
+        file: PathBuf,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Load a backup into a running, empty broker; takes the replication token. Run it again to resume
+    #[command(after_help = EXIT_CODES)]
+    Restore {
+        /// A file that `ciqadamq backup` wrote
+        file: PathBuf,
+        /// Only verify the file and print its contents; needs no node
+        #[arg(long, visible_alias = "dry-run")]
+        check: bool,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Check whether a node is running; needs no token
+    #[command(after_help = EXIT_CODES)]
+    Health {
+        /// Check whether the node accepts clients; if not, print the reason and exit with 1
+        #[arg(long)]
+        ready: bool,
+        /// The node's REST API [default: api.addr of the local configuration]
+        #[arg(long, value_name = "URL")]
+        api: Option<String>,
+    },
+    /// Inspect the node's secrets
+    #[command(after_help = EXIT_CODES)]
+    Secrets {
+        #[command(subcommand)]
+        command: SecretsCommand,
+    },
+    /// Print a completion script for a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages to a directory
+    Man {
+        /// The directory, which is created if necessary
+        dir: PathBuf,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ImportCommand {
+    /// Import users, passwords and permissions from a RabbitMQ definitions file. Run it again to resume or update
+    Rabbitmq {
+        /// The file that `rabbitmqctl export_definitions` or GET /api/definitions wrote
+        file: PathBuf,
+        /// Print the report and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// The virtual host whose permissions are imported
+        #[arg(long, default_value = "/")]
+        vhost: String,
+        /// Allow this user every topic if it has no topic permissions, as RabbitMQ does; may be repeated
+        #[arg(long, value_name = "USER")]
+        unrestricted: Vec<String>,
+        /// A regex with one capture group that finds the userid in a topic read regex [default: the node's rabbitmq.userid_pattern]
+        #[arg(long, value_name = "REGEX", value_parser = userid_pattern)]
+        userid_pattern: Option<String>,
+    },
+}
+
+fn userid_pattern(regex: &str) -> Result<String, String> {
+    ciqadamq_core::Pattern::with_one_group(regex).map(|_| regex.into())
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SecretsCommand {
+    /// Show each secret's source and status, but not its value. Exits with 1 if a secret cannot be read,
+    /// or with 4 if the broker would not start
+    Check,
+}
+
+/// How to reach the node.
+#[derive(Debug, Clone, Args)]
+pub struct ApiArgs {
+    /// The node's REST API [default: api.addr of the local configuration]
+    #[arg(long, global = true, value_name = "URL", help_heading = "API options")]
+    pub api: Option<String>,
+    /// File with the token [default: the vault, else API_TOKEN or api.token, else `api-token` in the data directory]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "API options")]
+    pub token_file: Option<PathBuf>,
+    /// Print the API's JSON instead of text
+    #[arg(long, global = true, help_heading = "API options")]
+    pub json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum UsersCommand {
+    /// Create a user
+    Add {
+        /// Login name
+        username: String,
+        /// The application's user id, which appears in topics
+        #[arg(long)]
+        userid: String,
+        /// Create a backend account, which bypasses the ACL
+        #[arg(long)]
+        superuser: bool,
+        /// Also allow subscriptions to the admin prefixes
+        #[arg(long)]
+        admin: bool,
+        #[command(flatten)]
+        password: PasswordArgs,
+    },
+    /// List users, sorted by name
+    List {
+        /// Only users with this user id
+        #[arg(long)]
+        userid: Option<String>,
+    },
+    /// Show one user
+    Show {
+        /// Login name
+        username: String,
+    },
+    /// Change a user; revoking a right ends the user's sessions
+    Set(SetArgs),
+    /// Create and update users from a file; takes the replication token. An invalid file changes nothing
+    Import(UsersImportArgs),
+    /// Write all users as CSV, JSON or JSON Lines
+    Export(UsersExportArgs),
+    /// Delete a user and end all its sessions
+    Delete {
+        /// Login name
+        username: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// Login name
+    pub username: String,
+    /// New user id
+    #[arg(long)]
+    pub userid: Option<String>,
+    /// Whether the user bypasses the ACL
+    #[arg(long, value_name = "true|false")]
+    pub superuser: Option<bool>,
+    /// Whether the user may subscribe to the admin prefixes
+    #[arg(long, value_name = "true|false")]
+    pub admin: Option<bool>,
+    /// Whether logins are refused
+    #[arg(long, value_name = "true|false")]
+    pub disabled: Option<bool>,
+    /// Set a new password; prompts unless --password-file or --password-stdin is given
+    #[arg(long)]
+    pub password: bool,
+    #[command(flatten)]
+    pub source: PasswordArgs,
+}
+
+/// Where a password is read from. Never an argument: those are visible to every process and stay in the history.
+#[derive(Debug, Clone, Args)]
+pub struct PasswordArgs {
+    /// Read the password from a file; a byte order mark and surrounding line breaks are ignored
+    #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
+    pub password_file: Option<PathBuf>,
+    /// Read the password from standard input; a byte order mark and surrounding line breaks are ignored
+    #[arg(long)]
+    pub password_stdin: bool,
+}
+
+impl PasswordArgs {
+    /// Whether one was named.
+    pub fn is_given(&self) -> bool {
+        self.password_file.is_some() || self.password_stdin
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show each node's state, role and replication progress. Exits with 1 if the queried node is not
+    /// ready or refuses user changes
+    Status,
+    /// Add a node to the cluster; it must be running, with an empty data directory
+    Add {
+        /// The node's cluster.node_id
+        id: u16,
+        /// The URL at which other nodes reach its REST API, such as http://node2:8090
+        url: String,
+    },
+    /// Remove a node from the cluster; stop it first
+    Remove {
+        /// The node's cluster.node_id
+        id: u16,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AclCommand {
+    /// Show whether the ACL allows an action, and by which rule. Exits with 1 if it is denied
+    Check {
+        /// Login name
+        username: String,
+        /// The action
+        action: Action,
+        /// Topic Name to publish to, or Topic Filter to subscribe to
+        topic: String,
+        /// The client id, for rules that contain {clientid}
+        #[arg(long)]
+        clientid: Option<String>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Action {
+    Publish,
+    Subscribe,
+}
+
+impl Action {
+    /// As the API calls it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Publish => "publish",
+            Self::Subscribe => "subscribe",
+        }
+    }
+}
+
+/// Where a client on this machine reaches a listener: an unspecified address means the loopback one.
+pub fn reachable(addr: SocketAddr) -> SocketAddr {
+    match addr {
+        SocketAddr::V4(v4) if v4.ip().is_unspecified() => ([127, 0, 0, 1], v4.port()).into(),
+        SocketAddr::V6(v6) if v6.ip().is_unspecified() => (std::net::Ipv6Addr::LOCALHOST, v6.port()).into(),
+        addr => addr,
+    }
+}

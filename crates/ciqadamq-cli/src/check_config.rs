@@ -1,0 +1,27 @@
+//! `ciqadamq check-config`
+
+use std::process::ExitCode;
+
+use ciqadamq_config::{effective, load, plugins};
+
+use crate::args::Global;
+use crate::print::{failed, said};
+
+pub fn run(global: &Global, print: bool) -> ExitCode {
+    let loaded = match load(&global.overrides()) {
+        Ok(loaded) => loaded,
+        Err(problems) => return failed(&problems),
+    };
+    let mut text = format!("configuration OK: {}", loaded.source);
+    for warning in &loaded.warnings {
+        text += &format!("\nwarning: {warning}");
+    }
+    if print {
+        // Standard output must be valid TOML.
+        eprintln!("{text}");
+        text = format!("# The effective configuration. Secrets are redacted.\n\n{}\n", effective(&loaded.config));
+        text += &format!("# plugins that start: {}\n", plugins::running(&loaded.config).join(", "));
+        text += &format!("# plugins of this build: {}", plugins::all().join(", "));
+    }
+    said(&text)
+}

@@ -1,0 +1,78 @@
+//! The command line of `ciqadamq`, and every command except `serve`.
+//!
+//! This crate is a part of the `ciqadamq` program. Its items are wiring and may change in any release; the commands,
+//! flags and exit codes are the stable interface.
+
+mod args;
+mod check_config;
+mod manual;
+mod print;
+mod remote;
+mod secrets_check;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+
+use args::{Cli, Command, SecretsCommand};
+pub use args::{Global, LogFormat};
+pub use print::failed;
+pub use secrets_check::NO_SECRET;
+
+/// Parses the arguments of this process. `--version` and the man pages show `version`.
+///
+/// After `--help`, `--version` or a usage error, it prints the text and ends the process.
+pub fn parse(version: &'static str) -> Request {
+    let matches = definition(version).get_matches();
+    let parsed = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut definition(version)));
+    let Cli { global, command } = parsed.unwrap_or_else(|error| error.exit());
+    match command {
+        None | Some(Command::Serve) => Request::Serve(global),
+        Some(command) => Request::Tool(Box::new(Tool { global, command, version })),
+    }
+}
+
+/// What the command line asks for.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Request {
+    /// Run the broker, which is the launcher's job.
+    Serve(Global),
+    /// Run any other command.
+    Tool(Box<Tool>),
+}
+
+/// A command that does its work and ends.
+#[derive(Debug)]
+pub struct Tool {
+    global: Global,
+    command: Command,
+    version: &'static str,
+}
+
+impl Tool {
+    /// Runs the command and prints its result.
+    pub fn run(self) -> ExitCode {
+        let Self { global, command, version } = self;
+        match command {
+            Command::Serve => unreachable!("`parse` returns this command as `Request::Serve`"),
+            Command::CheckConfig { print } => check_config::run(&global, print),
+            Command::Users { api, command } => remote::users(&global, &api, &command),
+            Command::Acl { api, command } => remote::acl(&global, &api, &command),
+            Command::Import { api, command } => remote::import(&global, &api, &command),
+            Command::Sessions { api, command } => remote::sessions(&global, &api, &command),
+            Command::Trace { api, trace } => remote::trace(&global, &api, &trace),
+            Command::Cluster { api, command } => remote::cluster(&global, &api, &command),
+            Command::Backup { file, api } => remote::backup(&global, &api, &file),
+            Command::Restore { file, check, api } => remote::restore(&global, &api, &file, check),
+            Command::Health { ready, api } => remote::health(&global, api.as_deref(), ready),
+            Command::Secrets { command: SecretsCommand::Check } => secrets_check::run(&global),
+            Command::Man { dir } => manual::man(definition(version), &dir),
+            Command::Completions { shell } => manual::completions(definition(version), shell),
+        }
+    }
+}
+
+fn definition(version: &'static str) -> clap::Command {
+    Cli::command().version(version)
+}

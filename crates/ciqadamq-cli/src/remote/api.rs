@@ -1,0 +1,216 @@
+//! A small client of the REST API.
+
+mod internal;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ciqadamq_config::{Config, settings};
+use ciqadamq_core::{Secret, SecretName, file_text, with_causes};
+use ciqadamq_secrets::Found;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{ClientBuilder, Method, StatusCode, Url};
+use serde_json::Value;
+
+use super::Failure;
+use crate::args::{ApiArgs, Global, reachable};
+
+/// In a path segment or a query everything else is encoded.
+const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A write waits for a quorum.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest token, with room for UTF-16 and blank lines.
+const TOKEN_BYTES_MAX: u64 = 3 * 4096;
+
+/// One node's API and the token for it.
+pub struct Api {
+    base: String,
+    token: Option<String>,
+    client: reqwest::Client,
+}
+
+impl Api {
+    /// Finds address and token: what the command line says, else the local configuration.
+    pub fn open(global: &Global, args: &ApiArgs) -> Result<Self, Failure> {
+        Self::open_for(global, args, SecretName::ApiToken)
+    }
+
+    fn open_for(global: &Global, args: &ApiArgs, secret: SecretName) -> Result<Self, Failure> {
+        // With both given, a machine without a configuration, or with a broken one, will do.
+        let local = match (&args.api, &args.token_file) {
+            (Some(_), Some(_)) => None,
+            _ => Some(local(global)?),
+        };
+        let base = match (&args.api, &local) {
+            (Some(url), _) => url.clone(),
+            (None, Some(local)) if secret == SecretName::ReplToken => base(local, local.api.for_nodes()),
+            (None, Some(local)) => base(local, local.api.addr),
+            (None, None) => return Err(Failure::Usage("use --api URL".into())),
+        };
+        let token = match (&args.token_file, &local) {
+            (Some(file), _) => token_from(file)?,
+            (None, Some(local)) => match local_token(local, secret)? {
+                Some(token) => String::from_utf8_lossy(token.expose()).into_owned(),
+                None => token_from(&local.db.api_token_file())?,
+            },
+            (None, None) => return Err(Failure::Usage("use --token-file FILE".into())),
+        };
+        let mut builder = ClientBuilder::new();
+        if let Some(cert) = local.and_then(|local| local.api.tls_cert).filter(|_| args.api.is_none()) {
+            let tls = ciqadamq_gate::pinned_tls_config(&cert).map_err(|error| Failure::Usage(error.to_string()))?;
+            builder = builder.use_preconfigured_tls(tls);
+        }
+        Self::new(builder, &base, Some(token))
+    }
+
+    /// The same for what needs no token.
+    pub fn open_without_token(global: &Global, url: Option<&str>) -> Result<Self, Failure> {
+        match url {
+            Some(url) => Self::new(ClientBuilder::new(), url, None),
+            None => {
+                // A local probe sends no secret, and must not fail while the certificate file is being renewed.
+                let (builder, local) = (ClientBuilder::new().danger_accept_invalid_certs(true), local(global)?);
+                Self::new(builder, &base(&local, local.api.addr), None)
+            }
+        }
+    }
+
+    fn new(builder: ClientBuilder, base: &str, token: Option<String>) -> Result<Self, Failure> {
+        let url = Url::parse(base).map_err(|error| Failure::Usage(format!("--api `{base}`: {error}")))?;
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err(Failure::Usage(format!("--api `{base}`: use http://HOST:PORT or https://HOST:PORT")));
+        }
+        // The token goes to the node and to nobody in between, whatever http_proxy says.
+        let client = builder
+            .no_proxy()
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(TIMEOUT)
+            // The token goes to the node that was named and nowhere else.
+            .redirect(reqwest::redirect::Policy::none())
+            .build()
+            .map_err(|error| Failure::Usage(format!("HTTP client cannot be set up: {error}")))?;
+        Ok(Self { base: base.trim_end_matches('/').to_owned(), token, client })
+    }
+
+    /// Opens a response that the node streams for `duration`.
+    pub async fn follow(&self, path: &str, duration: Duration) -> Result<reqwest::Response, Failure> {
+        let request = self.client.get(format!("{}{path}", self.base)).timeout(duration + TIMEOUT);
+        let response = request.bearer_auth(self.token.as_deref().unwrap_or_default()).send().await;
+        let response =
+            response.map_err(|error| Failure::Unreachable(format!("{}: {}", self.base, with_causes(&error))))?;
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            status => Err(refusal(status, &response.text().await.unwrap_or_default())),
+        }
+    }
+
+    /// Sends a request; the body of a good answer, `Null` if there is none.
+    pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
+        let mut request = self.client.request(method, format!("{}{path}", self.base));
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
+        if let Some(body) = body {
+            request = request.json(body);
+        }
+        let unreachable =
+            |error: reqwest::Error| Failure::Unreachable(format!("{}: {}", self.base, with_causes(&error)));
+        let response = request.send().await.map_err(unreachable)?;
+        let status = response.status();
+        let text = response.text().await.map_err(unreachable)?;
+        if !status.is_success() {
+            return Err(refusal(status, &text));
+        }
+        if text.is_empty() {
+            return Ok(Value::Null);
+        }
+        serde_json::from_str(&text)
+            .map_err(|_| Failure::Refused(format!("{} did not respond like a ciqadamq node; check --api", self.base)))
+    }
+}
+
+/// The local configuration.
+fn local(global: &Global) -> Result<Config, Failure> {
+    let loaded = ciqadamq_config::load_values(&global.overrides());
+    Ok(loaded.map_err(|problems| Failure::Usage(problems.to_string()))?.config)
+}
+
+/// Where a node of this configuration has its API, for callers on its machine.
+fn base(local: &Config, addr: SocketAddr) -> String {
+    format!("{}://{}", if local.api.tls_cert.is_some() { "https" } else { "http" }, reachable(addr))
+}
+
+/// The token as a node of this configuration would find it; `None` if it makes its own.
+///
+/// The management token stands in for a replication token that is not set.
+fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failure> {
+    let (kind, configured) = match name {
+        SecretName::ReplToken => ("replication", local.api.repl_token.clone()),
+        _ => ("management", local.api.token.clone()),
+    };
+    let wrong = |error: &dyn std::fmt::Display| Failure::Usage(format!("{kind} token: {error}; use --token-file"));
+    let setup = settings::secrets(local).map_err(|error| wrong(&error))?;
+    let Some(source) = setup.source else { return Ok(configured.or(setup.configured.api_token)) };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| wrong(&error))?;
+    match (runtime.block_on(source.read(name)), configured) {
+        (Ok(Found::Value { secret, .. }), _) => Ok(Some(secret)),
+        (_, Some(configured)) => Ok(Some(configured)),
+        (Ok(Found::Absent), None) if name == SecretName::ReplToken => local_token(local, SecretName::ApiToken),
+        (Ok(Found::Absent), None) => {
+            let place = source.describe(name);
+            Err(Failure::Usage(format!("{kind} token: not found in {place}; use --token-file")))
+        }
+        (Err(error), None) => {
+            let place = source.describe(name);
+            Err(Failure::Unreachable(format!("{kind} token: {place} {error}; {}", error.remedy())))
+        }
+    }
+}
+
+/// One segment of a path, or one value of a query.
+pub fn encode(text: &str) -> String {
+    utf8_percent_encode(text, UNRESERVED).to_string()
+}
+
+/// A query string of the parameters that have a value.
+pub fn query(parameters: &[(&str, &Option<String>)]) -> String {
+    let pairs = parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encode(value.as_ref()?))));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+fn refusal(status: StatusCode, text: &str) -> Failure {
+    if status == StatusCode::UNAUTHORIZED {
+        return Failure::Refused("the node rejected the token; use --token-file to specify a valid one".into());
+    }
+    let body: Value = serde_json::from_str(text).unwrap_or_default();
+    match body["error"].as_str() {
+        Some(error) => Failure::Refused(error.to_owned()),
+        None => Failure::Refused(format!("the node responded with {status}; check --api")),
+    }
+}
+
+fn token_from(file: &Path) -> Result<String, Failure> {
+    let shown: PathBuf = file.into();
+    let wrong = |text: String| Failure::Usage(format!("token file `{}`: {text}", shown.display()));
+    let bytes = read_bounded(file, TOKEN_BYTES_MAX)
+        .map_err(|error| wrong(format!("{error}; use --token-file, or --config with the node's configuration")))?;
+    let text = String::from_utf8(file_text(&bytes).expose().to_vec()).map_err(|_| wrong("is not UTF-8".into()))?;
+    match text.trim() {
+        "" => Err(wrong("is empty".into())),
+        token => Ok(token.to_owned()),
+    }
+}
+
+/// A file's content, or an error if it is longer than `max`.
+pub fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
+    use std::io::Read;
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)?.take(max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max {
+        return Err(std::io::Error::other(format!("is longer than {max} bytes")));
+    }
+    Ok(bytes)
+}

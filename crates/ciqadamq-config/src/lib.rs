@@ -1,0 +1,35 @@
+//! The broker's configuration: read, checked, and translated into the settings of each plugin.
+//!
+//! [`load`] reports every problem at once, each with its place and remedy. It opens no store and no socket, so it is
+//! safe beside a running broker.
+//!
+//! This crate is a part of the `ciqadamq` program. Its items are wiring and may change in any release; the keys and
+//! environment variables are the stable interface.
+
+pub mod official;
+pub mod plugins;
+pub mod settings;
+mod values;
+
+pub use values::{
+    Config, Durability, Loaded, LogFilter, Mqtt, Overrides, Problems, SecretsProvider, Source, changed_keys, effective,
+};
+
+/// Reads and checks the configuration, the files that it names, and the settings of the official plugins.
+pub fn load(overrides: &Overrides) -> Result<Loaded, Problems> {
+    let mut loaded = values::load(overrides, &official::names(), inspect)?;
+    loaded.warnings.extend(official::warnings(&loaded.config));
+    Ok(loaded)
+}
+
+/// Reads and checks only the values. A command that talks to a running node may be unable to read the node's files.
+pub fn load_values(overrides: &Overrides) -> Result<Loaded, Problems> {
+    values::load_values(overrides, &official::names())
+}
+
+/// The problems that only the users of a setting can find.
+fn inspect(config: &Config) -> Vec<(&'static str, String)> {
+    let mut found = official::check(config);
+    found.extend(settings::secrets_problem(config));
+    found
+}

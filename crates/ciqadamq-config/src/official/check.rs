@@ -1,0 +1,100 @@
+//! Checks the files of the official plugins that start. It opens no store and no socket, so it is safe beside a
+//! running broker.
+
+use std::thread;
+
+use anyhow::anyhow;
+use rmqtt::context::ServerContext;
+use serde_json::Value;
+
+use super::settings::{file_of, read};
+use super::validate::{Findings, is_true, text, validate};
+use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, external, schema};
+use crate::values::Config;
+
+const SECRET_LEN_MIN: usize = 16;
+/// Plugins that parse rules or keys, and whose start has no effect outside their context.
+const TRIAL_START: [&str; 5] = [ACL, AUTH_HTTP, AUTH_JWT, "rmqtt-topic-rewrite", "rmqtt-auto-subscription"];
+
+/// The problems that prevent the start, each with its key in the main configuration.
+pub fn check(config: &Config) -> Vec<(&'static str, String)> {
+    let mut problems = Vec::new();
+    for plugin in PLUGINS.iter().filter(|plugin| plugin.starts(config)) {
+        let mut errors = inspect(config, plugin).errors;
+        if errors.is_empty() && TRIAL_START.contains(&plugin.name) {
+            errors.extend(trial_start(config, plugin).err());
+        }
+        problems.extend(errors.into_iter().map(|error| ("plugins.enable", error)));
+    }
+    problems.extend(external::problem(config).map(|problem| ("auth.jwt_userid_claim", problem)));
+    problems
+}
+
+/// Settings that a plugin accepts, but that probably do not do what was meant.
+pub fn warnings(config: &Config) -> Vec<String> {
+    let starting = PLUGINS.iter().filter(|plugin| plugin.starts(config));
+    starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
+}
+
+fn inspect(config: &Config, plugin: &Official) -> Findings {
+    let (name, mut findings) = (plugin.name, Findings::default());
+    match file_of(config, name).map(|path| (read(name, &path), path)) {
+        None if plugin.needs_file => {
+            findings.errors.push(format!("`{name}` needs {name}.toml in plugins.dir; copy it from configs/plugins"));
+        }
+        None => {}
+        Some((Err(error), _)) => findings.errors.push(format!("`{name}`: {error:#}")),
+        Some((Ok(settings), path)) => {
+            findings = validate(&schema::of(name), &settings);
+            findings.errors.extend(unsafe_setting(config, name, &settings));
+            if settings["bridges"].as_array().is_some_and(|all| !all.iter().any(|bridge| is_true(&bridge["enable"]))) {
+                findings.warnings.push("no bridge has enable = true".into());
+            }
+            for finding in findings.errors.iter_mut().chain(&mut findings.warnings) {
+                *finding = format!("`{}`: {finding}", path.display());
+            }
+        }
+    }
+    findings
+}
+
+fn unsafe_setting(config: &Config, name: &str, settings: &Value) -> Option<String> {
+    let is_weak = |key| text(&settings[key]).is_none_or(|secret| secret.len() < SECRET_LEN_MIN);
+    let limit = ciqadamq_auth::PRIORITY;
+    let runs_first = text(&settings["priority"]).and_then(|priority| priority.parse().ok()) >= Some(limit);
+    match name {
+        HTTP_API if is_weak("http_bearer_token") => Some(format!(
+            "http_bearer_token needs at least {SECRET_LEN_MIN} characters, because it controls the broker; set one \
+             (openssl rand -hex 32), or remove the file to have one generated"
+        )),
+        AUTH_JWT if settings["encrypt"] != "public-key" && is_weak("hmac_secret") => Some(format!(
+            "hmac_secret needs at least {SECRET_LEN_MIN} characters, because it signs tokens; set one, or set \
+             encrypt = \"public-key\" and public_key"
+        )),
+        ACL | AUTH_HTTP | AUTH_JWT if runs_first && config.plugins.starts("ciqadamq-auth", true) => {
+            Some(format!("priority must be below {limit}, or the plugin would bypass the built-in users and the ACL"))
+        }
+        _ => None,
+    }
+}
+
+/// Starts a plugin in a context that has no listeners.
+fn trial_start(config: &Config, plugin: &Official) -> Result<(), String> {
+    let dir = config.plugins.dir.clone().unwrap_or_default();
+    let start = || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let scx = ServerContext::new().plugins_config_dir(dir.display().to_string()).build().await;
+            (plugin.register)(&scx, true, true).await
+        })
+    };
+    let outcome = thread::scope(|scope| scope.spawn(start).join());
+    outcome.unwrap_or_else(|_| Err(anyhow!("the plugin panics"))).map_err(|error| {
+        let mut reason = error.to_string();
+        // rmqtt-acl quotes the rule, which may hold a password.
+        if let Some((part, _)) = reason.split_once(" config is ").filter(|_| plugin.name == ACL) {
+            reason = format!("{part} is invalid");
+        }
+        let key = if plugin.name == AUTH_JWT { "hmac_secret, public_key or validate_claims: " } else { "" };
+        format!("`{}.toml`: {key}{reason}", dir.join(plugin.name).display())
+    })
+}

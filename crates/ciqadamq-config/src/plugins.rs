@@ -1,0 +1,25 @@
+//! The names of the plugins, ours and the official ones together.
+
+use crate::official;
+use crate::values::{Config, OWN_PLUGINS};
+
+/// The plugins that start, ours first.
+pub fn running(config: &Config) -> Vec<&'static str> {
+    let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
+    let own = own.filter(|name| config.plugins.starts(name, true));
+    // It is no plugin that starts and does nothing.
+    let own = own.filter(|name| match *name {
+        "ciqadamq-session-store" => config.keeps_sessions(),
+        _ => true,
+    });
+    let cluster: &[&str] = if config.cluster.enabled { &["ciqadamq-cluster", "rmqtt-cluster-raft"] } else { &[] };
+    own.chain(cluster.iter().copied())
+        .chain(official::PLUGINS.iter().filter(|plugin| plugin.starts(config)).map(|plugin| plugin.name))
+        .collect()
+}
+
+/// All plugins of this build, ours first.
+pub fn all() -> Vec<&'static str> {
+    let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
+    own.chain(official::PLUGINS.iter().map(|plugin| plugin.name)).collect()
+}

@@ -1,0 +1,285 @@
+//! From the configuration to the settings of our plugins.
+
+mod cluster;
+mod listener;
+#[cfg(feature = "vault")]
+mod vault;
+#[cfg(not(feature = "vault"))]
+#[path = "settings/no_vault.rs"]
+mod vault;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
+use ciqadamq_connection::ConnectionConfig;
+use ciqadamq_core::{AccessRules, Rate, Secret, SecretSource as _, file_text};
+use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
+use ciqadamq_peers::PeersConfig;
+use ciqadamq_rest::RestConfig;
+use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
+use ciqadamq_session_log::LogConfig;
+use ciqadamq_topic_acl::{AclConfig, Limits};
+use ciqadamq_user_store::RaftConfig;
+use rmqtt::codec::types::QoS;
+
+pub use cluster::cluster;
+
+use crate::values::{Config, Durability, Mqtt, OTHER_AUTHENTICATION, OnDeny, RetainFor, SecretsProvider};
+
+/// The rules of the ACL.
+pub fn access_rules(config: &Config) -> anyhow::Result<AccessRules> {
+    let acl = &config.acl;
+    AccessRules::new(&acl.publish_topics, &acl.fanout_prefixes, &acl.admin_prefixes)
+        .map(|rules| {
+            rules
+                .with_limit_prefixes(acl.limit_prefixes)
+                .with_levels_max(config.limits.topic_levels)
+                .with_retain_for_superusers(acl.retain == RetainFor::Superusers)
+                .with_disconnect(acl.on_deny == OnDeny::Disconnect)
+        })
+        .map_err(|errors| anyhow::anyhow!("{}", errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
+}
+
+/// Password hashing, caching and login throttling.
+pub fn auth(config: &Config, pepper: Option<Secret>) -> AuthConfig {
+    let auth = &config.auth;
+    AuthConfig {
+        params: HashParams { m_cost: auth.argon2.m_cost, t_cost: auth.argon2.t_cost, p_cost: auth.argon2.p_cost },
+        hash_concurrency: auth.hash_concurrency,
+        hash_queue: auth.hash_queue,
+        hash_deadline: Duration::from_secs(auth.hash_deadline_secs),
+        cache_ttl: Duration::from_secs(auth.cache_ttl_secs),
+        pepper,
+        verifiers: config.db.data_dir().join("verifiers"),
+        failures_per_user: auth.brake_failures_per_user,
+        failures_per_address: auth.brake_failures_per_address,
+        brake_window: Duration::from_secs(auth.brake_window_secs),
+        defer_unknown: OTHER_AUTHENTICATION.iter().any(|name| config.plugins.starts(name, false)),
+        ..AuthConfig::default()
+    }
+}
+
+/// How logins in RabbitMQ's form and those of external users are read.
+pub fn login_options(config: &Config) -> LoginOptions {
+    LoginOptions {
+        rabbitmq_vhost: config.rabbitmq.compatible.then(|| config.rabbitmq.default_vhost.clone()),
+        external_userid: crate::official::external_userid(config),
+    }
+}
+
+/// The limits and behaviour of MQTT connections.
+pub fn connection(config: &Config) -> ConnectionConfig {
+    let mqtt = &config.mqtt;
+    // The gate binds the listeners, so the address here is only a label.
+    let listener = listener::listener(mqtt, "mqtt", mqtt.tcp_addr.unwrap_or(([0, 0, 0, 0], 0).into()));
+    ConnectionConfig {
+        listener: Arc::new(listener.max_topic_aliases(mqtt.max_topic_aliases)),
+        queue_bytes_max: mqtt.max_mqueue_bytes as usize,
+        connections_max: mqtt.max_connections,
+        sessions_per_user: config.limits.sessions_per_user,
+        stall_timeout: Duration::from_secs(config.limits.lag_secs.into()),
+        allow_control_characters: mqtt.allow_control_characters,
+        one_copy_per_session: config.rabbitmq.compatible,
+        reuse_offline_client_ids: config.rabbitmq.compatible,
+        // The first two handle the hook, and the third can start them later.
+        fires_offline_message: ["rmqtt-session-storage", "rmqtt-web-hook", "rmqtt-http-api"]
+            .iter()
+            .any(|name| config.plugins.starts(name, false)),
+    }
+}
+
+/// The session log. It is in memory and has no quota if sessions are not kept.
+pub fn session_log(config: &Config) -> LogConfig {
+    let (mqtt, is_kept) = (&config.mqtt, config.keeps_sessions());
+    let limits = ciqadamq_session_state::Limits {
+        queue_messages: connection(config).listener.max_mqueue_len.try_into().unwrap_or(u32::MAX),
+        queue_bytes: mqtt.max_mqueue_bytes.into(),
+        store_messages: if is_kept { mqtt.msg_max_msgs } else { 0 },
+        store_bytes: if is_kept { mqtt.msg_max_bytes } else { 0 },
+        // The limit is a rule of the ACL.
+        retained_per_user: if config.acl.enabled { config.limits.retained_per_user.try_into().unwrap_or(0) } else { 0 },
+    };
+    LogConfig {
+        is_clustered: config.cluster.enabled,
+        durability: match mqtt.durability {
+            Durability::Fsync if is_kept => ciqadamq_session_log::Durability::Fsync,
+            Durability::Interval if is_kept => ciqadamq_session_log::Durability::Interval,
+            _ => ciqadamq_session_log::Durability::Memory,
+        },
+        flush_every: Duration::from_secs(mqtt.msg_flush_secs.into()),
+        checkpoint_bytes: mqtt.checkpoint_bytes,
+        ..LogConfig::new(config.cluster.node_id.into(), config.db.data_dir().join("sessions/raft"), limits)
+    }
+}
+
+/// How the ACL is enforced.
+pub fn acl(config: &Config) -> AclConfig {
+    let qos = match config.fanout.qos {
+        0 => QoS::AtMostOnce,
+        1 => QoS::AtLeastOnce,
+        _ => QoS::ExactlyOnce,
+    };
+    AclConfig {
+        on_deny: match config.acl.on_deny {
+            OnDeny::Disconnect => ciqadamq_topic_acl::OnDeny::Disconnect,
+            OnDeny::Drop => ciqadamq_topic_acl::OnDeny::Drop,
+        },
+        auto_subscribe: config.fanout.auto_subscribe.then_some(qos),
+        limits: Limits {
+            publish: Rate {
+                messages: config.limits.publish_messages_per_sec,
+                bytes: config.limits.publish_bytes_per_sec.into(),
+            },
+            subscriptions_per_session: config.limits.subscriptions_per_session,
+            subscription_bytes_per_session: config.limits.subscription_bytes_per_session as usize,
+        },
+    }
+}
+
+/// The REST API, which reports `version` as that of the broker.
+pub fn rest(config: &Config, acl_enabled: bool, version: &str) -> RestConfig {
+    RestConfig {
+        internal_addr: config.api.internal_addr,
+        acl_enabled,
+        version: version.into(),
+        ..RestConfig::new(config.api.addr)
+    }
+}
+
+/// Where secrets come from; opens nothing.
+pub fn secrets(config: &Config) -> Result<Setup, SetupError> {
+    // A command may run as another user, so only the broker may create the data directory.
+    secrets_with(config, config.db.data_dir().is_dir().then(|| refusal_file(config)))
+}
+
+/// The same for the broker itself, which may create the data directory.
+pub fn broker_secrets(config: &Config) -> Result<Setup, SetupError> {
+    secrets_with(config, Some(refusal_file(config)))
+}
+
+fn refusal_file(config: &Config) -> PathBuf {
+    config.db.data_dir().join("vault-refusal")
+}
+
+fn secrets_with(config: &Config, refusal_file: Option<PathBuf>) -> Result<Setup, SetupError> {
+    let secrets = &config.secrets;
+    let addr = secrets.addr.clone().unwrap_or_default();
+    let timeout = Duration::from_secs(secrets.timeout_secs);
+    let poll = Duration::from_secs(secrets.refresh_secs);
+    let source: Option<Arc<dyn Source>> = match secrets.provider() {
+        SecretsProvider::Environment => None,
+        SecretsProvider::HyperionVault => {
+            let vault = Hyperion::new(&addr, timeout, poll, secrets.ca_file.as_deref())?;
+            Some(Arc::new(vault.with_refusal_file(refusal_file)))
+        }
+        SecretsProvider::Vault => Some(vault::source(config, addr, timeout, poll, refusal_file)?),
+        SecretsProvider::Files => Some(Arc::new(Files::new(secrets.dir.clone().unwrap_or_default()))),
+    };
+    let configured = Configured {
+        api_token: config.api.token.clone(),
+        pepper: config.auth.pepper.clone(),
+        repl_token: config.api.repl_token.clone(),
+    };
+    Ok(Setup {
+        source,
+        configured,
+        start_timeout: Duration::from_secs(secrets.start_timeout_secs),
+        overlap: Duration::from_secs(config.api.token_overlap_secs.into()),
+    })
+}
+
+/// What is wrong with where secrets come from: the key, and why. The file with certificates is read for it.
+pub(crate) fn secrets_problem(config: &Config) -> Option<(&'static str, String)> {
+    let secrets_config = &config.secrets;
+    // What is missing has been said already.
+    if secrets_config.addr.is_none() && secrets_config.provider() != SecretsProvider::Files {
+        return None;
+    }
+    let error = secrets(config).err()?;
+    let key = match error {
+        SetupError::CaFile { .. } => "secrets.ca_file",
+        SetupError::NotInThisBuild => "secrets.provider",
+        SetupError::Address(_) | SetupError::Client(_) => "secrets.addr",
+    };
+    Some((key, error.to_string()))
+}
+
+/// This node among the members of the user directory.
+pub fn users(config: &Config) -> RaftConfig {
+    let cluster = &config.cluster;
+    let node = cluster.node_id.into();
+    match cluster.enabled {
+        true => {
+            let nodes = cluster.api_urls(&config.api).into_iter().collect();
+            RaftConfig::clustered(node, nodes, cluster.leader_id.into())
+        }
+        false => RaftConfig::alone(node),
+    }
+}
+
+/// What the nodes prove to each other that they know, the one in force first.
+pub fn credentials(secrets: &Arc<Secrets>) -> Arc<dyn Fn() -> Vec<Secret> + Send + Sync> {
+    let secrets = secrets.clone();
+    Arc::new(move || secrets.peer_tokens())
+}
+
+/// The way to the other nodes; there are none outside a cluster.
+pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersConfig> {
+    let cluster = &config.cluster;
+    let authorities = match &cluster.peer_ca {
+        Some(path) => Some(std::fs::read(path).with_context(|| format!("cluster.peer_ca: {}", path.display()))?),
+        None => None,
+    };
+    let addresses = if cluster.enabled { cluster.api_urls(&config.api) } else { Vec::new() };
+    Ok(PeersConfig {
+        this: cluster.node_id.into(),
+        addresses,
+        credentials: credentials(secrets),
+        authorities: authorities.map(|pem| file_text(&pem).expose().to_vec()),
+    })
+}
+
+/// Whose connections begin with a PROXY header.
+pub fn proxy_protocol(mqtt: &Mqtt) -> ProxyProtocol {
+    match (mqtt.proxy_protocol, &mqtt.proxy_protocol_from) {
+        (false, _) => ProxyProtocol::Off,
+        (true, from) if from.is_empty() => ProxyProtocol::Everybody,
+        (true, from) => ProxyProtocol::Networks(from.clone()),
+    }
+}
+
+/// The MQTT listeners, with their TLS files read; `None` if there is no listener.
+pub fn gate(config: &Config) -> anyhow::Result<Option<GateConfig>> {
+    let mqtt = &config.mqtt;
+    let tls = match (&mqtt.tls_cert, &mqtt.tls_key) {
+        (Some(cert), Some(key)) => Some(tls_config(cert, key, mqtt.tls_client_ca.as_deref())?),
+        _ => None,
+    };
+    let listeners: Vec<_> = [
+        ("mqtt.tcp_addr", mqtt.tcp_addr, Transport::Tcp),
+        ("mqtt.ws_addr", mqtt.ws_addr, Transport::WebSocket),
+        ("mqtt.tls_addr", mqtt.tls_addr, Transport::Tls),
+        ("mqtt.wss_addr", mqtt.wss_addr, Transport::WebSocketTls),
+    ]
+    .into_iter()
+    .filter_map(|(name, addr, transport)| {
+        let tls = if transport.is_tls() { tls.clone() } else { None };
+        Some(GateListener { name, addr: addr?, transport, proxy_protocol: proxy_protocol(mqtt), tls })
+    })
+    .collect();
+    if listeners.is_empty() {
+        return Ok(None);
+    }
+    let config = GateConfig {
+        connect_timeout: Duration::from_secs(mqtt.connect_timeout_secs.into()),
+        max_packet_size: mqtt.max_packet_size,
+        nodelay: mqtt.tcp_nodelay,
+        max_pending: config.limits.unauthenticated,
+        max_pending_per_ip: config.limits.unauthenticated_per_address,
+        ..GateConfig::new(listeners)
+    };
+    Ok(Some(config))
+}
