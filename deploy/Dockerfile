@@ -38,7 +38,6 @@ RUN find bin crates -name '*.rs' -exec touch {} + \
 FROM ${RUNTIME_IMAGE}
 LABEL org.opencontainers.image.title="ciqadamq" \
       org.opencontainers.image.description="An MQTT broker for backends that talk to every device of every user" \
-      org.opencontainers.image.source="https://github.com/ciqada/ciqadamq" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
 COPY --from=build /image /
 # A new volume takes its owner from here.
