@@ -3,7 +3,6 @@
 //! rmqtt-http-api asks every node and joins the responses, so each session is listed on one node only.
 
 mod entry;
-pub(crate) mod mirror;
 pub(crate) mod router;
 
 use std::sync::Arc;
@@ -21,23 +20,55 @@ use rmqtt::types::{
 };
 
 use self::entry::SessionEntry;
-use crate::broker::Broker;
+use crate::broker::Restored;
+use crate::calls::Calls;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::import::Rebuilt;
 use crate::message::Message;
+use crate::remote::Remote;
 use crate::session::EngineSession;
+use crate::sessions::Sessions;
 use crate::view::View;
 
 type Undelivered = Vec<(To, From, Publish, Reason)>;
 
-pub(crate) struct Adapter(pub(crate) Arc<Broker>);
+#[derive(Clone)]
+pub(crate) struct Adapter(Arc<Parts>);
+
+struct Parts {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    calls: Arc<Calls>,
+    rebuilt: Arc<Rebuilt>,
+    restored: Restored,
+    cluster: Arc<Cluster>,
+}
+
+impl Adapter {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        calls: Arc<Calls>,
+        rebuilt: Arc<Rebuilt>,
+        restored: Restored,
+        cluster: Arc<Cluster>,
+    ) -> Self {
+        Self(Arc::new(Parts { env, sessions, calls, rebuilt, restored, cluster }))
+    }
+}
 
 #[async_trait]
 impl Shared for Adapter {
     fn entry(&self, id: Id) -> Box<dyn Entry> {
-        Box::new(SessionEntry { broker: self.0.clone(), id })
+        Box::new(SessionEntry { parts: self.0.clone(), id })
     }
 
     fn exist(&self, client_id: &str) -> bool {
-        self.0.replica.read(|state| state.session(client_id).is_some_and(self.0.is_listed_here(state)))
+        self.0
+            .sessions
+            .replica()
+            .read(|state| state.session(client_id).is_some_and(self.0.sessions.is_listed_here(state)))
     }
 
     /// Fails if the log did not take the message.
@@ -47,7 +78,7 @@ impl Shared for Adapter {
         from: From,
         publish: Publish,
     ) -> std::result::Result<ForwardedCount, (ForwardedCount, Undelivered)> {
-        forward(&self.0, msg_id, from, publish)
+        forward(&self.0.restored, msg_id, from, publish)
             .await
             .map_err(|(from, publish, reason)| (0, vec![(from.id.clone(), from, publish, reason)]))
     }
@@ -70,7 +101,7 @@ impl Shared for Adapter {
     ) -> std::result::Result<ForwardedRecipients, (ForwardedRecipients, Undelivered)> {
         let (mut reached, mut lost) = (Vec::new(), Vec::new());
         for (_, client_id, options, ..) in relations {
-            let (to, mut copy) = (Id::from(self.0.scx.node.id(), client_id.clone()), publish.clone());
+            let (to, mut copy) = (Id::from(self.0.env.scx().node.id(), client_id.clone()), publish.clone());
             (copy.qos, copy.retain) =
                 (copy.qos.less_value(options.qos()), copy.retain && options.retain_as_published() == Some(true));
             match self.entry(to.clone()).publish(from.clone(), copy).await {
@@ -82,8 +113,8 @@ impl Shared for Adapter {
     }
 
     fn iter(&self) -> Box<dyn Iterator<Item = Box<dyn Entry>> + Sync + Send + '_> {
-        let (replica, mut after) = (&self.0.replica, Box::<str>::default());
-        let is_listed = replica.read(|state| self.0.is_listed_here(state));
+        let (replica, mut after) = (self.0.sessions.replica(), Box::<str>::default());
+        let is_listed = replica.read(|state| self.0.sessions.is_listed_here(state));
         Box::new(std::iter::from_fn(move || {
             let view = replica
                 .read(|state| state.sessions_after(&after).find(|session| is_listed(session)).map(View::brief))?;
@@ -93,28 +124,28 @@ impl Shared for Adapter {
     }
 
     fn random_session(&self) -> Option<EngineSession> {
-        self.0.table.all().choose(&mut rand::rng()).map(|session| session.engine.clone())
+        self.0.sessions.table().all().choose(&mut rand::rng()).map(|session| session.engine.clone())
     }
 
     async fn session_status(&self, client_id: &str) -> Option<SessionStatus> {
-        let view = self.0.replica.read(|state| state.session(client_id).map(View::brief))?;
+        let view = self.0.sessions.replica().read(|state| state.session(client_id).map(View::brief))?;
         Some(SessionStatus { id: view.id(), online: view.is_online, handshaking: false })
     }
 
     async fn client_states_count(&self) -> usize {
-        self.0.replica.read(|state| state.session_count())
+        self.0.sessions.replica().read(|state| state.session_count())
     }
 
     fn sessions_count(&self) -> usize {
-        self.0.scx.sessions.count().try_into().unwrap_or(0)
+        self.0.env.scx().sessions.count().try_into().unwrap_or(0)
     }
 
     async fn query_subscriptions(&self, query: &SubsSearchParams) -> Vec<SubsSearchResult> {
-        self.0.scx.extends.router().await.query_subscriptions(query).await
+        self.0.env.scx().extends.router().await.query_subscriptions(query).await
     }
 
     async fn subscriptions_count(&self) -> usize {
-        self.0.scx.stats.subscriptions.count().try_into().unwrap_or(0)
+        self.0.env.scx().stats.subscriptions.count().try_into().unwrap_or(0)
     }
 
     async fn message_load(
@@ -123,7 +154,7 @@ impl Shared for Adapter {
         filter: &str,
         group: Option<&SharedGroup>,
     ) -> Result<Vec<(MsgID, From, Publish)>> {
-        self.0.engine_table().message_load(client_id, filter, group).await
+        self.0.cluster.engine_table().message_load(client_id, filter, group).await
     }
 
     async fn retain_load_with(
@@ -131,44 +162,51 @@ impl Shared for Adapter {
         filter: &TopicFilter,
         callback: Arc<dyn RetainLoadCallback>,
     ) -> Result<Vec<(NodeId, MsgID)>> {
-        self.0.engine_table().retain_load_with(filter, callback).await
+        self.0.cluster.engine_table().retain_load_with(filter, callback).await
     }
 
     async fn retain_set_broadcast(&self, _: &TopicName, retained: &Retain, expiry: Option<Duration>) -> Result<()> {
-        self.0.broadcast_retained(retained, expiry).await
+        // This must not wait for the restore: the caller holds rmqtt's retained store, which start-up may replace.
+        Remote::new(self.0.env.clone(), self.0.cluster.clone()).broadcast_retained(retained, expiry).await
     }
 
     async fn message_mark_forwarded(&self, node: NodeId, msg_id: MsgID, recipients: ForwardedRecipients) -> Result<()> {
-        self.0.engine_table().message_mark_forwarded(node, msg_id, recipients).await
+        self.0.cluster.engine_table().message_mark_forwarded(node, msg_id, recipients).await
     }
 
     fn get_grpc_clients(&self) -> GrpcClients {
-        self.0.engine_table().get_grpc_clients()
+        self.0.cluster.engine_table().get_grpc_clients()
     }
 
     fn node_name(&self, id: NodeId) -> String {
-        self.0.engine_table().node_name(id)
+        self.0.cluster.engine_table().node_name(id)
     }
 
     async fn check_health(&self) -> Result<HealthInfo> {
-        self.0.engine_table().check_health().await
+        self.0.cluster.engine_table().check_health().await
     }
 
     async fn health_status(&self) -> Result<NodeHealthStatus> {
-        self.0.engine_table().health_status().await
+        self.0.cluster.engine_table().health_status().await
     }
 }
 
 /// Publishes a plugin's message in a task, so that a cancelled caller cannot leave it stored and undelivered.
 async fn forward(
-    broker: &Arc<Broker>,
+    restored: &Restored,
     msg_id: Option<MsgID>,
     from: From,
     publish: Publish,
 ) -> std::result::Result<usize, (From, Publish, Reason)> {
-    let (broker, message) = (broker.clone(), Arc::new(Message::new(from, publish)));
+    let restored = restored.clone();
+    let message = Arc::new(Message::new(from, publish));
     let copy = message.clone();
-    let reason = match tokio::spawn(async move { broker.publish(copy, msg_id).await }).await {
+    let publishing = async move {
+        // Plugins start before the sessions are there.
+        let broker = restored.wait().await?;
+        broker.dispatcher().publish(copy, msg_id).await
+    };
+    let reason = match tokio::spawn(publishing).await {
         Ok(Ok(count)) => return Ok(count),
         Ok(Err(failure)) => failure.to_string(),
         Err(panic) => panic.to_string(),

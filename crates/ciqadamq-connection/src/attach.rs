@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_codec::{encode_connection, encode_details};
@@ -13,21 +13,22 @@ use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, 
 use rmqtt::acl::AuthInfo;
 use rmqtt::types::{ConnectInfo, FitterType};
 use rmqtt::utils::timestamp_millis;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::broker::Broker;
 use crate::close::Close;
+use crate::env::Env;
+use crate::failure::Failure;
 use crate::mailbox::Mailbox;
-use crate::owners::{Standing, identity, owner};
-use crate::replica::{Attached, Failure, Flush};
-use crate::session::{EngineSession, Session};
-use crate::table::LOCK_WAIT;
+use crate::message::seconds;
+use crate::owners::{Owners, Standing};
+use crate::replica::{Attached, Flush};
+use crate::session::{EngineSession, Session, identity, owner};
+use crate::sessions::Sessions;
+use crate::table::{DISCONNECT_GRACE, LOCK_WAIT};
 use crate::view::View;
 
-/// A DISCONNECT may be read after a CONNECT that was sent later. A login that an online session obstructs waits this long.
-pub(crate) const DISCONNECT_GRACE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(25);
 const FIRST_WINDOW: NonZeroU16 = NonZeroU16::new(64).unwrap();
 
@@ -52,7 +53,9 @@ struct Holder {
 }
 
 struct Attempt<'a> {
-    broker: &'a Broker,
+    env: &'a Env,
+    sessions: &'a Sessions,
+    owners: &'a Owners,
     login: &'a Login,
     who: Identity,
     fitter: FitterType,
@@ -62,34 +65,59 @@ struct Attempt<'a> {
     predecessor: Option<Arc<Session>>,
 }
 
-impl Broker {
+/// Admits logins to their sessions.
+pub(crate) struct Logins {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    owners: Arc<Owners>,
+    /// One permit for each client that may be connected.
+    connection_slots: Arc<Semaphore>,
+    arrivals: AtomicU64,
+}
+
+impl Logins {
+    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, owners: Arc<Owners>) -> Self {
+        let slots = match env.config().connections_max {
+            0 => Semaphore::MAX_PERMITS,
+            max => max.min(Semaphore::MAX_PERMITS),
+        };
+        Self { env, sessions, owners, connection_slots: Arc::new(Semaphore::new(slots)), arrivals: AtomicU64::new(0) }
+    }
+
+    /// Numbers CONNECT packets in their order of arrival.
+    pub(crate) fn next_arrival(&self) -> u64 {
+        self.arrivals.fetch_add(1, Ordering::Relaxed)
+    }
+
     /// Returns the session, or the Reason Code for CONNACK.
     pub(crate) async fn attach(&self, login: &Login) -> Result<(Arc<Session>, Attached), u8> {
         let id = login.info.id();
-        if self.replica.hold().await != Availability::Leased {
+        if self.sessions.replica().hold().await != Availability::Leased {
             return Err(code::SERVER_UNAVAILABLE);
         }
-        let _lock = self.table.lock(&id.client_id, LOCK_WAIT).await.ok_or(code::SERVER_UNAVAILABLE)?;
-        let predecessor = self.table.get(&id.client_id);
+        let _lock = self.sessions.table().lock(&id.client_id, LOCK_WAIT).await.ok_or(code::SERVER_UNAVAILABLE)?;
+        let predecessor = self.sessions.table().get(&id.client_id);
         let slot = predecessor.as_ref().map(|session| session.slot.clone());
         let slot = slot.or_else(|| self.connection_slots.clone().try_acquire_owned().ok().map(Arc::new));
         let attempt = Attempt {
-            broker: self,
+            env: &self.env,
+            sessions: &self.sessions,
+            owners: &self.owners,
             login,
             who: identity(id, login.principal.clone()),
-            fitter: self.scx.extends.fitter_mgr().await.create(
+            fitter: self.env.scx().extends.fitter_mgr().await.create(
                 login.info.clone(),
                 id.clone(),
-                self.config.listener.clone(),
+                self.env.config().listener.clone(),
             ),
-            mailbox: Arc::new(Mailbox::new(self.scx.clone(), id.clone())),
-            slot: slot.filter(|_| !self.is_draining.load(Ordering::SeqCst)).ok_or(code::SERVER_UNAVAILABLE)?,
+            mailbox: Arc::new(Mailbox::new(self.env.scx().clone(), id.clone())),
+            slot: slot.filter(|_| !self.sessions.is_draining()).ok_or(code::SERVER_UNAVAILABLE)?,
             predecessor,
         };
         let (attached, holder) = attempt.commit().await.map_err(|failure| attempt.refuse(&failure))?;
         let session = attempt.enter(attached, holder).await.map_err(|failure| {
-            self.replica.detach(attached.connection, Detach::default());
-            self.changed_users.recheck(&attempt.who.username);
+            self.sessions.replica().detach(attached.connection, Detach::default());
+            self.owners.recheck(&attempt.who.username);
             attempt.refuse(&failure)
         })?;
         Ok((session, attached))
@@ -99,7 +127,7 @@ impl Broker {
 impl Attempt<'_> {
     /// Commits `Attach`. Also returns the session that had the Client Identifier before.
     async fn commit(&self) -> Result<(Attached, Option<Holder>), Failure> {
-        let (replica, command, began) = (&self.broker.replica, self.command()?, Instant::now());
+        let (replica, command, began) = (self.sessions.replica(), self.command()?, Instant::now());
         let mut has_waited_for_room = false;
         loop {
             let (holder, is_in_time) = (self.holder(), began.elapsed() < LOCK_WAIT);
@@ -132,7 +160,7 @@ impl Attempt<'_> {
     }
 
     fn command(&self) -> Result<Attach, Failure> {
-        let (info, config) = (&*self.login.info, &self.broker.config);
+        let (info, config) = (&*self.login.info, self.env.config());
         let is_clean = matches!(info, ConnectInfo::V3(_, connect) if connect.clean_session);
         let will = info.last_will().map(|will| {
             let delay_secs = seconds(will.will_delay_interval().unwrap_or_default());
@@ -154,7 +182,7 @@ impl Attempt<'_> {
     }
 
     fn holder(&self) -> Option<Holder> {
-        self.broker.replica.read(|state| {
+        self.sessions.replica().read(|state| {
             let session = state.session(&self.who.client_id)?;
             let has_expired = session.expires_at() <= timestamp_millis();
             Some(Holder {
@@ -170,15 +198,15 @@ impl Attempt<'_> {
 
     /// `None` if the user directory cannot tell yet.
     fn claim(&self, holder: &Holder) -> Option<state::Claim> {
-        let Some(admission) = self.broker.admission.get() else { return Some(state::Claim::Resume) };
-        let (owner, standing) = self.broker.judge(&holder.view.client_id, &holder.view.owner);
+        let Some(admission) = self.owners.admission() else { return Some(state::Claim::Resume) };
+        let (owner, standing) = self.owners.judge(&holder.view.client_id, &holder.view.owner);
         let is_same_person = owner.username == self.who.username
             || owner
                 .principal
                 .as_ref()
                 .zip(self.who.principal.as_ref())
                 .is_some_and(|(old, new)| old.userid == new.userid);
-        let is_reused = self.broker.config.reuse_offline_client_ids && !holder.view.is_online && !is_same_person;
+        let is_reused = self.env.config().reuse_offline_client_ids && !holder.view.is_online && !is_same_person;
         let is_protected = holder.has_queue
             && owner.username != self.who.username
             && self
@@ -203,7 +231,7 @@ impl Attempt<'_> {
     /// Gives the holder's connection time to read what has arrived, and to commit it: acknowledgements, or a
     /// DISCONNECT that cancels its Will.
     async fn let_holder_leave(&self, holder: &Holder, sessions_max: u32) -> Result<(), Failure> {
-        let (replica, username) = (&self.broker.replica, &*self.who.username);
+        let (replica, username) = (self.sessions.replica(), &*self.who.username);
         let Some(predecessor) = &self.predecessor else {
             if holder.has_will || holder.view.counts.1 > 0 {
                 replica.until(DISCONNECT_GRACE, || self.holder().is_none_or(|holder| !holder.view.is_online)).await;
@@ -228,7 +256,8 @@ impl Attempt<'_> {
 
     /// Puts the attached connection into the table, and its principal behind the Client Identifier.
     async fn enter(&self, attached: Attached, holder: Option<Holder>) -> Result<Arc<Session>, Failure> {
-        let (broker, login, replica) = (self.broker, self.login, &self.broker.replica);
+        let login = self.login;
+        let replica = self.sessions.replica();
         self.close_predecessor().await?;
         replica.reach(attached.barrier).await;
         if holder.is_some() && !attached.is_present {
@@ -243,9 +272,9 @@ impl Attempt<'_> {
         let (view, handle, is_persistent) = current.ok_or(Refusal::Stale)?;
         let engine = EngineSession::new(
             login.info.id().clone(),
-            broker.scx.clone(),
+            self.env.scx().clone(),
             usize::MAX,
-            broker.config.listener.clone(),
+            self.env.config().listener.clone(),
             self.fitter.clone(),
             login.auth_info.clone(),
             self.fitter.max_inflight(),
@@ -262,10 +291,10 @@ impl Attempt<'_> {
         let engine = engine.await.map_err(Failure::other)?;
         if let Some(principal) = &login.principal {
             // Insert first, then confirm: a concurrent change of the user either finds the principal or is seen here.
-            broker.principals.insert(principal.clone());
-            self.confirm().inspect_err(|_| broker.principals.remove(&principal.client_id, principal.tag))?;
+            self.sessions.principals().insert(principal.clone());
+            self.confirm().inspect_err(|_| self.sessions.principals().remove(&principal.client_id, principal.tag))?;
         }
-        Ok(broker.table.insert(|serial| Session {
+        Ok(self.sessions.table().insert(|serial| Session {
             engine,
             mailbox: self.mailbox.clone(),
             principal: login.principal.clone(),
@@ -282,7 +311,7 @@ impl Attempt<'_> {
     }
 
     fn confirm(&self) -> Result<(), Failure> {
-        let both = self.broker.admission.get().zip(self.login.principal.as_ref());
+        let both = self.owners.admission().zip(self.login.principal.as_ref());
         if both.is_none_or(|(admission, principal)| admission.confirm(principal)) {
             Ok(())
         } else {
@@ -291,13 +320,13 @@ impl Attempt<'_> {
     }
 
     fn refuse(&self, failure: &Failure) -> u8 {
-        let (broker, who) = (self.broker, &self.who);
+        let who = &self.who;
         debug!(client_id = who.client_id, reason = %failure, "no session for the connection");
         match failure {
             Failure::Refused(Refusal::NotOwner) => code::NOT_AUTHORIZED,
             Failure::Refused(Refusal::TooManySessions) => {
-                broker.metrics.too_many_sessions.inc();
-                if let Some(suppressed) = broker.log.spend() {
+                self.env.metrics().too_many_sessions.inc();
+                if let Some(suppressed) = self.env.log_budget().spend() {
                     warn!(
                         target: AUDIT,
                         event = "session_refused",
@@ -314,9 +343,4 @@ impl Attempt<'_> {
             _ => code::SERVER_UNAVAILABLE,
         }
     }
-}
-
-/// An interval as the log holds it. `u32::MAX` never ends.
-pub(crate) fn seconds(interval: Duration) -> u32 {
-    interval.as_secs().try_into().unwrap_or(u32::MAX)
 }

@@ -19,12 +19,6 @@ pub(crate) struct Backlog {
     used: Arc<AtomicUsize>,
 }
 
-/// A message's share of the budget. It is returned when the last queue drops the message.
-pub(crate) struct Charge {
-    bytes: usize,
-    used: Arc<AtomicUsize>,
-}
-
 impl Backlog {
     pub(crate) fn new(config: &ConnectionConfig) -> Self {
         Self {
@@ -61,16 +55,7 @@ impl Backlog {
     fn charge(&self, queue: &Queue, count: usize) {
         let surplus = queue.counts().0.saturating_sub(self.per_queue.messages);
         for Delivery { message, .. } in queue.newest_first().take(count.min(surplus)) {
-            message.charge.get_or_init(|| {
-                self.used.fetch_add(message.size(), Ordering::Relaxed);
-                Charge { bytes: message.size(), used: self.used.clone() }
-            });
+            message.charge_to(&self.used);
         }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -1,104 +1,181 @@
-//! The state that all connections of a node share.
+//! The parts that serve clients, put together once the other plugins are registered.
+//!
+//! [`Broker`] has no logic of its own. Each part is built from the parts above it in [`Broker::new`], and imports no
+//! later one.
 
-use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use ciqadamq_core::{AUDIT, Admission, Health, LogBudget, Peers, Principal, Principals, UserDirectory};
-use ciqadamq_protocol::Violation;
-use futures::FutureExt as _;
-use parking_lot::Mutex;
+use ciqadamq_core::{Admission, OperationError, UserDirectory};
 use rmqtt::context::ServerContext;
 use rmqtt::router::Router;
-use rmqtt::shared::{DefaultShared, Shared};
-use rmqtt::types::{Id, ListenerId, Tx};
-use tokio::sync::{Semaphore, SetOnce};
-use tracing::warn;
+use tokio::sync::SetOnce;
+use tokio::time::timeout;
 
-use crate::backlog::Backlog;
+use crate::attach::Logins;
+use crate::cluster::Cluster;
 use crate::config::ConnectionConfig;
-use crate::content::Contents;
+use crate::delivery::Dispatcher;
+use crate::env::Env;
+use crate::failure::{COMMIT_WAIT, Failure};
 use crate::metrics::Metrics;
-use crate::operations::Recorder;
-use crate::owners::ChangedUsers;
+use crate::owners::{ChangedUsers, Owners};
 use crate::parked::Parked;
-use crate::remote::Cluster;
+use crate::recorder::Recorder;
+use crate::replay::Replay;
 use crate::replica::Replica;
-use crate::session::EngineSession;
-use crate::store::RetainedBy;
-use crate::table::Table;
+use crate::retention::Retention;
+use crate::routing::Routing;
+use crate::sessions::Sessions;
+use crate::subscriptions::Subscriptions;
+use crate::wills::Wills;
 
-/// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
-pub(crate) const TCP_LISTENER: ListenerId = 1;
-/// rmqtt's listener id for all other transports.
-pub(crate) const OTHER_LISTENER: ListenerId = 2;
-
-pub(crate) struct Broker {
-    pub(crate) scx: ServerContext,
-    pub(crate) config: ConnectionConfig,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) recorder: Recorder,
-    pub(crate) table: Table,
-    pub(crate) backlog: Backlog,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) parked: Parked,
-    pub(crate) contents: Contents,
-    /// The subscriptions of this node's clean sessions.
-    pub(crate) router: OnceLock<Arc<dyn Router>>,
-    pub(crate) cluster: OnceLock<Cluster>,
-    pub(crate) peers: Option<Arc<dyn Peers>>,
-    /// See [`Self::engine_table`].
-    pub(crate) default_table: DefaultShared,
-    /// The context of the objects that stand for offline sessions. It keeps them out of gauges and session storage.
-    pub(crate) scratch: ServerContext,
-    /// Unset if `ciqadamq-session-store` is off.
-    pub(crate) retained_by: OnceLock<RetainedBy>,
-    pub(crate) health: Arc<Health>,
+/// Everything that a [`Broker`] is built from.
+pub(crate) struct BrokerDeps {
+    pub(crate) env: Arc<Env>,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) router: Arc<dyn Router>,
+    pub(crate) admission: Option<Arc<dyn Admission>>,
     pub(crate) directory: Option<Arc<dyn UserDirectory>>,
     pub(crate) changed_users: Arc<ChangedUsers>,
-    /// Set when all sessions are in the log.
-    pub(crate) restored: SetOnce<()>,
-    pub(crate) principals: Arc<Principals>,
-    /// Unset if the built-in users are not in use.
-    pub(crate) admission: OnceLock<Arc<dyn Admission>>,
-    /// One permit for each client that may be connected.
-    pub(crate) connection_slots: Arc<Semaphore>,
-    /// Numbers CONNECT packets in their order of arrival.
-    pub(crate) arrivals: AtomicU64,
-    /// Sessions that a storage plugin has rebuilt during start-up. `None` afterwards.
-    pub(crate) rebuilt: Mutex<Option<Vec<(EngineSession, Tx)>>>,
-    pub(crate) is_draining: AtomicBool,
-    pub(crate) log: LogBudget,
 }
 
+pub(crate) struct Broker {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    cluster: Arc<Cluster>,
+    retention: Arc<Retention>,
+    parked: Arc<Parked>,
+    routing: Arc<Routing>,
+    dispatcher: Arc<Dispatcher>,
+    owners: Arc<Owners>,
+    logins: Logins,
+    subscriptions: Subscriptions,
+    wills: Arc<Wills>,
+}
+
+/// Hands out the [`Broker`] once all sessions are in the log. An earlier caller must wait or report an error.
+#[derive(Clone, Default)]
+pub(crate) struct Restored(Arc<SetOnce<Arc<Broker>>>);
+
 impl Broker {
-    /// The table that ours has replaced. It holds no sessions, and reaches the storage plugins of all nodes.
-    pub(crate) fn engine_table(&self) -> &dyn Shared {
-        self.cluster.get().map_or(&self.default_table, |cluster| &*cluster.engine_table)
+    pub(crate) fn new(deps: BrokerDeps) -> Self {
+        let BrokerDeps { env, sessions, cluster, retention, router, admission, directory, changed_users } = deps;
+        let replica = sessions.replica();
+        let parked = Arc::new(Parked::new(env.clone(), replica.clone()));
+        let routing = Arc::new(Routing::new(env.clone(), sessions.clone(), router, cluster.clone()));
+        let dispatcher = Arc::new(Dispatcher::new(
+            env.clone(),
+            replica.clone(),
+            routing.clone(),
+            retention.clone(),
+            cluster.clone(),
+        ));
+        let owners = Arc::new(Owners::new(
+            env.clone(),
+            sessions.clone(),
+            retention.clone(),
+            admission,
+            directory,
+            changed_users,
+        ));
+        let logins = Logins::new(env.clone(), sessions.clone(), owners.clone());
+        let replay = Replay::new(env.clone(), cluster.clone(), dispatcher.clone());
+        let subscriptions = Subscriptions::new(
+            env.clone(),
+            replica.clone(),
+            routing.clone(),
+            cluster.clone(),
+            owners.clone(),
+            retention.clone(),
+            replay,
+        );
+        let wills =
+            Arc::new(Wills::new(env.clone(), sessions.clone(), owners.clone(), routing.clone(), dispatcher.clone()));
+        Self { env, sessions, cluster, retention, parked, routing, dispatcher, owners, logins, subscriptions, wills }
     }
 
-    /// Keeps a hook's panic, which is logged, from ending the calling task.
-    pub(crate) async fn guarded<T: Default>(&self, work: impl Future<Output = T>) -> T {
-        AssertUnwindSafe(work).catch_unwind().await.unwrap_or_default()
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
     }
 
-    pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {
-        self.config.allow_control_characters || is_superuser || principal.is_some_and(|who| who.subject().superuser)
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
-    pub(crate) fn report_violation(&self, id: &Id, violation: &Violation) {
-        self.metrics.violations.inc();
-        if let Some(suppressed) = self.log.spend() {
-            warn!(
-                target: AUDIT,
-                event = "protocol_violation",
-                reason = violation.reason,
-                username = id.username_ref(),
-                client_id = &*id.client_id,
-                address = id.remote_addr.map(tracing::field::display),
-                suppressed,
-                "packet refused"
-            );
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    pub(crate) fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    pub(crate) fn parked(&self) -> &Arc<Parked> {
+        &self.parked
+    }
+
+    pub(crate) fn routing(&self) -> &Routing {
+        &self.routing
+    }
+
+    pub(crate) fn dispatcher(&self) -> &Arc<Dispatcher> {
+        &self.dispatcher
+    }
+
+    pub(crate) fn owners(&self) -> &Arc<Owners> {
+        &self.owners
+    }
+
+    pub(crate) fn logins(&self) -> &Logins {
+        &self.logins
+    }
+
+    pub(crate) fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
+    pub(crate) fn wills(&self) -> &Arc<Wills> {
+        &self.wills
+    }
+
+    pub(crate) fn scx(&self) -> &ServerContext {
+        self.env.scx()
+    }
+
+    pub(crate) fn config(&self) -> &ConnectionConfig {
+        self.env.config()
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        self.env.metrics()
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        self.env.recorder()
+    }
+
+    pub(crate) fn replica(&self) -> &Replica {
+        self.sessions.replica()
+    }
+}
+
+impl Restored {
+    /// Only the first call counts.
+    pub(crate) fn set(&self, broker: Arc<Broker>) {
+        self.0.set(broker).ok();
+    }
+
+    pub(crate) fn get(&self) -> Result<&Arc<Broker>, OperationError> {
+        self.0.get().ok_or_else(|| OperationError::Unavailable("the node is starting".into()))
+    }
+
+    /// Waits up to [`COMMIT_WAIT`].
+    pub(crate) async fn wait(&self) -> Result<&Arc<Broker>, Failure> {
+        match self.0.get() {
+            Some(broker) => Ok(broker),
+            None => Box::pin(timeout(COMMIT_WAIT, self.0.wait())).await.map_err(|_| Failure::TimedOut),
         }
     }
 }

@@ -26,11 +26,12 @@ use rmqtt::hook::Hook;
 use rmqtt::types::Reason;
 use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until};
+use tracing::warn;
 
 use self::outbound::Logged;
 use self::pipeline::Pipeline;
 use self::socket::Socket;
-use crate::broker::Broker;
+use crate::broker::{Broker, Restored};
 use crate::close::Close;
 use crate::session::{EngineSession, Session};
 
@@ -78,10 +79,16 @@ struct Client {
     is_superuser: bool,
 }
 
-/// Serves a connection in a task, which [`crate::Connections::drain`] stops.
-pub(crate) fn spawn(broker: Arc<Broker>, accepted: Accepted) {
+/// Serves a connection in a task, which `Connections::drain` stops.
+pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
     // The rare phases are boxed, so that an idle connection does not hold their memory.
-    let handshake = Box::pin(handshake::run(broker, accepted));
+    let handshake = Box::pin(async move {
+        let Ok(broker) = restored.wait().await else {
+            warn!(peer = %accepted.peer, "connection closed: the sessions are not restored yet");
+            return None;
+        };
+        handshake::run(broker.clone(), accepted).await
+    });
     tokio::spawn(async move {
         let Some(mut client) = handshake.await else { return };
         // A hook that panics must not leave the session attached. `TURN` replaces tokio's budget, which counts locks.
@@ -164,7 +171,7 @@ impl Client {
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Flow<bool> {
-        let stall_timeout = self.broker.config.stall_timeout;
+        let stall_timeout = self.broker.config().stall_timeout;
         let (keep_alive, stall) = (self.socket.keep_alive_deadline(), self.socket.stall_deadline(stall_timeout));
         let deadlines = [keep_alive, stall, self.throttled_until, self.takeover_deadline, self.pipeline.deadline()];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };
@@ -198,7 +205,7 @@ impl Client {
     }
 
     fn is_output_full(&self) -> bool {
-        self.socket.mqtt.output().len() > RESPONSE_BYTES_MAX + self.broker.config.listener.max_packet_size as usize
+        self.socket.mqtt.output().len() > RESPONSE_BYTES_MAX + self.broker.config().listener.max_packet_size as usize
     }
 
     /// Counts work, and yields at the end of a turn.

@@ -5,7 +5,7 @@ use ciqadamq_session_state::CloseReason;
 use rmqtt::codec::v5::ToReasonCode as _;
 use rmqtt::types::Reason;
 
-use crate::replica::Failure;
+use crate::failure::Failure;
 
 /// Why a connection ends.
 #[derive(Clone)]

@@ -11,8 +11,8 @@ use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::failure::{COMMIT_WAIT, Failure};
 use crate::message::{Delivery, Message};
-use crate::replica::{COMMIT_WAIT, Failure};
 
 const CACHE_SLOTS: usize = 4096;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use ciqadamq_core::Condition;
+use ciqadamq_core::{Condition, Health};
 use ciqadamq_session_state::{Command, Import, ImportPhase, NodeId, Refusal};
 use ciqadamq_session_store::migration::OldStore;
 use tokio::sync::mpsc;
@@ -17,8 +17,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::broker::Broker;
-use crate::replica::{Commit, Failure, Flush};
+pub(crate) use self::rebuilt::Rebuilt;
+use crate::env::Env;
+use crate::failure::Failure;
+use crate::parked::Parked;
+use crate::replica::{Commit, Flush, Replica};
 
 const CONDITION: &str = "session-import";
 const STEPS_READ_AHEAD: usize = 64;
@@ -27,10 +30,22 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 type Source = fn(&OldStore, &mut dyn FnMut(Import) -> anyhow::Result<()>) -> anyhow::Result<()>;
 
-impl Broker {
+/// Runs this node's import.
+pub(crate) struct Importer {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    health: Arc<Health>,
+}
+
+impl Importer {
+    pub(crate) fn new(env: Arc<Env>, replica: Arc<Replica>, health: Arc<Health>) -> Self {
+        Self { env, replica, health }
+    }
+
     /// Returns when this node's import is done, and at a cluster's first start that of every member.
-    pub(crate) async fn import(&self, old: Option<OldStore>) -> anyhow::Result<()> {
-        let (old, rebuilt) = (old.map(Arc::new), self.take_rebuilt_sessions().await?);
+    pub(crate) async fn import(&self, old: Option<OldStore>, rebuilt: &Rebuilt, parked: &Parked) -> anyhow::Result<()> {
+        let old = old.map(Arc::new);
+        let rebuilt = rebuilt.take_sessions(&self.env, parked).await?;
         while let Err(error) = self.try_import(old.as_ref(), &rebuilt).await {
             match error.downcast_ref() {
                 Some(Failure::NoQuorum | Failure::TimedOut | Failure::Refused(Refusal::Unknown)) => {
@@ -53,7 +68,7 @@ impl Broker {
     }
 
     async fn try_import(&self, old: Option<&Arc<OldStore>>, rebuilt: &[Import]) -> anyhow::Result<()> {
-        if self.replica.read(|state| state.import_phase(self.scx.node.id())) < ImportPhase::Done {
+        if self.replica.read(|state| state.import_phase(self.env.scx().node.id())) < ImportPhase::Done {
             self.health.set(CONDITION, Condition::Unmet("importing this node's sessions".into()));
             self.import_from(old, OldStore::sessions).await?;
             self.commit_steps(rebuilt.iter().cloned().chain([Import::SessionsDone]).collect()).await?;

@@ -10,41 +10,58 @@
 //! * Directly to a connection's [`mailbox`], on this node or [`remote`], for clean sessions and at QoS 0.
 //!
 //! Other plugins see the sessions through [`adapter`], the only implementation of rmqtt's `Shared` on the node.
+//!
+//! The crate is built in two steps. [`register`] builds [`sessions`], which needs no other plugin.
+//! [`Connections::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
+//! No part has a field that is set later.
 
 mod adapter;
 mod attach;
 mod backlog;
 mod broker;
+mod calls;
 mod client;
 mod close;
+mod cluster;
 mod commits;
 mod config;
+mod connections;
 mod content;
 mod control;
 mod delivery;
+mod env;
+mod failure;
 mod import;
+mod listing;
 mod mailbox;
 mod maintenance;
 mod message;
 mod metrics;
+mod mirror;
 mod notices;
 mod operations;
 mod owners;
 mod parked;
 mod plugin;
 mod queue;
+mod recorder;
 mod reload;
 mod remote;
 mod replay;
 mod replica;
+mod reports;
+mod retention;
 mod routing;
 mod session;
+mod sessions;
 mod store;
 mod subscriptions;
+mod surveys;
 mod table;
 mod view;
 mod wills;
 
 pub use config::ConnectionConfig;
-pub use plugin::{ConnectionDeps, Connections, register};
-pub use store::RetainedBy;
+pub use connections::{ConnectionDeps, Connections};
+pub use plugin::register;
+pub use retention::RetainedBy;

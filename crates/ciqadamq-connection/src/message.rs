@@ -1,6 +1,7 @@
 //! A published message, and its delivery to one session.
 
 use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,8 +10,6 @@ use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_state::Millis;
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 use rmqtt::utils::timestamp_millis;
-
-use crate::backlog::Charge;
 
 /// The reason for dropping a message that its recipient cannot take.
 pub(crate) const TOO_LARGE: &str = "over the client's Maximum Packet Size";
@@ -25,7 +24,19 @@ const LEVELS_MAX: usize = 1000;
 pub(crate) struct Message {
     pub(crate) from: From,
     pub(crate) publish: Publish,
-    pub(crate) charge: OnceLock<Charge>,
+    charge: OnceLock<Charge>,
+}
+
+/// A message's share of the backlog's budget. It is returned when the last queue drops the message.
+struct Charge {
+    bytes: usize,
+    used: Arc<AtomicUsize>,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl Message {
@@ -74,6 +85,14 @@ impl Message {
             subscription_ids: None,
             follows: 0,
         }
+    }
+
+    /// Adds its size to `used` for as long as it exists. Only the first call counts.
+    pub(crate) fn charge_to(&self, used: &Arc<AtomicUsize>) {
+        self.charge.get_or_init(|| {
+            used.fetch_add(self.size(), Ordering::Relaxed);
+            Charge { bytes: self.size(), used: used.clone() }
+        });
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -140,4 +159,9 @@ pub(crate) fn validate(publish: &Publish, allow_control_characters: bool) -> Res
 
 pub(crate) fn is_too_deep(topic: &str) -> bool {
     topic.len() >= LEVELS_MAX && topic.split('/').count() > LEVELS_MAX
+}
+
+/// An interval as the log holds it. `u32::MAX` never ends.
+pub(crate) fn seconds(interval: Duration) -> u32 {
+    interval.as_secs().try_into().unwrap_or(u32::MAX)
 }

@@ -1,22 +1,19 @@
-//! Fires the hooks for what the log has done to sessions: queued offline, dropped, ended.
+//! Collects what the log has done to sessions, for the hooks: queued offline, dropped, ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ciqadamq_core::{AUDIT, LogBudget};
+use ciqadamq_core::LogBudget;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_session_state::{DropReason, EndReason, Notice, State};
 use parking_lot::Mutex;
 use rmqtt::types::Reason;
 use tokio::sync::Notify;
-use tokio::task::yield_now;
 use tokio::time::timeout;
-use tracing::{info, warn};
+use tracing::warn;
 
-use crate::broker::Broker;
 use crate::content::Stored;
-use crate::delivery::BATCH;
 use crate::metrics::Metrics;
 use crate::view::View;
 
@@ -141,56 +138,7 @@ pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metr
     reports
 }
 
-impl Broker {
-    /// Runs until it is cancelled.
-    pub(crate) async fn fire_reports(self: Arc<Self>) {
-        loop {
-            for batch in self.replica.reports.take().await.chunks(BATCH) {
-                for report in batch {
-                    self.guarded(self.fire(report)).await;
-                }
-                self.replica.reports.done(batch.len());
-                yield_now().await;
-            }
-        }
-    }
-
-    async fn fire(&self, report: &Report) {
-        let hooks = self.scx.extends.hook_mgr();
-        match report {
-            Report::QueuedOffline(view, stored) => {
-                if let Some(engine) = self.engine_of(view) {
-                    let (from, publish) = self.contents.for_hooks(stored).await;
-                    hooks.hook(engine).offline_message(from, &publish).await;
-                }
-            }
-            Report::Dropped(view, stored, reason) => {
-                let (from, publish) = self.contents.for_hooks(stored).await;
-                let to = view.as_ref().map(|view| view.id()).inspect(|id| self.recorder.dropped(id, reason, 1));
-                hooks.message_dropped(to, from, publish, reason.clone()).await;
-            }
-            Report::Expired(view, count) => self.recorder.dropped(&view.id(), &Reason::MessageExpiration, *count),
-            Report::Ended(view, reason) => {
-                if *reason == EndReason::Evicted
-                    && let Some(suppressed) = self.log.spend()
-                {
-                    let (username, client_id) = (&*view.owner.username, &*view.client_id);
-                    info!(target: AUDIT, event = "session_evicted", username, client_id, suppressed, "session limit reached");
-                }
-                if let Some(session) = self.table.get(&view.client_id).filter(|session| session.mailbox.is_superseded())
-                {
-                    // ClientDisconnected comes first.
-                    session.wait_gone(crate::attach::DISCONNECT_GRACE).await;
-                }
-                if let Some(engine) = self.engine_of(view) {
-                    hooks.hook(engine).session_terminated(end_reason(*reason)).await;
-                }
-            }
-        }
-    }
-}
-
-fn end_reason(reason: EndReason) -> Reason {
+pub(crate) fn end_reason(reason: EndReason) -> Reason {
     match reason {
         EndReason::Detached => Reason::ConnectRemoteClose,
         EndReason::Expired | EndReason::Evicted => Reason::SessionExpiration,

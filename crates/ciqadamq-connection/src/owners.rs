@@ -7,18 +7,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ciqadamq_core::{AUDIT, FilterPrefix, Identity, Principal, Revision, UserChange, UserId, UserObserver};
-use ciqadamq_session_state::{self as state, Command, Handle, Owner, Refusal, Request, Subscription};
+use ciqadamq_core::{
+    AUDIT, Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver,
+};
+use ciqadamq_session_state::{self as state, Command, Handle, Owner, Request, Subscription};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use rmqtt::types::Id;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info};
 
-use crate::broker::Broker;
 use crate::close::Close;
-use crate::replica::{Failure, Flush};
+use crate::env::Env;
+use crate::failure::Failure;
+use crate::replica::Flush;
+use crate::retention::Retention;
+use crate::sessions::Sessions;
 use crate::table::LOCK_WAIT;
 
 /// A full check finds sessions that were committed after the change of their user.
@@ -46,7 +50,7 @@ pub(crate) struct ChangedUsers {
 }
 
 impl ChangedUsers {
-    pub(crate) fn recheck(&self, username: &str) {
+    fn recheck(&self, username: &str) {
         self.add(username, None);
     }
 
@@ -67,16 +71,43 @@ impl UserObserver for ChangedUsers {
     }
 }
 
-impl Broker {
+/// Judges the logins behind sessions, and ends the sessions of revoked users.
+pub(crate) struct Owners {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    retention: Arc<Retention>,
+    /// `None` if the built-in users are not in use.
+    admission: Option<Arc<dyn Admission>>,
+    directory: Option<Arc<dyn UserDirectory>>,
+    changed_users: Arc<ChangedUsers>,
+}
+
+impl Owners {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        retention: Arc<Retention>,
+        admission: Option<Arc<dyn Admission>>,
+        directory: Option<Arc<dyn UserDirectory>>,
+        changed_users: Arc<ChangedUsers>,
+    ) -> Self {
+        Self { env, sessions, retention, admission, directory, changed_users }
+    }
+
+    /// `None` if the built-in users are not in use.
+    pub(crate) fn admission(&self) -> Option<&dyn Admission> {
+        self.admission.as_deref()
+    }
+
+    /// Has a user's sessions checked again.
+    pub(crate) fn recheck(&self, username: &str) {
+        self.changed_users.recheck(username);
+    }
+
     /// Rebuilds the identity behind a session or a Will, with the user's current rights.
     pub(crate) fn judge(&self, client_id: &str, owner: &Owner) -> (Identity, Standing) {
-        let mut who = Identity {
-            client_id: client_id.into(),
-            username: owner.username.to_string(),
-            address: None,
-            principal: None,
-        };
-        let (Some(admission), Some(userid)) = (self.admission.get(), &owner.userid) else {
+        let mut who = unverified(client_id, owner);
+        let (Some(admission), Some(userid)) = (self.admission(), &owner.userid) else {
             return (who, Standing::Valid);
         };
         let Ok(userid) = UserId::new(userid) else { return (who, Standing::Revoked) };
@@ -97,38 +128,16 @@ impl Broker {
     /// Whether the ACL still allows a stored subscription.
     pub(crate) fn may_keep(&self, who: &Identity, Subscription { key, options }: &Subscription) -> bool {
         let prefix = FilterPrefix::of(key.share.as_deref(), options.limit.map(|limit| limit as usize));
-        self.admission.get().is_none_or(|admission| admission.may_keep(who, prefix, &key.filter))
-    }
-
-    /// Ends a session, wherever it is connected, if its owner meets `condition`. Returns whether it did.
-    pub(crate) async fn end(
-        &self,
-        client_id: &str,
-        publish_will: bool,
-        condition: impl Fn(&Owner) -> bool,
-    ) -> Result<bool, Failure> {
-        let deadline = Instant::now() + LOCK_WAIT;
-        while Instant::now() < deadline {
-            let found = self
-                .replica
-                .read(|state| state.session(client_id).map(|session| (session.handle(), session.owner.clone())));
-            let Some((handle, _)) = found.filter(|(_, owner)| condition(owner)) else { return Ok(false) };
-            let request = Request::End { publish_will };
-            match self.replica.propose(Command::Session(handle, request), Flush::Now).await?.done().await {
-                Err(Failure::Refused(Refusal::Stale | Refusal::Unknown)) => {}
-                outcome => return self.replica.reach_everywhere(outcome?.index).await.map(|()| true),
-            }
-        }
-        Err(Failure::TimedOut)
+        self.admission().is_none_or(|admission| admission.may_keep(who, prefix, &key.filter))
     }
 
     pub(crate) async fn end_if_revoked(&self, client_id: &str) -> Result<bool, Failure> {
         // A revoked client must go at once, also without a quorum.
-        if let Some(session) = self.table.get(client_id).filter(|session| session.is_revoked()) {
+        if let Some(session) = self.sessions.table().get(client_id).filter(|session| session.is_revoked()) {
             session.mailbox.request_close(Close::revoked());
             session.wait_gone(LOCK_WAIT).await;
         }
-        self.end(client_id, false, |owner| self.judge(client_id, owner).1 == Standing::Revoked).await
+        self.sessions.end(client_id, false, |owner| self.judge(client_id, owner).1 == Standing::Revoked).await
     }
 
     /// Runs until it is cancelled.
@@ -150,13 +159,17 @@ impl Broker {
     /// Ends revoked sessions, and removes the forbidden subscriptions of this node's offline sessions.
     pub(crate) async fn check_all_owners(&self) {
         let mut all: Vec<Box<str>> = Vec::new();
-        self.scan("", |session| {
-            all.push(session.client_id.clone());
-            true
-        })
-        .await;
+        self.sessions
+            .replica()
+            .scan("", |session| {
+                all.push(session.client_id.clone());
+                true
+            })
+            .await;
         stream::iter(all).for_each_concurrent(CONCURRENCY, |client_id| self.check_session(client_id)).await;
-        for username in self.replica.read(|state| state.retained_by_user().keys().cloned().collect::<Vec<_>>()) {
+        for username in
+            self.sessions.replica().read(|state| state.retained_by_user().keys().cloned().collect::<Vec<_>>())
+        {
             self.changed_users.recheck(&username);
         }
         self.check_changed_users().await;
@@ -165,10 +178,11 @@ impl Broker {
     async fn check_session(&self, client_id: Box<str>) {
         tokio::task::consume_budget().await;
         let copy = |session: &state::Session| -> (Handle, Owner, Vec<Subscription>) {
-            let is_ours = session.node == self.scx.node.id() && session.connection().is_none();
+            let is_ours = session.node == self.env.scx().node.id() && session.connection().is_none();
             (session.handle(), session.owner.clone(), if is_ours { session.subscriptions.clone() } else { Vec::new() })
         };
-        let Some((handle, owner, subscriptions)) = self.replica.read(|state| state.session(&client_id).map(copy))
+        let Some((handle, owner, subscriptions)) =
+            self.sessions.replica().read(|state| state.session(&client_id).map(copy))
         else {
             return;
         };
@@ -179,7 +193,8 @@ impl Broker {
             if !self.may_keep(&who, &subscription) {
                 // The client's next CONNECT checks again.
                 drop(
-                    self.replica
+                    self.sessions
+                        .replica()
                         .propose(Command::Session(handle, Request::Unsubscribe(subscription.key)), Flush::Later)
                         .await,
                 );
@@ -190,13 +205,15 @@ impl Broker {
     /// Returns `false` if some must be checked again.
     async fn check_changed_users(&self) -> bool {
         if self.changed_users.has_disabled.swap(false, Ordering::AcqRel) {
-            self.scan("", |session| {
-                if session.owner.login.is_external() {
-                    self.changed_users.recheck(&session.owner.username);
-                }
-                true
-            })
-            .await;
+            self.sessions
+                .replica()
+                .scan("", |session| {
+                    if session.owner.login.is_external() {
+                        self.changed_users.recheck(&session.owner.username);
+                    }
+                    true
+                })
+                .await;
         }
         let names = std::mem::take(&mut *self.changed_users.names.lock());
         let checks = stream::iter(names).map(|(username, deleted_at)| async move {
@@ -214,12 +231,12 @@ impl Broker {
     async fn check_user(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
         tokio::task::consume_budget().await;
         if deleted_at.is_some() {
-            self.replica.catch_up().await?;
+            self.sessions.replica().catch_up().await?;
         }
         let copy = |session: &state::Session| {
             (session.client_id.clone(), session.owner.clone(), session.connection().is_some())
         };
-        let sessions: Vec<_> = self.replica.read(|state| state.sessions_of(username).map(copy).collect());
+        let sessions: Vec<_> = self.sessions.replica().read(|state| state.sessions_of(username).map(copy).collect());
         for (client_id, owner, is_online) in sessions {
             match self.judge(&client_id, &owner).1 {
                 Standing::Valid => {}
@@ -227,7 +244,7 @@ impl Broker {
                 Standing::Revoked => {
                     // The auth plugin reports the sessions that are online.
                     if self.end_if_revoked(&client_id).await? && !is_online {
-                        self.admission.get().inspect(|admission| admission.report_revoked(username, &client_id));
+                        self.admission().inspect(|admission| admission.report_revoked(username, &client_id));
                     }
                 }
             }
@@ -236,13 +253,14 @@ impl Broker {
     }
 
     async fn clear_retained_of(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
-        let owned = self.replica.read(|state| {
+        let owned = self.sessions.replica().read(|state| {
             let topics = state.retained_by_user().get(username).into_iter().flatten();
             topics
                 .filter_map(|topic| Some((topic.clone(), state.retained_at(topic)?.owner.as_ref()?.login)))
                 .collect::<Vec<_>>()
         });
-        let Some(directory) = self.directory.as_ref().filter(|_| !owned.is_empty() && self.tracks_retained()) else {
+        let Some(directory) = self.directory.as_ref().filter(|_| !owned.is_empty() && self.retention.tracks_retained())
+        else {
             return Ok(());
         };
         let revision = directory.revision();
@@ -252,9 +270,9 @@ impl Broker {
             return Ok(());
         }
         let revoke = Command::Revoke { username: username.into(), before, clear_retained: true };
-        self.replica.propose(revoke, Flush::Now).await?.done().await?;
+        self.sessions.replica().propose(revoke, Flush::Now).await?.done().await?;
         for (topic, _) in owned.iter().filter(|(_, login)| *login < before) {
-            self.metrics.retained_cleared.inc();
+            self.env.metrics().retained_cleared.inc();
             let (event, topic) = ("retained_cleared", &**topic);
             info!(target: AUDIT, event, username, topic, "retained message of a deleted user cleared");
         }
@@ -262,22 +280,7 @@ impl Broker {
     }
 }
 
-pub(crate) fn identity(id: &Id, principal: Option<Arc<Principal>>) -> Identity {
-    Identity {
-        client_id: id.client_id.to_string(),
-        username: id.username.as_deref().unwrap_or_default().to_owned(),
-        address: id.remote_addr,
-        principal,
-    }
-}
-
-pub(crate) fn owner(who: &Identity) -> Owner {
-    match &who.principal {
-        Some(known) => Owner {
-            username: known.username.as_str().into(),
-            userid: Some(known.userid.as_str().into()),
-            login: known.login,
-        },
-        None => Owner { username: who.username.as_str().into(), ..Owner::default() },
-    }
+/// The identity behind a session, without its rights.
+pub(crate) fn unverified(client_id: &str, owner: &Owner) -> Identity {
+    Identity { client_id: client_id.into(), username: owner.username.to_string(), address: None, principal: None }
 }

@@ -8,6 +8,8 @@ use rmqtt::types::{HashMap, QoS};
 
 use crate::message::Delivery;
 
+/// Messages that a loop over a whole queue handles before it lets other tasks run.
+pub(crate) const BATCH: usize = 32;
 /// Entries for which an empty collection keeps its memory.
 const IDLE_CAPACITY: usize = 8;
 /// The Packet Identifiers above those of the log.

@@ -2,9 +2,9 @@
 
 use futures::{StreamExt as _, stream};
 
-use crate::Connections;
 use crate::broker::Broker;
-use crate::replica::Failure;
+use crate::connections::Connections;
+use crate::failure::Failure;
 use crate::session::Session;
 use crate::subscriptions::Changes;
 
@@ -14,24 +14,26 @@ const CONCURRENCY: usize = 256;
 impl Connections {
     /// Removes the subscriptions of this node's sessions that the ACL forbids. A connection is closed if that fails.
     pub async fn remove_forbidden_subscriptions(&self) {
-        let broker = &*self.broker;
-        let checks = stream::iter(broker.table.all()).for_each_concurrent(CONCURRENCY, |session| async move {
-            if let Err(failure) = check(broker, &session).await {
-                session.mailbox.request_close(failure.into());
-            }
-        });
+        // A starting node has no connections, and checks its sessions when it restores them.
+        let Ok(broker) = self.started() else { return };
+        let checks =
+            stream::iter(broker.sessions().table().all()).for_each_concurrent(CONCURRENCY, |session| async move {
+                if let Err(failure) = check(broker, &session).await {
+                    session.mailbox.request_close(failure.into());
+                }
+            });
         checks.await;
         // The first wait shows the sessions that have just gone offline, and the second covers the removals.
         // Without a quorum, the periodic check and the next CONNECT do this work.
-        if broker.replica.catch_up().await.is_ok() {
-            broker.check_all_owners().await;
-            drop(broker.replica.catch_up().await);
+        if broker.replica().catch_up().await.is_ok() {
+            broker.owners().check_all_owners().await;
+            drop(broker.replica().catch_up().await);
         }
     }
 }
 
 async fn check(broker: &Broker, session: &Session) -> Result<(), Failure> {
-    let mut changes = Changes::begin(broker, session).await?;
+    let mut changes = Changes::begin(broker.subscriptions(), session).await?;
     changes.remove_forbidden().await.map_err(Failure::other)?;
     changes.commit().await
 }

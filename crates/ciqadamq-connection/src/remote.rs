@@ -4,29 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ciqadamq_codec::encode_message;
-use ciqadamq_core::{Forwarding, FrameHandler};
 use ciqadamq_session_state::NodeId;
-use rmqtt::shared::Shared;
+use rmqtt::retain::RetainSyncMode;
 use rmqtt::types::{MsgID, Reason, Retain};
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::content;
+use crate::env::Env;
 use crate::message::Message;
-use crate::replica::Failure;
 use crate::routing::{Routed, Target};
 
-pub(crate) struct Cluster {
-    pub(crate) forwarding: Arc<dyn Forwarding>,
-    /// rmqtt-cluster-raft's session table. It holds no sessions, and serves the official plugins' calls between nodes.
-    pub(crate) engine_table: Box<dyn Shared>,
-}
-
 #[derive(Serialize, Deserialize)]
-enum Header {
+pub(crate) enum Header {
     Deliver {
         /// The log index that the receiver must have applied first.
         barrier: u64,
@@ -38,7 +29,17 @@ enum Header {
     Retain { msg_id: Option<MsgID>, expiry: Option<Duration> },
 }
 
-impl Broker {
+/// Sends frames to the other nodes.
+pub(crate) struct Remote {
+    env: Arc<Env>,
+    cluster: Arc<Cluster>,
+}
+
+impl Remote {
+    pub(crate) fn new(env: Arc<Env>, cluster: Arc<Cluster>) -> Self {
+        Self { env, cluster }
+    }
+
     pub(crate) async fn send_to_nodes(&self, Routed { message, msg_id, nodes, targets, .. }: Routed, barrier: u64) {
         let mut by_node: BTreeMap<NodeId, Vec<Target>> = nodes.iter().map(|node| (*node, Vec::new())).collect();
         for target in targets {
@@ -50,15 +51,32 @@ impl Broker {
         self.send_frames(&message, by_node.into_iter().map(header).collect()).await;
     }
 
-    pub(crate) async fn send_retained(&self, retained: &Retain, expiry: Option<Duration>) {
-        let nodes = self.cluster.get().map(|cluster| cluster.forwarding.live_nodes()).unwrap_or_default();
+    /// Tells the other nodes about a message that a plugin has retained here.
+    pub(crate) async fn broadcast_retained(&self, retained: &Retain, expiry: Option<Duration>) -> rmqtt::Result<()> {
+        let (mode, needs_sync) = {
+            let store = self.env.scx().extends.retain().await;
+            (store.retain_sync_mode(), store.need_sync())
+        };
+        match mode {
+            // All nodes share this store, as they do the log.
+            RetainSyncMode::Full if !needs_sync => {}
+            RetainSyncMode::Full => self.send_retained(retained, expiry).await,
+            RetainSyncMode::TopicOnly => {
+                self.cluster.engine_table().retain_set_broadcast(&retained.publish.topic, retained, expiry).await?
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_retained(&self, retained: &Retain, expiry: Option<Duration>) {
+        let nodes = self.cluster.live_nodes();
         let headers =
             nodes.into_iter().map(|node| (node, Header::Retain { msg_id: retained.msg_id, expiry })).collect();
         self.send_frames(&Message::new(retained.from.clone(), retained.publish.clone()), headers).await;
     }
 
     async fn send_frames(&self, Message { from, publish, .. }: &Message, headers: Vec<(NodeId, Header)>) {
-        let Some(cluster) = self.cluster.get() else { return };
+        let Some(forwarding) = self.cluster.forwarding() else { return };
         let content = encode_message(from, publish);
         for (node, header) in headers {
             let frame = content.as_ref().ok().and_then(|content| {
@@ -67,50 +85,18 @@ impl Broker {
                 Some(frame)
             });
             if let Some(frame) = frame
-                && cluster.forwarding.send(node, frame).await
+                && forwarding.send(node, frame).await
             {
                 continue;
             }
             let reason = Reason::from_static("the subscriber's node does not take messages");
-            self.scx.extends.hook_mgr().message_dropped(None, from.clone(), publish.clone(), reason).await;
+            self.env.scx().extends.hook_mgr().message_dropped(None, from.clone(), publish.clone(), reason).await;
         }
     }
 }
 
-#[async_trait]
-impl FrameHandler for Broker {
-    async fn handle(&self, frame: &[u8]) {
-        let decoded = postcard::take_from_bytes(frame)
-            .ok()
-            .and_then(|(header, rest)| Some((header, Arc::new(content::decode(rest)?))));
-        match decoded {
-            Some((Header::Deliver { barrier, msg_id, to_subscribers, targets }, message)) => {
-                self.replica.reach(barrier).await;
-                if to_subscribers {
-                    let subscribers = self.local_subscribers(&message).await;
-                    if let Some(msg_id) = msg_id {
-                        let names =
-                            subscribers.iter().map(|(mailbox, _)| (mailbox.id.client_id.clone(), None)).collect();
-                        self.mark_forwarded(message.from.node_id, msg_id, names).await;
-                    }
-                    self.enqueue(subscribers).await;
-                }
-                if !targets.is_empty() {
-                    Box::pin(self.deliver_to(&message, targets)).await;
-                }
-            }
-            Some((Header::Retain { msg_id, expiry }, message)) => {
-                let retained = Retain { msg_id, from: message.from.clone(), publish: message.publish.clone() };
-                if let Err(error) = self.scx.extends.retain().await.set(&message.publish.topic, retained, expiry).await
-                {
-                    self.report_unstored(&message, &Failure::other(error));
-                }
-            }
-            None => {
-                if let Some(suppressed) = self.log.spend() {
-                    warn!(suppressed, "malformed message from another node; run one version on all nodes");
-                }
-            }
-        }
-    }
+/// `None` if the frame is malformed.
+pub(crate) fn decode_frame(frame: &[u8]) -> Option<(Header, Arc<Message>)> {
+    let (header, rest) = postcard::take_from_bytes(frame).ok()?;
+    Some((header, Arc::new(content::decode(rest)?)))
 }

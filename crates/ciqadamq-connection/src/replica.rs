@@ -19,7 +19,8 @@ use rmqtt::types::HashMap;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::commit::{COMMIT_WAIT, Commit, Committed, Failure};
+pub(crate) use self::commit::{Commit, Committed};
+use crate::failure::{COMMIT_WAIT, Failure};
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
 use crate::notices::{Inbox, Report};
@@ -125,6 +126,38 @@ impl Replica {
 
     pub(crate) fn read<T>(&self, f: impl FnOnce(&State) -> T) -> T {
         f(&self.log.state())
+    }
+
+    /// Visits all sessions in the order of their Client Identifiers, until `visit` returns `false`. The log can apply
+    /// entries between two pages.
+    pub(crate) async fn scan(&self, after: &str, mut visit: impl FnMut(&state::Session) -> bool) {
+        const PAGE: usize = 1000;
+        let mut after: Box<str> = after.into();
+        let mut page = |state: &State, after: &str| {
+            state
+                .sessions_after(after)
+                .take(PAGE)
+                .try_fold(None, |_, session| visit(session).then_some(Some(&session.client_id)))?
+                .cloned()
+        };
+        while let Some(last) = self.read(|state| page(state, &after)) {
+            after = last;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Why the store takes no message now. The log checks its quotas again.
+    pub(crate) fn store_refusal(&self) -> Option<Failure> {
+        let (log, usage) = (&self.log, self.read(|state| state.usage()));
+        let (limits, has_reached) = (log.config().limits, |used: u64, limit: u64| limit > 0 && used >= limit);
+        let is_full =
+            has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes);
+        log.fault().map(Failure::from).or(is_full.then_some(state::Refusal::StoreFull.into()))
+    }
+
+    /// Refuses a message while the disk is full or fails.
+    pub(crate) fn check_disk(&self) -> Result<(), Failure> {
+        self.log.fault().inspect(|_| self.metrics.refused.inc()).map_or(Ok(()), |fault| Err(fault.into()))
     }
 
     /// Runs `f`. Its proposals are sent at once, and its acknowledgements with the next batch.

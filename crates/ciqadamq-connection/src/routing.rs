@@ -8,14 +8,17 @@ use ciqadamq_core::excerpt;
 use ciqadamq_session_state::{
     self as state, Audience, ConnectionId, NodeId, Process, Recipient, Route, SessionId, ShareId, State,
 };
-use rmqtt::types::{ClientId, ForwardedRecipients, MsgID, QoS, SharedGroup, SubscriptionOptions};
+use rmqtt::router::Router;
+use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
+use crate::env::Env;
 use crate::mailbox::Mailbox;
 use crate::message::{Delivery, Message};
 use crate::replica::Flush;
+use crate::sessions::Sessions;
 
 /// The direct recipients of a message, who do not have it yet.
 pub(crate) struct Routed {
@@ -88,22 +91,72 @@ struct Found {
     names: ForwardedRecipients,
 }
 
-impl Broker {
+impl Plan {
+    pub(crate) fn to(audience: Audience) -> Self {
+        Self { audience, members: Vec::new(), flush: Flush::Now, has_recipients: true, unawaited: None }
+    }
+}
+
+/// Finds recipients in the replica, in this node's router and on other nodes.
+pub(crate) struct Routing {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    /// The subscriptions of this node's clean sessions.
+    router: Arc<dyn Router>,
+    cluster: Arc<Cluster>,
+}
+
+impl Routing {
+    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, router: Arc<dyn Router>, cluster: Arc<Cluster>) -> Self {
+        Self { env, sessions, router, cluster }
+    }
+
+    pub(crate) fn router(&self) -> &dyn Router {
+        &*self.router
+    }
+
+    /// Adds or replaces a clean session's subscription. The other nodes hear of a new one.
+    pub(crate) async fn add_route(
+        &self,
+        id: &Id,
+        filter: &str,
+        options: &SubscriptionOptions,
+        is_new: bool,
+    ) -> rmqtt::Result<()> {
+        self.router.add(filter, id.clone(), options.clone()).await?;
+        self.cluster.forwarding().filter(|_| is_new).inspect(|forwarding| forwarding.add_filter(filter));
+        Ok(())
+    }
+
+    pub(crate) async fn remove_route(&self, id: &Id, filter: &str) {
+        self.cluster.forwarding().inspect(|forwarding| forwarding.remove_filter(filter));
+        if let Err(error) = self.router.remove(filter, id.clone()).await {
+            warn!(client_id = &*id.client_id, %error, "route could not be removed");
+        }
+    }
+
+    /// The clean sessions on this node that have subscribed to `filter` without a limit. The log does not know them.
+    pub(crate) fn count_unlogged(&self, filter: &TopicFilter) -> usize {
+        let Some(subscribers) = self.router.relations().get(filter) else { return 0 };
+        subscribers.values().filter(|(_, options)| options.limit_subs().is_none()).count()
+    }
+
     pub(crate) async fn route(
         &self,
         message: Arc<Message>,
         msg_id: Option<MsgID>,
         logging: Logging,
     ) -> (Routed, Option<Plan>) {
-        self.metrics.received.inc();
-        let mut found = self.replica.read(|state| find(state, &message, logging, msg_id.is_some()));
+        self.env.metrics().received.inc();
+        let mut found = self.sessions.replica().read(|state| find(state, &message, logging, msg_id.is_some()));
         let (local, nodes, targets) = Default::default();
         let mut routed = Routed { message, msg_id, local, nodes, targets, count: found.count, must_follow_log: false };
         self.find_clean_subscribers(&mut routed).await;
         routed.count += routed.local.len() + routed.nodes.len();
         if let Some(msg_id) = msg_id {
             found.names.extend(routed.local.iter().map(|(mailbox, _)| (mailbox.id.client_id.clone(), None)));
-            Box::pin(self.mark_forwarded(self.scx.node.id(), msg_id, std::mem::take(&mut found.names))).await;
+            Box::pin(self.cluster.mark_forwarded(self.env.scx().node.id(), msg_id, std::mem::take(&mut found.names)))
+                .await;
         }
         let plan =
             if found.count > 0 || found.is_logged { Box::pin(self.plan(&mut routed, found)).await } else { None };
@@ -113,8 +166,8 @@ impl Broker {
     pub(crate) async fn find_clean_subscribers(&self, routed: &mut Routed) {
         if routed.message.publish.target_clientid.is_none() {
             routed.local = self.local_subscribers(&routed.message).await;
-            if let Some(cluster) = self.cluster.get() {
-                routed.nodes = cluster.forwarding.nodes_for(&routed.message.publish.topic).await;
+            if let Some(forwarding) = self.cluster.forwarding() {
+                routed.nodes = forwarding.nodes_for(&routed.message.publish.topic).await;
             }
         }
     }
@@ -122,19 +175,18 @@ impl Broker {
     /// The clean sessions on this node that have subscribed to a message.
     pub(crate) async fn local_subscribers(&self, message: &Arc<Message>) -> Vec<(Arc<Mailbox>, Delivery)> {
         // A route names a Client Identifier, which may change hands meanwhile. Newer sessions are therefore left out.
-        let (horizon, Message { from, publish, .. }) = (self.table.next_serial(), &**message);
-        let Some(router) = self.router.get() else { return Vec::new() };
-        let relations = match router.matches(from.id.clone(), &publish.topic).await {
-            Ok(mut nodes) => nodes.remove(&self.scx.node.id()).unwrap_or_default(),
+        let (horizon, Message { from, publish, .. }) = (self.sessions.table().next_serial(), &**message);
+        let relations = match self.router.matches(from.id.clone(), &publish.topic).await {
+            Ok(mut nodes) => nodes.remove(&self.env.scx().node.id()).unwrap_or_default(),
             Err(error) => {
-                if let Some(suppressed) = self.log.spend() {
+                if let Some(suppressed) = self.env.log_budget().spend() {
                     let (topic, error) = (excerpt(&publish.topic), error.to_string());
                     warn!(topic, error = excerpt(&error), suppressed, "message cannot be routed");
                 }
                 return Vec::new();
             }
         };
-        let template = message.delivery(self.config.listener.message_expiry_interval);
+        let template = message.delivery(self.env.config().listener.message_expiry_interval);
         let mut subscribers = Vec::with_capacity(relations.len());
         subscribers.extend(relations.into_iter().filter_map(|(_, client_id, options, ids, _)| {
             if options.no_local() == Some(true) && client_id == from.client_id {
@@ -146,14 +198,14 @@ impl Broker {
                 subscription_ids: ids.map(|ids| ids.iter().map(|id| id.get()).collect()),
                 ..template.clone()
             };
-            Some((self.table.mailbox_before(&client_id, horizon)?, delivery))
+            Some((self.sessions.table().mailbox_before(&client_id, horizon)?, delivery))
         }));
         subscribers
     }
 
     pub(crate) async fn report_if_unrouted(&self, routed: &Routed) {
         if routed.count == 0 {
-            self.scx.extends.hook_mgr().message_nonsubscribed(routed.message.from.clone()).await;
+            self.env.scx().extends.hook_mgr().message_nonsubscribed(routed.message.from.clone()).await;
         }
     }
 
@@ -166,7 +218,8 @@ impl Broker {
                 (id, None) => idle_groups.push(id),
             }
         }
-        routed.must_follow_log = !found.online.is_empty() && self.replica.has_unawaited_before(found.newest_epoch);
+        routed.must_follow_log =
+            !found.online.is_empty() && self.sessions.replica().has_unawaited_before(found.newest_epoch);
         routed.targets = found.online;
         let audience = match found.addressee {
             _ if !found.is_logged && found.offline.is_empty() && idle_groups.is_empty() => return None,
@@ -184,8 +237,9 @@ impl Broker {
             (target.connection.0.node, client_id.clone(), SubscriptionOptions::default(), None, Some(true))
         };
         let candidates: Vec<_> = members.iter().map(describe).collect();
-        let strategy = self.scx.extends.shared_subscription().await;
-        let choice = strategy.choice(&self.scx, &name, &message.from.id, &message.publish.topic, &candidates).await;
+        let strategy = self.env.scx().extends.shared_subscription().await;
+        let choice =
+            strategy.choice(self.env.scx(), &name, &message.from.id, &message.publish.topic, &candidates).await;
         members.into_iter().nth(choice.map_or(0, |(at, _)| at)).map(|(_, target)| target)
     }
 }

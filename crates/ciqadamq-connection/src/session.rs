@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::Principal;
-use ciqadamq_session_state::{ConnectionId, Handle};
+use ciqadamq_core::{Identity, Principal};
+use ciqadamq_session_state::{ConnectionId, Handle, Owner};
+use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
@@ -44,5 +45,45 @@ impl Session {
     /// Returns whether the connection has detached within `limit`.
     pub(crate) async fn wait_gone(&self, limit: Duration) -> bool {
         timeout(limit, self.gone.wait()).await.is_ok()
+    }
+}
+
+/// The subscriptions of a session, with bare filters.
+pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
+    // rmqtt's sessions hold them in memory and cannot fail here.
+    let subscriptions = engine.subscriptions().await.unwrap_or_default();
+    let subscriptions = subscriptions.read().await;
+    let all = subscriptions.iter().map(|(name, options)| {
+        let shared = name.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+        Subscribe {
+            topic_filter: shared.map_or_else(|| name.clone(), |(_, filter)| filter.into()),
+            opts: options.clone(),
+        }
+    });
+    all.collect()
+}
+
+/// The name under which a session lists a subscription.
+pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
+    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
+}
+
+pub(crate) fn identity(id: &Id, principal: Option<Arc<Principal>>) -> Identity {
+    Identity {
+        client_id: id.client_id.to_string(),
+        username: id.username.as_deref().unwrap_or_default().to_owned(),
+        address: id.remote_addr,
+        principal,
+    }
+}
+
+pub(crate) fn owner(who: &Identity) -> Owner {
+    match &who.principal {
+        Some(known) => Owner {
+            username: known.username.as_str().into(),
+            userid: Some(known.userid.as_str().into()),
+            login: known.login,
+        },
+        None => Owner { username: who.username.as_str().into(), ..Owner::default() },
     }
 }

@@ -6,8 +6,6 @@ mod retained;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ciqadamq_core::RetainedQuota;
-use ciqadamq_session_state::Refusal;
 use prometheus::Registry;
 use rmqtt::Result;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
@@ -15,63 +13,34 @@ use tracing::{info, warn};
 
 use self::gauges::{Gauges, Totals};
 use self::retained::RetainedMessages;
-use crate::Connections;
-use crate::broker::Broker;
-use crate::replica::Failure;
+use crate::env::Env;
+use crate::retention::Retention;
+use crate::sessions::Sessions;
 
 const NAME: &str = "ciqadamq-session-store";
 
-/// Who keeps the Retained Messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RetainedBy {
-    /// Another plugin, or nobody.
-    Plugin,
-    /// The session log.
-    Log,
-    /// The session log, which also limits them per user and clears those of deleted users.
-    LogWithOwners,
-}
-
-impl Connections {
-    /// Registers and starts `ciqadamq-session-store`. Returns the per-user limit for the ACL, if owners are tracked.
-    pub async fn register_store(
-        &self,
-        retained_by: RetainedBy,
-        registry: &Registry,
-    ) -> Result<Option<Arc<dyn RetainedQuota>>> {
-        let broker = self.broker.clone();
-        broker.retained_by.get_or_init(|| retained_by);
-        registry.register(Box::new(Gauges::new(broker.clone())?))?;
-        if retained_by != RetainedBy::Plugin {
-            *broker.scx.extends.retain_mut().await = Box::new(RetainedMessages::new(broker.clone()));
-        }
-        let factory = move || -> DynPluginResult {
-            let broker = broker.clone();
-            Box::pin(async move { Ok(Box::new(StorePlugin { broker }) as DynPlugin) })
-        };
-        self.broker.scx.plugins.register(NAME, true, false, factory).await?;
-        Ok(self.broker.tracks_retained().then(|| self.broker.clone() as _))
+/// Registers and starts the plugin. If the log keeps the Retained Messages, it replaces rmqtt's store of them.
+pub(crate) async fn register(
+    env: &Arc<Env>,
+    sessions: &Arc<Sessions>,
+    retention: &Arc<Retention>,
+    registry: &Registry,
+) -> Result<()> {
+    registry.register(Box::new(Gauges::new(sessions.clone(), env.metrics(), retention.tracks_retained())?))?;
+    if retention.logs_retained() {
+        let store = RetainedMessages::new(env.clone(), sessions.clone(), retention.clone());
+        *env.scx().extends.retain_mut().await = Box::new(store);
     }
-}
-
-impl Broker {
-    /// Why the store takes no message now. The log checks its quotas again.
-    pub(crate) fn store_refusal(&self) -> Option<Failure> {
-        let (log, usage) = (&self.replica.log, self.replica.read(|state| state.usage()));
-        let (limits, has_reached) = (log.config().limits, |used: u64, limit: u64| limit > 0 && used >= limit);
-        let is_full =
-            has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes);
-        log.fault().map(Failure::from).or(is_full.then_some(Refusal::StoreFull.into()))
-    }
-
-    /// Refuses a message while the disk is full or fails.
-    pub(crate) fn check_disk(&self) -> std::result::Result<(), Failure> {
-        self.replica.log.fault().inspect(|_| self.metrics.refused.inc()).map_or(Ok(()), |fault| Err(fault.into()))
-    }
+    let sessions = sessions.clone();
+    let factory = move || -> DynPluginResult {
+        let sessions = sessions.clone();
+        Box::pin(async move { Ok(Box::new(StorePlugin { sessions }) as DynPlugin) })
+    };
+    env.scx().plugins.register(NAME, true, false, factory).await
 }
 
 struct StorePlugin {
-    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
 }
 
 impl PackageInfo for StorePlugin {
@@ -91,7 +60,7 @@ impl PackageInfo for StorePlugin {
 #[async_trait]
 impl Plugin for StorePlugin {
     async fn start(&mut self) -> Result<()> {
-        info!(plugin = NAME, durability = ?self.broker.replica.log.config().durability, "started");
+        info!(plugin = NAME, durability = ?self.sessions.replica().log.config().durability, "started");
         Ok(())
     }
 
@@ -104,7 +73,7 @@ impl Plugin for StorePlugin {
     }
 
     async fn attrs(&self) -> serde_json::Value {
-        let totals = Totals::of(&self.broker);
+        let totals = Totals::of(&self.sessions);
         serde_json::json!({ "sessions": totals.sessions, "owed": totals.queued, "retained": totals.retained })
     }
 }

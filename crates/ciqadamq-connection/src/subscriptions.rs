@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
 use ciqadamq_core::{is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
@@ -16,21 +16,64 @@ use ciqadamq_session_state::{self as state, Refusal, Request, SubscriptionKey};
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
 use rmqtt::hook::Hook;
 use rmqtt::topic::Topic;
-use rmqtt::types::{Id, SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
+use rmqtt::types::{SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
-use tracing::{debug, warn};
+use tracing::debug;
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::failure::{COMMIT_WAIT, Failure};
 use crate::message::is_too_deep;
-use crate::owners::identity;
+use crate::owners::Owners;
 use crate::queue::Mark;
-use crate::replica::{COMMIT_WAIT, Commit, Failure, Flush};
-use crate::session::{EngineSession, Session};
+use crate::replay::Replay;
+use crate::replica::{Commit, Flush, Replica};
+use crate::retention::Retention;
+use crate::routing::Routing;
+use crate::session::{Session, identity, list, name};
+
+/// Changes the subscriptions of connected sessions, through [`Changes`].
+pub(crate) struct Subscriptions {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    routing: Arc<Routing>,
+    cluster: Arc<Cluster>,
+    owners: Arc<Owners>,
+    retention: Arc<Retention>,
+    replay: Replay,
+}
+
+impl Subscriptions {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        replica: Arc<Replica>,
+        routing: Arc<Routing>,
+        cluster: Arc<Cluster>,
+        owners: Arc<Owners>,
+        retention: Arc<Retention>,
+        replay: Replay,
+    ) -> Self {
+        Self { env, replica, routing, cluster, owners, retention, replay }
+    }
+
+    /// Takes an ended connection's subscriptions out of the router.
+    pub(crate) async fn remove_routes(&self, session: &Session) {
+        if !session.is_persistent {
+            // A plugin's change is limited in time, and no further one can begin.
+            let _lock = session.changing.lock().await;
+            for subscription in list(&session.engine).await {
+                if !subscription.opts.has_shared_group() {
+                    self.routing.remove_route(&session.engine.id, &subscription.topic_filter).await;
+                }
+            }
+        }
+    }
+}
 
 /// Changes to one session's subscriptions that share a commit. The session sends nothing until this is dropped.
 pub(crate) struct Changes<'a> {
-    broker: &'a Broker,
+    parent: &'a Subscriptions,
     session: &'a Session,
     hooks: Arc<dyn Hook>,
     /// Proposals apply in order, so the last one stands for all.
@@ -44,15 +87,16 @@ pub(crate) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) async fn begin(broker: &'a Broker, session: &'a Session) -> Result<Self, Failure> {
+    pub(crate) async fn begin(parent: &'a Subscriptions, session: &'a Session) -> Result<Self, Failure> {
         let _lock = timeout(COMMIT_WAIT, session.changing.lock()).await.map_err(|_| Failure::TimedOut)?;
         let mark = session.mailbox.with(|state| {
             state.subscribing += 1;
             (!state.has_ended).then(|| state.queue.mark())
         });
-        let (mark, hooks) = (mark.ok_or(Refusal::Stale)?, broker.scx.extends.hook_mgr().hook(session.engine.clone()));
+        let (mark, hooks) =
+            (mark.ok_or(Refusal::Stale)?, parent.env.scx().extends.hook_mgr().hook(session.engine.clone()));
         Ok(Self {
-            broker,
+            parent,
             session,
             hooks,
             last_commit: None,
@@ -66,7 +110,7 @@ impl<'a> Changes<'a> {
 
     /// Waits until the changes are durable and in effect on every node.
     pub(crate) async fn commit(mut self) -> Result<(), Failure> {
-        let (broker, replica) = (self.broker, &self.broker.replica);
+        let (parent, replica) = (self.parent, &self.parent.replica);
         if let Some(commit) = self.last_commit.take() {
             let committed = commit.done().await?;
             if self.has_removals && self.session.is_persistent {
@@ -74,12 +118,12 @@ impl<'a> Changes<'a> {
             }
             replica.reach_everywhere(committed.index).await?;
         }
-        if let Some(cluster) = broker.cluster.get().filter(|_| self.has_routes) {
-            cluster.forwarding.announced().await;
+        if let Some(forwarding) = parent.cluster.forwarding().filter(|_| self.has_routes) {
+            forwarding.announced().await;
             // With a lease, the replica has every Retained Message that was not forwarded to the new routes.
             replica.hold().await;
         }
-        broker.replay(self.session, std::mem::take(&mut self.replays), self.mark).await;
+        parent.replay.replay(self.session, std::mem::take(&mut self.replays), self.mark).await;
         Ok(())
     }
 
@@ -90,8 +134,8 @@ impl<'a> Changes<'a> {
             SubscribeReturn::new_failure(SubscribeAckReason::UnspecifiedError)
         });
         match outcome.ack_reason {
-            SubscribeAckReason::NotAuthorized => self.broker.scx.metrics.client_subscribe_auth_error_inc(),
-            _ if outcome.failure() => self.broker.scx.metrics.client_subscribe_error_inc(),
+            SubscribeAckReason::NotAuthorized => self.parent.env.scx().metrics.client_subscribe_auth_error_inc(),
+            _ if outcome.failure() => self.parent.env.scx().metrics.client_subscribe_error_inc(),
             _ => {}
         }
         outcome
@@ -108,7 +152,7 @@ impl<'a> Changes<'a> {
             return Ok(false);
         }
         // A restart would bring the subscription back.
-        if let Some(fault @ Fault::Broken(_)) = self.broker.replica.log.fault().filter(|_| self.session.is_persistent) {
+        if let Some(fault @ Fault::Broken(_)) = self.parent.replica.log.fault().filter(|_| self.session.is_persistent) {
             return Err(fault.into());
         }
         self.remove(filter, group).await?;
@@ -129,7 +173,7 @@ impl<'a> Changes<'a> {
         let mut kept = Vec::new();
         let who = identity(&self.session.engine.id, self.session.principal.clone());
         for subscription in list(&self.session.engine).await {
-            if self.broker.may_keep(&who, &to_subscription(&subscription)) {
+            if self.parent.owners.may_keep(&who, &to_subscription(&subscription)) {
                 kept.push(subscription);
             } else {
                 self.remove(&subscription.topic_filter, subscription.opts.shared_group()).await?;
@@ -139,7 +183,7 @@ impl<'a> Changes<'a> {
     }
 
     async fn try_subscribe(&mut self, mut subscription: Subscribe) -> anyhow::Result<SubscribeReturn> {
-        let (broker, session) = (self.broker, self.session);
+        let (parent, session) = (self.parent, self.session);
         if let Some(rewritten) = self.hooks.client_subscribe(&subscription).await {
             subscription.topic_filter = rewritten;
         }
@@ -148,7 +192,7 @@ impl<'a> Changes<'a> {
             subscription.opts.set_qos(subscription.opts.qos().less_value(granted));
         }
         let mut logged = to_subscription(&subscription);
-        if broker.config.one_copy_per_session {
+        if parent.env.config().one_copy_per_session {
             // Overlapping MQTT 5 subscriptions share one copy, in the log and in the router.
             logged.options.is_v5 = true;
             subscription = from_subscription(&logged);
@@ -167,18 +211,12 @@ impl<'a> Changes<'a> {
             self.last_commit = Some(self.request(Request::Subscribe(logged)).await?);
         }
         if !session.is_persistent && !options.has_shared_group() {
-            broker
-                .router
-                .get()
-                .context("the node is starting")?
-                .add(filter, session.engine.id.clone(), options.clone())
-                .await?;
-            broker.cluster.get().filter(|_| is_new).inspect(|cluster| cluster.forwarding.add_filter(filter));
+            parent.routing.add_route(&session.engine.id, filter, options, is_new).await?;
             self.has_routes = true;
         }
         let previous = session.engine.subscriptions_add(name, options.clone()).await?;
         let wants_retained = match options.retain_handling() {
-            _ if options.has_shared_group() || session.is_persistent && broker.logs_retained() => false,
+            _ if options.has_shared_group() || session.is_persistent && parent.retention.logs_retained() => false,
             None | Some(RetainHandling::AtSubscribe) => true,
             Some(RetainHandling::AtSubscribeNew) => is_new,
             Some(RetainHandling::NoAtSubscribe) => false,
@@ -196,11 +234,8 @@ impl<'a> Changes<'a> {
         limit: usize,
         subscription: state::Subscription,
     ) -> anyhow::Result<()> {
-        let (replica, router) = (&self.broker.replica, self.broker.router.get());
-        let unlogged = router.and_then(|router| {
-            Some(router.relations().get(filter)?.values().filter(|(_, options)| options.limit_subs().is_none()).count())
-        });
-        let left = limit.saturating_sub(unlogged.unwrap_or(0));
+        let replica = &self.parent.replica;
+        let left = limit.saturating_sub(self.parent.routing.count_unlogged(filter));
         ensure!(
             left == limit || !replica.read(|state| state.has_subscribers(filter, left)),
             Refusal::TooManySubscribers
@@ -220,7 +255,7 @@ impl<'a> Changes<'a> {
             self.last_commit = Some(self.request(Request::Unsubscribe(key)).await?);
         }
         if !self.session.is_persistent && group.is_none() {
-            self.broker.remove_route(&self.session.engine.id, filter).await;
+            self.parent.routing.remove_route(&self.session.engine.id, filter).await;
         }
         self.session.engine.subscriptions_remove(&name(filter, group)).await.map(drop)
     }
@@ -229,11 +264,11 @@ impl<'a> Changes<'a> {
         let has_place = |session: &state::Session| session.subscriptions.iter().any(|known| known.key == *key);
         self.session.is_persistent
             || key.share.is_some()
-            || self.broker.replica.read(|state| state.session_by_id(self.session.handle.session).is_some_and(has_place))
+            || self.parent.replica.read(|state| state.session_by_id(self.session.handle.session).is_some_and(has_place))
     }
 
     async fn request(&self, request: Request) -> Result<Commit, Failure> {
-        self.broker.replica.request(self.session.connection, request, Flush::now_if(self.session.is_persistent)).await
+        self.parent.replica.request(self.session.connection, request, Flush::now_if(self.session.is_persistent)).await
     }
 }
 
@@ -244,48 +279,4 @@ impl Drop for Changes<'_> {
             state.wake();
         });
     }
-}
-
-impl Broker {
-    /// Takes an ended connection's subscriptions out of the router.
-    pub(crate) async fn remove_routes(&self, session: &Session) {
-        if !session.is_persistent {
-            // A plugin's change is limited in time, and no further one can begin.
-            let _lock = session.changing.lock().await;
-            for subscription in list(&session.engine).await {
-                if !subscription.opts.has_shared_group() {
-                    self.remove_route(&session.engine.id, &subscription.topic_filter).await;
-                }
-            }
-        }
-    }
-
-    async fn remove_route(&self, id: &Id, filter: &str) {
-        self.cluster.get().inspect(|cluster| cluster.forwarding.remove_filter(filter));
-        if let Some(router) = self.router.get()
-            && let Err(error) = router.remove(filter, id.clone()).await
-        {
-            warn!(client_id = &*id.client_id, %error, "route could not be removed");
-        }
-    }
-}
-
-/// The subscriptions of a session, with bare filters.
-pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
-    // rmqtt's sessions hold them in memory and cannot fail here.
-    let subscriptions = engine.subscriptions().await.unwrap_or_default();
-    let subscriptions = subscriptions.read().await;
-    let all = subscriptions.iter().map(|(name, options)| {
-        let shared = name.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
-        Subscribe {
-            topic_filter: shared.map_or_else(|| name.clone(), |(_, filter)| filter.into()),
-            opts: options.clone(),
-        }
-    });
-    all.collect()
-}
-
-/// The name under which a session lists a subscription.
-pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
-    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
 }

@@ -13,6 +13,8 @@ use crate::session::Session;
 
 /// The longest wait for a Client Identifier, and for a connection to detach.
 pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(5);
+/// A DISCONNECT may be read after a CONNECT that was sent later. A login that an online session obstructs waits this long.
+pub(crate) const DISCONNECT_GRACE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Table {

@@ -8,13 +8,15 @@ use futures::{StreamExt as _, stream};
 use rmqtt::types::{From, Publish};
 use tracing::error;
 
-use crate::broker::Broker;
 use crate::content;
+use crate::delivery::{Dispatcher, encode};
+use crate::env::{Env, guarded};
 use crate::message::Message;
-use crate::owners::Standing;
+use crate::owners::{Owners, Standing};
 use crate::replica::Flush;
-use crate::routing::Logging;
+use crate::routing::{Logging, Routing};
 use crate::session::EngineSession;
+use crate::sessions::Sessions;
 use crate::table::LOCK_WAIT;
 use crate::view::View;
 
@@ -28,7 +30,26 @@ struct Due {
     payload: Option<Payload>,
 }
 
-impl Broker {
+/// Publishes Wills, for connections that end and for sessions that have none.
+pub(crate) struct Wills {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    owners: Arc<Owners>,
+    routing: Arc<Routing>,
+    dispatcher: Arc<Dispatcher>,
+}
+
+impl Wills {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        owners: Arc<Owners>,
+        routing: Arc<Routing>,
+        dispatcher: Arc<Dispatcher>,
+    ) -> Self {
+        Self { env, sessions, owners, routing, dispatcher }
+    }
+
     /// Runs a connection's Will through the hooks. `None` if nothing is to be published.
     pub(crate) async fn prepare_will(
         &self,
@@ -37,57 +58,65 @@ impl Broker {
     ) -> Option<Box<state::Message>> {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
         let from = From::from_lastwill(engine.id.clone());
-        let publish =
-            self.scx.extends.hook_mgr().hook(engine.clone()).message_publish(from.clone(), &will).await.unwrap_or(will);
+        let publish = self
+            .env
+            .scx()
+            .extends
+            .hook_mgr()
+            .hook(engine.clone())
+            .message_publish(from.clone(), &will)
+            .await
+            .unwrap_or(will);
         if is_revoked() {
             return None;
         }
         let message = Arc::new(Message::new(from, publish));
-        let msg_id = self.archive(engine, &message).await;
-        let retain = self.retain(engine, &message, msg_id).await.unwrap_or_else(|failure| {
-            self.report_unstored(&message, &failure);
+        let msg_id = self.dispatcher.archive(engine, &message).await;
+        let retain = self.dispatcher.retain(engine, &message, msg_id).await.unwrap_or_else(|failure| {
+            self.env.report_unstored(&message, &failure);
             Retain::FlagOnly
         });
-        let (routed, plan) = self.route(message.clone(), msg_id, Logging::Will).await;
-        self.report_if_unrouted(&routed).await;
+        let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::Will).await;
+        self.routing.report_if_unrouted(&routed).await;
         let plan = plan.filter(|_| message.publish.target_clientid.is_none() || routed.count > 0)?;
-        self.encode(&message, retain, plan).inspect_err(|failure| self.report_unstored(&message, failure)).ok()
+        encode(self.env.config(), &message, retain, plan)
+            .inspect_err(|failure| self.env.report_unstored(&message, failure))
+            .ok()
     }
 
     /// Publishes the Wills that have no connection to do so. Runs until it is cancelled.
     pub(crate) async fn publish_due_wills(self: Arc<Self>) {
-        let broker = &*self;
-        let due = stream::repeat(()).then(|()| broker.next_due_will()).boxed();
-        due.for_each_concurrent(CONCURRENCY, |due| broker.guarded(broker.publish_due_will(due))).await;
+        let due = stream::repeat(()).then(|()| self.next_due_will()).boxed();
+        due.for_each_concurrent(CONCURRENCY, |due| guarded(self.publish_due_will(due))).await;
     }
 
     /// Runs until it is cancelled.
     pub(crate) async fn deliver_wills(self: Arc<Self>) {
         loop {
-            for will in self.replica.published_wills.take().await {
+            for will in self.sessions.replica().published_wills.take().await {
                 if let Some(message) = content::decode(&will.content.0).filter(|_| will.audience == Audience::All) {
-                    let targets = self.local_subscribers(&Arc::new(message)).await;
-                    self.guarded(self.enqueue(targets)).await;
+                    let targets = self.routing.local_subscribers(&Arc::new(message)).await;
+                    guarded(self.dispatcher.enqueue(targets)).await;
                 }
-                self.replica.published_wills.done(1);
+                self.sessions.replica().published_wills.done(1);
             }
         }
     }
 
     async fn next_due_will(&self) -> Due {
         loop {
-            let due = self.replica.with_node(|node, state| {
+            let due = self.sessions.replica().with_node(|node, state| {
                 let (client_id, will) = node.poll_will(state)?;
                 Some(Due {
                     client_id,
                     epoch: will.epoch,
                     owner: will.owner.clone(),
-                    payload: self.replica.log.payload(will.payload),
+                    payload: self.sessions.replica().log.payload(will.payload),
                 })
             });
             match due {
                 Some(due) => return due,
-                None => self.replica.will_due.notified().await,
+                None => self.sessions.replica().will_due.notified().await,
             }
         }
     }
@@ -96,8 +125,8 @@ impl Broker {
     async fn publish_due_will(&self, Due { client_id, epoch, owner, payload }: Due) {
         // The ACL finds a principal by its Client Identifier. The Will's connection must therefore be gone, and only
         // one task may stand in for it. The next connection is not accepted while the Will is due.
-        let Some(_lock) = self.table.lock(&format!("\0will/{client_id}"), LOCK_WAIT).await else { return };
-        if let Some(session) = self.table.get(&client_id).filter(|session| session.handle.epoch <= epoch)
+        let Some(_lock) = self.sessions.table().lock(&format!("\0will/{client_id}"), LOCK_WAIT).await else { return };
+        if let Some(session) = self.sessions.table().get(&client_id).filter(|session| session.handle.epoch <= epoch)
             && !session.wait_gone(LOCK_WAIT).await
         {
             return;
@@ -106,16 +135,16 @@ impl Broker {
             error!(client_id = &*client_id, %reason, "Will discarded: it cannot be read");
             None
         });
-        let (who, standing) = self.judge(&client_id, &owner);
+        let (who, standing) = self.owners.judge(&client_id, &owner);
         let stand_in = |state: &State| {
             let is_due = state.due_will(&client_id).is_some_and(|will| will.epoch == epoch);
             who.principal
                 .as_ref()
                 .filter(|_| is_due)
-                .inspect(|principal| self.principals.insert(Arc::clone(principal)));
+                .inspect(|principal| self.sessions.principals().insert(Arc::clone(principal)));
             is_due
         };
-        if standing == Standing::Unknown || !self.replica.read(stand_in) {
+        if standing == Standing::Unknown || !self.sessions.replica().read(stand_in) {
             return;
         }
         let view =
@@ -123,11 +152,11 @@ impl Broker {
         let is_revoked = || {
             standing == Standing::Revoked || who.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
         };
-        let message = match self.engine_of(&view) {
-            Some(engine) => self.guarded(self.prepare_will(&engine, is_revoked)).await,
+        let message = match self.sessions.engine_of(&view) {
+            Some(engine) => guarded(self.prepare_will(&engine, is_revoked)).await,
             None => None,
         };
-        who.principal.inspect(|principal| self.principals.remove(&client_id, principal.tag));
-        drop(self.replica.propose(Command::PublishWill { client_id, epoch, message }, Flush::Now).await);
+        who.principal.inspect(|principal| self.sessions.principals().remove(&client_id, principal.tag));
+        drop(self.sessions.replica().propose(Command::PublishWill { client_id, epoch, message }, Flush::Now).await);
     }
 }

@@ -15,28 +15,28 @@ use rmqtt::types::{
 use tracing::warn;
 
 use super::router::describe;
-use super::{forward, mirror};
-use crate::broker::Broker;
+use super::{Parts, forward};
 use crate::close::Close;
-use crate::session::{EngineSession, Session};
-use crate::subscriptions::{self, Changes};
+use crate::mirror;
+use crate::session::{self, EngineSession, Session};
+use crate::subscriptions::Changes;
 use crate::view::View;
 
 #[derive(Clone)]
 pub(super) struct SessionEntry {
-    pub(super) broker: Arc<Broker>,
+    pub(super) parts: Arc<Parts>,
     pub(super) id: Id,
 }
 
 impl SessionEntry {
     /// The session, if it is connected to this node.
     fn local(&self) -> Option<Arc<Session>> {
-        self.broker.table.get(&self.id.client_id)
+        self.parts.sessions.table().get(&self.id.client_id)
     }
 
     /// The session, wherever it is.
     fn view(&self) -> Option<View> {
-        self.broker.replica.read(|state| state.session(&self.id.client_id).map(View::of))
+        self.parts.sessions.replica().read(|state| state.session(&self.id.client_id).map(View::of))
     }
 
     /// Answers a plugin's requests until it drops the sender or the session changes hands.
@@ -90,8 +90,7 @@ impl Entry for SessionEntry {
     }
 
     async fn set(&mut self, session: EngineSession, task: Tx) -> Result<()> {
-        self.broker.rebuilt.lock().as_mut().context("plugins can add sessions only at start-up")?.push((session, task));
-        Ok(())
+        self.parts.rebuilt.add(session, task)
     }
 
     async fn remove(&mut self) -> Result<Option<(EngineSession, Tx)>> {
@@ -106,9 +105,12 @@ impl Entry for SessionEntry {
 
     /// Without `clean_start` only the connection ends.
     async fn kick(&mut self, clean_start: bool, _: bool, _: bool) -> Result<OfflineSession> {
-        let (broker, client_id) = (&self.broker, &self.id.client_id);
-        let existed =
-            if clean_start { broker.end(client_id, true, |_| true).await? } else { broker.disconnect(client_id).await };
+        let client_id = &self.id.client_id;
+        let existed = if clean_start {
+            self.parts.sessions.end(client_id, true, |_| true).await?
+        } else {
+            self.parts.calls.disconnect(client_id).await
+        };
         Ok(if existed { OfflineSession::Exist(None) } else { OfflineSession::NotExist })
     }
 
@@ -124,18 +126,19 @@ impl Entry for SessionEntry {
         if let Some(session) = self.local() {
             // Automatic subscription asks for the session at every CONNECT, and does not read the lengths.
             if session.mailbox.with(|state| state.subscribing == 0) {
-                mirror::resize(&session.engine, self.broker.counts(&session));
+                mirror::resize(&session.engine, self.parts.sessions.counts(&session));
             }
             return Some(session.engine.clone());
         }
         let view = self.view().filter(|_| self.exist())?;
-        self.broker.engine_of(&view).inspect(|engine| mirror::resize(engine, view.counts))
+        self.parts.sessions.engine_of(&view).inspect(|engine| mirror::resize(engine, view.counts))
     }
 
     fn exist(&self) -> bool {
-        self.broker
-            .replica
-            .read(|state| state.session(&self.id.client_id).is_some_and(self.broker.is_listed_here(state)))
+        self.parts
+            .sessions
+            .replica()
+            .read(|state| state.session(&self.id.client_id).is_some_and(self.parts.sessions.is_listed_here(state)))
     }
 
     /// The channel and its task exist only while a plugin holds the sender.
@@ -147,7 +150,7 @@ impl Entry for SessionEntry {
 
     async fn subscribe(&self, subscription: &Subscribe) -> Result<SubscribeReturn> {
         let session = self.local().context("the client is not connected to this node")?;
-        let mut changes = Changes::begin(&self.broker, &session).await?;
+        let mut changes = Changes::begin(self.parts.restored.get()?.subscriptions(), &session).await?;
         let outcome = changes.subscribe(subscription.clone()).await;
         changes.commit().await?;
         Ok(outcome)
@@ -155,15 +158,20 @@ impl Entry for SessionEntry {
 
     async fn unsubscribe(&self, request: &Unsubscribe) -> Result<bool> {
         let session = self.local().context("the client is not connected to this node")?;
-        let mut changes = Changes::begin(&self.broker, &session).await?;
+        let mut changes = Changes::begin(self.parts.restored.get()?.subscriptions(), &session).await?;
         let existed = changes.unsubscribe(request.clone()).await?;
         changes.commit().await?;
         Ok(existed)
     }
 
     async fn publish(&self, from: From, publish: Publish) -> std::result::Result<(), (From, Publish, Reason)> {
-        match forward(&self.broker, None, from.clone(), publish.clone().target_clientid(self.id.client_id.clone()))
-            .await?
+        match forward(
+            &self.parts.restored,
+            None,
+            from.clone(),
+            publish.clone().target_clientid(self.id.client_id.clone()),
+        )
+        .await?
         {
             0 => Err((from, publish, Reason::from_static("no such session"))),
             _ => Ok(()),
@@ -172,13 +180,13 @@ impl Entry for SessionEntry {
 
     async fn subscriptions(&self) -> Option<Vec<SubsSearchResult>> {
         if let Some(engine) = self.session() {
-            return Some(subscriptions::list(&engine).await.into_iter().map(|one| describe(&engine.id, one)).collect());
+            return Some(session::list(&engine).await.into_iter().map(|one| describe(&engine.id, one)).collect());
         }
         let query = SubsSearchParams {
             _limit: usize::MAX,
             clientid: Some(self.view()?.client_id.into()),
             ..Default::default()
         };
-        Some(self.broker.scx.extends.router().await.query_subscriptions(&query).await)
+        Some(self.parts.env.scx().extends.router().await.query_subscriptions(&query).await)
     }
 }

@@ -16,19 +16,28 @@ use rmqtt::types::{
 use rmqtt::utils::Counter;
 
 use crate::broker::Broker;
+use crate::calls::Calls;
 use crate::view::View;
 
 pub(crate) struct AllRoutes {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) local: Arc<dyn Router>,
+    broker: Arc<Broker>,
+    calls: Arc<Calls>,
 }
 
 impl AllRoutes {
+    pub(crate) fn new(broker: Arc<Broker>, calls: Arc<Calls>) -> Self {
+        Self { broker, calls }
+    }
+
+    fn local(&self) -> &dyn Router {
+        self.broker.routing().router()
+    }
+
     async fn complete(&self, local: Vec<Route>, topic: Option<&str>, limit: usize) -> Vec<Route> {
         let mut all: BTreeSet<(NodeId, String)> =
             local.into_iter().map(|route| (route.node_id, route.topic.to_string())).collect();
-        if let Some(cluster) = self.broker.cluster.get() {
-            all.extend(cluster.forwarding.routes(topic, limit).await);
+        if let Some(forwarding) = self.broker.cluster().forwarding() {
+            all.extend(forwarding.routes(topic, limit).await);
         }
         let add = |session: &Session| {
             let filters = served_by_log(session).map(|subscription| &*subscription.key.filter);
@@ -39,7 +48,7 @@ impl AllRoutes {
             );
             all.len() < limit
         };
-        self.broker.scan("", add).await;
+        self.broker.replica().scan("", add).await;
         all.into_iter().take(limit).map(|(node_id, filter)| Route { node_id, topic: filter.into() }).collect()
     }
 }
@@ -47,32 +56,32 @@ impl AllRoutes {
 #[async_trait]
 impl Router for AllRoutes {
     async fn add(&self, filter: &str, id: Id, options: SubscriptionOptions) -> Result<()> {
-        self.local.add(filter, id, options).await
+        self.local().add(filter, id, options).await
     }
 
     async fn remove(&self, filter: &str, id: Id) -> Result<bool> {
-        self.local.remove(filter, id).await
+        self.local().remove(filter, id).await
     }
 
     async fn matches(&self, id: Id, topic: &TopicName) -> Result<SubRelationsMap> {
-        self.local.matches(id, topic).await
+        self.local().matches(id, topic).await
     }
 
     async fn is_online(&self, _: NodeId, client_id: &str) -> bool {
-        self.broker.replica.read(|state| state.session(client_id).and_then(Session::connection).is_some())
+        self.broker.replica().read(|state| state.session(client_id).and_then(Session::connection).is_some())
     }
 
     async fn gets(&self, limit: usize) -> Vec<Route> {
-        self.complete(self.local.gets(limit).await, None, limit).await
+        self.complete(self.local().gets(limit).await, None, limit).await
     }
 
     async fn get(&self, topic: &str) -> Result<Vec<Route>> {
-        Ok(self.complete(self.local.get(topic).await?, Some(topic), usize::MAX).await)
+        Ok(self.complete(self.local().get(topic).await?, Some(topic), usize::MAX).await)
     }
 
     async fn query_subscriptions(&self, query: &SubsSearchParams) -> Vec<SubsSearchResult> {
-        let mut found = self.local.query_subscriptions(query).await;
-        found.extend(self.broker.remote_subscriptions(query).await);
+        let mut found = self.local().query_subscriptions(query).await;
+        found.extend(self.calls.remote_subscriptions(self.broker.cluster().live_nodes(), query).await);
         let is_wanted = |Subscription { key, options }: &&Subscription| {
             query.topic.as_deref().is_none_or(|filter| *filter == *key.filter)
                 && query._match_topic.as_deref().is_none_or(|topic| filter_matches(&key.filter, topic))
@@ -89,20 +98,20 @@ impl Router for AllRoutes {
             }
             found.len() < query._limit
         };
-        self.broker.scan("", add).await;
+        self.broker.replica().scan("", add).await;
         found.truncate(query._limit);
         found
     }
 
     async fn topics_tree(&self) -> usize {
-        self.local.topics_tree().await
+        self.local().topics_tree().await
     }
 
     fn topics(&self) -> Counter {
-        let topics = self.local.topics();
+        let topics = self.local().topics();
         topics.incs(
             self.broker
-                .replica
+                .replica()
                 .read(|state| state.filters().filter(|filter| !self.relations().contains_key(*filter)).count())
                 as isize,
         );
@@ -110,11 +119,11 @@ impl Router for AllRoutes {
     }
 
     fn routes(&self) -> Counter {
-        self.broker.scx.stats.subscriptions.clone()
+        self.broker.scx().stats.subscriptions.clone()
     }
 
     fn merge_topics(&self, topics: &HashMap<NodeId, Counter>) -> Counter {
-        self.local.merge_topics(topics)
+        self.local().merge_topics(topics)
     }
 
     fn merge_routes(&self, routes: &HashMap<NodeId, Counter>) -> Counter {
@@ -124,15 +133,15 @@ impl Router for AllRoutes {
     }
 
     async fn list_topics(&self, top: usize) -> Vec<String> {
-        self.local.list_topics(top).await
+        self.local().list_topics(top).await
     }
 
     async fn list_relations(&self, top: usize) -> Vec<serde_json::Value> {
-        self.local.list_relations(top).await
+        self.local().list_relations(top).await
     }
 
     fn relations(&self) -> &AllRelationsMap {
-        self.local.relations()
+        self.local().relations()
     }
 }
 

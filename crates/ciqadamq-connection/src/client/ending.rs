@@ -7,25 +7,29 @@ use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};
 
 use super::Client;
-use crate::attach::seconds;
 use crate::close::Close;
+use crate::env::guarded;
+use crate::message::seconds;
 
 impl Client {
     /// The session is free before this waits for the socket.
     pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
-        broker.recorder.closed(&session.engine.id, &close.reason, session.is_revoked());
+        broker.recorder().closed(&session.engine.id, &close.reason, session.is_revoked());
         session.mailbox.with(|state| state.has_ended = true);
-        broker.remove_routes(&session).await;
-        broker.guarded(self.leave(&close)).await;
+        broker.subscriptions().remove_routes(&session).await;
+        guarded(self.leave(&close)).await;
         // A hook that panics must not leave the session attached.
-        broker.replica.detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
-        session.principal.as_ref().inspect(|principal| broker.principals.remove(&principal.client_id, principal.tag));
-        broker.table.remove(session);
+        broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
+        session
+            .principal
+            .as_ref()
+            .inspect(|principal| broker.sessions().principals().remove(&principal.client_id, principal.tag));
+        broker.sessions().table().remove(session);
         let mut socket = { *self }.socket;
         socket.close(close.code).await;
-        broker.scx.connections.dec();
+        broker.scx().connections.dec();
         socket.linger().await;
     }
 
@@ -43,7 +47,7 @@ impl Client {
             warn!(client_id = &*self.engine.id.client_id, %error, "session storage did not record a disconnect");
         }
         if expiry_secs > 0 {
-            self.broker.park(&self.engine);
+            self.broker.parked().park(&self.engine);
         }
         let has_stalled = matches!(close.reason, Reason::ConnectReadWriteTimeout);
         if has_stalled {
@@ -53,7 +57,10 @@ impl Client {
             .await;
         self.hooks.client_disconnected(close.reason.clone()).await;
         let mailbox = &self.session.mailbox;
-        self.broker.discard(mailbox, mailbox.with(|state| state.queue.drain()), close.reason.clone()).await;
+        self.broker
+            .dispatcher()
+            .discard(mailbox, mailbox.with(|state| state.queue.drain()), close.reason.clone())
+            .await;
         if expiry_secs == 0 && !mailbox.is_superseded() {
             self.hooks.session_terminated(close.reason.clone()).await;
         } else if expiry_secs > 0
@@ -72,22 +79,24 @@ impl Client {
         if delay.is_some_and(|delay| delay.is_zero() || detach.expiry_secs == Some(0)) {
             // The Will follows the connection's messages, on every node.
             drop(self.drain_pipeline().await);
-            if let Some(cluster) = broker.cluster.get().filter(|_| self.has_forwarded) {
-                cluster.forwarding.flush().await;
+            if let Some(forwarding) = broker.cluster().forwarding().filter(|_| self.has_forwarded) {
+                forwarding.flush().await;
             }
             if !session.mailbox.is_superseded() {
-                let will = broker.prepare_will(&session.engine, || session.is_revoked()).await;
-                broker.replica.with_node(|node, state| node.detach_with_will(state, session.connection, detach, will));
+                let will = broker.wills().prepare_will(&session.engine, || session.is_revoked()).await;
+                broker
+                    .replica()
+                    .with_node(|node, state| node.detach_with_will(state, session.connection, detach, will));
             }
         }
-        broker.replica.detach(session.connection, detach);
+        broker.replica().detach(session.connection, detach);
         drop(self.drain_pipeline().await);
     }
 
     fn report_stall(&self) {
         let (broker, id) = (&self.broker, &self.engine.id);
-        broker.metrics.stalled.inc();
-        if let Some(suppressed) = broker.log.spend() {
+        broker.metrics().stalled.inc();
+        if let Some(suppressed) = broker.env().log_budget().spend() {
             warn!(
                 target: AUDIT,
                 event = "client_too_slow",

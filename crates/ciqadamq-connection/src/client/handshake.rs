@@ -2,7 +2,6 @@
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -18,8 +17,9 @@ use super::pipeline::Pipeline;
 use super::socket::Socket;
 use super::{Client, Flow};
 use crate::attach::Login;
-use crate::broker::{Broker, OTHER_LISTENER, TCP_LISTENER};
+use crate::broker::Broker;
 use crate::close::Close;
+use crate::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::message::validate;
 use crate::subscriptions::Changes;
 
@@ -29,7 +29,7 @@ const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
 /// Authenticates the client and attaches it to its session, or refuses it.
 pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<Client>> {
     let Accepted { stream, first_bytes, peer, local, transport, .. } = accepted;
-    let listener = &broker.config.listener;
+    let listener = &broker.config().listener;
     let config = Config {
         max_packet_size: listener.max_packet_size,
         receive_max: listener.max_inflight,
@@ -45,15 +45,15 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         }
         let listener = if matches!(transport, Transport::Tcp) { TCP_LISTENER } else { OTHER_LISTENER };
         let username =
-            username.as_deref().map(|name| broker.admission.get().map_or(name, |auth| auth.username_of(name)));
+            username.as_deref().map(|name| broker.owners().admission().map_or(name, |auth| auth.username_of(name)));
         // Copies, because queued messages hold the id and would otherwise hold the whole CONNECT.
         let (client_id, username) = (client_id.to_string().into(), username.map(|name| name.to_string().into()));
-        Id::new(broker.scx.node.id(), listener, Some(local), Some(peer), client_id, username)
+        Id::new(broker.scx().node.id(), listener, Some(local), Some(peer), client_id, username)
     };
-    broker.scx.handshakings.inc();
+    broker.scx().handshakings.inc();
     let outcome = async {
         let event = socket.mqtt.poll_event().map_err(|violation| {
-            broker.metrics.violations.inc();
+            broker.metrics().violations.inc();
             debug!(%peer, reason = violation.reason, "invalid CONNECT");
             violation.code
         })?;
@@ -68,15 +68,15 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
                 ConnectInfo::V5(identify(&mut packet.client_id, packet.username.clone()), packet)
             }
         };
-        broker.recorder.connecting(&info);
+        broker.recorder().connecting(&info);
         let id = info.id().clone();
-        let refused = |code: &u8| broker.recorder.refused_login(&id, *code);
+        let refused = |code: &u8| broker.recorder().refused_login(&id, *code);
         let login = authenticate(&broker, &mut socket, info).await.inspect_err(refused)?;
         check(&broker, &login).await.inspect_err(refused)?;
-        Ok((broker.attach(&login).await.inspect_err(refused)?, login))
+        Ok((broker.logins().attach(&login).await.inspect_err(refused)?, login))
     };
     let outcome = outcome.await;
-    broker.scx.handshakings.dec();
+    broker.scx().handshakings.dec();
     let ((session, attached), login) = match outcome {
         Ok(attached) => attached,
         Err(code) => {
@@ -86,10 +86,10 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
             return None;
         }
     };
-    broker.scx.connections.inc();
+    broker.scx().connections.inc();
     Some(Box::new(Client {
         engine: session.engine.clone(),
-        hooks: broker.scx.extends.hook_mgr().hook(session.engine.clone()),
+        hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         logged: Default::default(),
         barrier: attached.barrier,
         has_forwarded: false,
@@ -111,16 +111,16 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
 }
 
 async fn authenticate(broker: &Broker, socket: &mut Socket, info: ConnectInfo) -> Result<Login, u8> {
-    let (scx, listener) = (&broker.scx, &broker.config.listener);
-    let arrival = broker.arrivals.fetch_add(1, Ordering::Relaxed);
-    if scx.busy_check_enable && scx.node.sys_is_busy() || broker.replica.is_cut_off() {
+    let (scx, listener) = (broker.scx(), &broker.config().listener);
+    let arrival = broker.logins().next_arrival();
+    if scx.busy_check_enable && scx.node.sys_is_busy() || broker.replica().is_cut_off() {
         return Err(code::SERVER_UNAVAILABLE);
     }
     scx.extends.hook_mgr().client_connect(&info).await;
     if listener.max_clientid_len > 0 && info.client_id().len() > listener.max_clientid_len {
         return Err(code::CLIENT_IDENTIFIER_NOT_VALID);
     }
-    let (admission, tag) = (broker.admission.get(), login_tag(info.id()));
+    let (admission, tag) = (broker.owners().admission(), login_tag(info.id()));
     // In a storm of logins, no password is hashed for a client that has left without sending anything else.
     let watch_socket = async {
         if !socket.mqtt.has_input()
@@ -159,15 +159,15 @@ async fn check(broker: &Broker, login: &Login) -> Result<(), u8> {
         if connect.user_properties.len() + will.map_or(0, |will| will.user_properties.len()) > USER_PROPERTIES_MAX {
             return Err(code::QUOTA_EXCEEDED);
         }
-        if will.is_some_and(|will| will.retain) && !broker.scx.extends.retain().await.enable() {
+        if will.is_some_and(|will| will.retain) && !broker.scx().extends.retain().await.enable() {
             return Err(code::RETAIN_NOT_SUPPORTED);
         }
     }
     let Some(will) = login.info.last_will() else { return Ok(()) };
     let will = Publish::try_from(will).map_err(|_| code::MALFORMED_PACKET)?;
-    let is_trusted = broker.allows_control_characters(login.is_superuser, login.principal.as_deref());
+    let is_trusted = broker.env().allows_control_characters(login.is_superuser, login.principal.as_deref());
     validate(&will, is_trusted).map_err(|violation| {
-        broker.report_violation(login.info.id(), &violation);
+        broker.env().report_violation(login.info.id(), &violation);
         code::NOT_AUTHORIZED
     })
 }
@@ -176,7 +176,7 @@ impl Client {
     /// Fires the hooks of a new connection, makes the automatic subscriptions, and sends CONNACK.
     pub(super) async fn accept(&mut self) -> Flow {
         let unavailable = |error: anyhow::Error| Close::new(code::SERVER_UNAVAILABLE, Reason::from(error));
-        let extends = &self.broker.scx.extends;
+        let extends = &self.broker.scx().extends;
         let info = self.engine.connect_info().await.map_err(unavailable)?;
         let session_present = self.engine.session_present().await.map_err(unavailable)?;
         if !session_present {
@@ -189,8 +189,9 @@ impl Client {
         extends.hook_mgr().client_connack(&info, success).await;
         self.hooks.client_connected().await;
 
-        let mut changes =
-            Changes::begin(&self.broker, &self.session).await.map_err(|failure| unavailable(failure.into()))?;
+        let mut changes = Changes::begin(self.broker.subscriptions(), &self.session)
+            .await
+            .map_err(|failure| unavailable(failure.into()))?;
         if session_present {
             changes.resume().await.map_err(unavailable)?;
         }
@@ -209,7 +210,7 @@ impl Client {
             retain_available: extends.retain().await.enable(),
             shared_available: extends.shared_subscription().await.is_supported(),
         };
-        self.broker.recorder.sent(&self.engine.id, || format!("CONNACK session_present={session_present}"));
+        self.broker.recorder().sent(&self.engine.id, || format!("CONNACK session_present={session_present}"));
         self.socket.mqtt.accept(accept, self.socket.now());
         poll_fn(|cx| {
             self.socket.flush(cx);
@@ -217,9 +218,9 @@ impl Client {
         })
         .await;
         if !self.socket.is_writable() {
-            self.broker.metrics.lost_before_connack.inc();
+            self.broker.metrics().lost_before_connack.inc();
         }
         // A drain that began during the login has not seen this connection.
-        if self.broker.is_draining.load(Ordering::SeqCst) { Err(Close::shutting_down()) } else { Ok(()) }
+        if self.broker.sessions().is_draining() { Err(Close::shutting_down()) } else { Ok(()) }
     }
 }

@@ -24,13 +24,13 @@ impl Client {
                 self.has_input = false;
                 break;
             };
-            self.broker.recorder.received(&self.engine.id, &event);
+            self.broker.recorder().received(&self.engine.id, &event);
             let is_ping = matches!(event, Event::Ping);
             self.handle(event).await?;
             self.hooks.client_keepalive(is_ping).await;
             self.engine.keepalive(is_ping).await;
             if let Some(pause) = self.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
-                self.broker.metrics.throttled.inc();
+                self.broker.metrics().throttled.inc();
                 self.throttled_until = Some(Instant::now() + pause.min(super::THROTTLE_MAX));
             }
             self.spend(1).await;
@@ -39,7 +39,7 @@ impl Client {
     }
 
     fn violation(&self, violation: Violation) -> Box<Close> {
-        self.broker.report_violation(&self.engine.id, &violation);
+        self.broker.env().report_violation(&self.engine.id, &violation);
         Close::new(violation.code, Reason::ProtocolError(violation.reason.into()))
     }
 
@@ -47,7 +47,7 @@ impl Client {
         match event {
             Event::Publish(packet) => Box::pin(self.on_publish(packet)).await?,
             Event::DuplicatePublish(packet_id) => {
-                self.broker.scx.metrics.client_publish_duplicate_inc();
+                self.broker.scx().metrics.client_publish_duplicate_inc();
                 let code = self.pipeline.waiting_code(packet_id).unwrap_or(code::SUCCESS);
                 self.respond(None, Response::Acknowledge(Ack { packet_id, qos: QoS::ExactlyOnce, code }));
             }
@@ -90,8 +90,8 @@ impl Client {
     ) -> Flow {
         self.drain_pipeline().await?;
         let (broker, session) = (self.broker.clone(), self.session.clone());
-        let can_share = broker.scx.extends.shared_subscription().await.is_supported();
-        let (mut changes, mut codes) = (Changes::begin(&broker, &session).await?, Vec::new());
+        let can_share = broker.scx().extends.shared_subscription().await.is_supported();
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
         for (filter, mut options) in filters {
             let is_shared = filter.starts_with("$share/");
             // MQTT-3.8.3-4
@@ -111,12 +111,12 @@ impl Client {
                 Err(_) if is_shared && !can_share => code::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
                 Err(_) => code::TOPIC_FILTER_INVALID,
             };
-            broker.recorder.subscribed(&self.engine.id, &filter, code);
+            broker.recorder().subscribed(&self.engine.id, &filter, code);
             codes.push(code);
             self.spend(SUBSCRIPTION_WORK).await;
         }
         changes.commit().await?;
-        broker.recorder.sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
+        broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
         self.socket.mqtt.suback(packet_id, &codes);
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Client {
     async fn on_unsubscribe(&mut self, packet_id: NonZeroU16, filters: impl Iterator<Item = TopicFilter>) -> Flow {
         self.drain_pipeline().await?;
         let (broker, session) = (self.broker.clone(), self.session.clone());
-        let (mut changes, mut codes) = (Changes::begin(&broker, &session).await?, Vec::new());
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
         for filter in filters {
             codes.push(match Unsubscribe::from(&filter, true, true) {
                 Err(_) => code::TOPIC_FILTER_INVALID,
@@ -138,7 +138,7 @@ impl Client {
             self.spend(SUBSCRIPTION_WORK).await;
         }
         changes.commit().await?;
-        broker.recorder.sent_codes(&self.engine.id, "UNSUBACK", packet_id, &codes);
+        broker.recorder().sent_codes(&self.engine.id, "UNSUBACK", packet_id, &codes);
         self.socket.mqtt.unsuback(packet_id, &codes);
         Ok(())
     }

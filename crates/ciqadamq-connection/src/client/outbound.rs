@@ -52,7 +52,7 @@ impl Logged {
 
 impl Client {
     pub(super) fn window(&self) -> Window {
-        Window { quota: self.socket.mqtt.send_quota(), bytes_max: self.broker.config.queue_bytes_max }
+        Window { quota: self.socket.mqtt.send_quota(), bytes_max: self.broker.config().queue_bytes_max }
     }
 
     /// Encodes the next batch of messages.
@@ -83,7 +83,7 @@ impl Client {
     pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS) {
         self.logged.is_due |= self.logged.next.is_some();
         let settled = if is_logged(packet_id) {
-            let (replica, sent) = (&self.broker.replica, self.logged.in_flight.remove(&packet_id));
+            let (replica, sent) = (self.broker.replica(), self.logged.in_flight.remove(&packet_id));
             let resumed = replica.with_node(|node, state| {
                 let delivery = node.settled(state, self.session.connection, packet_id, to_qos(qos))?;
                 sent.is_none().then(|| Stored::new(&replica.log, delivery))
@@ -94,7 +94,7 @@ impl Client {
                 self.logged.in_flight.clear();
             }
             match resumed {
-                Some(stored) => Some(Box::pin(self.broker.contents.for_hooks(&stored)).await),
+                Some(stored) => Some(Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await),
                 None => sent.map(|sent| sent.delivery.to_publish(Some(packet_id))),
             }
         } else {
@@ -114,8 +114,8 @@ impl Client {
         let mark = |sent: Option<&mut InFlight>| sent.map(|sent| !std::mem::replace(&mut sent.is_received, true));
         let (is_new, is_known) = if is_logged(packet_id) {
             let is_known =
-                self.broker.replica.with_node(|node, state| node.received(state, self.session.connection, packet_id));
-            self.broker.replica.hurry();
+                self.broker.replica().with_node(|node, state| node.received(state, self.session.connection, packet_id));
+            self.broker.replica().hurry();
             // The exchange of a superseded connection goes on elsewhere. A PUBREL from here would end it too early.
             (mark(self.logged.in_flight.get_mut(&packet_id)), is_known || self.session.mailbox.is_superseded())
         } else {
@@ -126,7 +126,7 @@ impl Client {
             self.socket.note_progress();
         }
         if !is_known || !is_logged(packet_id) {
-            self.broker.recorder.sent(&self.engine.id, || format!("PUBREL id={packet_id}"));
+            self.broker.recorder().sent(&self.engine.id, || format!("PUBREL id={packet_id}"));
         }
         if !is_known {
             self.socket.mqtt.release_unknown(packet_id);
@@ -156,17 +156,17 @@ impl Client {
     async fn take_merged(&mut self) -> Flow<Vec<Outbound>> {
         let (order, stored) = self.merge();
         let mut loaded = Vec::new();
-        match self.broker.contents.load(&stored).await {
+        match self.broker.sessions().contents().load(&stored).await {
             Ok(all) => loaded.extend(all.into_iter().map(Some)),
             Err(failure) => {
                 error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
-                if self.broker.cluster.get().is_some() {
+                if self.broker.cluster().forwarding().is_some() {
                     // Another node has a copy.
                     return Err(failure.into());
                 }
                 // An unreadable message stays in flight, so the next connection tries again.
                 for one in stored.chunks(1) {
-                    loaded.push(self.broker.contents.load(one).await.ok().and_then(|mut all| all.pop()));
+                    loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
                 }
             }
         }
@@ -184,7 +184,7 @@ impl Client {
         let Self { broker, session, logged, socket, engine, .. } = self;
         let (id, window_max) =
             (session.connection, engine.fitter.max_inflight().saturating_add(WINDOW_SLACK).min(WINDOW_MAX));
-        broker.replica.with_node(|node, state| {
+        broker.replica().with_node(|node, state| {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
                 logged.is_due = loop {
@@ -203,14 +203,14 @@ impl Client {
                     }
                     match node.poll_send(state, id, window.quota > 0) {
                         Some(state::Outbound::Release(packet_id)) => {
-                            broker.recorder.sent(&engine.id, || format!("PUBREL id={packet_id}"));
+                            broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
                             socket.mqtt.release(packet_id);
                         }
                         Some(state::Outbound::Publish { delivery, packet_id, dup }) => {
                             bytes += delivery.size as usize;
                             taken += usize::from(packet_id.is_some());
                             order.push(Next::Logged(packet_id, dup));
-                            stored.push(Stored::new(&broker.replica.log, delivery));
+                            stored.push(Stored::new(&broker.replica().log, delivery));
                         }
                         None => break false,
                     }
@@ -223,7 +223,7 @@ impl Client {
         });
         if logged.next.is_some() && window.quota > 0 && !logged.is_due {
             // Only the window holds the next message back.
-            broker.replica.hurry();
+            broker.replica().hurry();
         }
         (order, stored)
     }
@@ -234,14 +234,14 @@ impl Client {
         match packet_id {
             Some(id) if is_logged(id) => drop(
                 broker
-                    .replica
+                    .replica()
                     .with_node(|node, state| node.settled(state, session.connection, id, to_qos(delivery.qos))),
             ),
             Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
             None => {}
         }
         logged.is_due |= logged.next.is_some();
-        broker.discard(&session.mailbox, vec![delivery], reason).await;
+        broker.dispatcher().discard(&session.mailbox, vec![delivery], reason).await;
     }
 
     /// Encodes one PUBLISH, or says why the message is dropped.
@@ -267,11 +267,11 @@ impl Client {
         let outgoing = Outgoing { message: &publish, qos, retain, dup, packet_id, subscription_ids, expiry };
         if self.socket.mqtt.publish(outgoing).is_err() {
             // Discarded as if it had been sent (MQTT-3.1.2-25).
-            self.broker.metrics.too_large.inc();
+            self.broker.metrics().too_large.inc();
             return Err(Reason::from_static(TOO_LARGE).into());
         }
-        self.broker.recorder.sent_publish(&self.engine.id, &publish);
-        self.broker.metrics.sent.inc();
+        self.broker.recorder().sent_publish(&self.engine.id, &publish);
+        self.broker.metrics().sent.inc();
         Ok(())
     }
 }

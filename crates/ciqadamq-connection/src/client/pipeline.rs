@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Client, FAN_OUT_DISCOUNT, Flow};
 use crate::close::Close;
-use crate::replica::{COMMIT_WAIT, Commit, Committed, Failure};
+use crate::failure::{COMMIT_WAIT, Failure};
+use crate::replica::{Commit, Committed};
 use crate::routing::Routed;
 
 /// Reading pauses at either limit.
@@ -146,7 +147,7 @@ impl Client {
         if commit.is_some() || !self.pipeline.is_empty() {
             return self.pipeline.push(commit, Some(routed), response);
         }
-        self.broker.deliver(routed, self.barrier).await;
+        self.broker.dispatcher().deliver(routed, self.barrier).await;
         self.write(response);
     }
 
@@ -182,7 +183,7 @@ impl Client {
             });
         };
         let ack = if let Response::Acknowledge(ack) = response { Some(ack) } else { None };
-        let is_retained = routed.message.publish.retain && self.broker.logs_retained();
+        let is_retained = routed.message.publish.retain && self.broker.retention().logs_retained();
         match outcome.map(|outcome| outcome?.durable()) {
             None => {}
             Some(Ok(committed)) if committed.reply == Reply::Duplicate => return Ok(response),
@@ -190,24 +191,24 @@ impl Client {
                 self.barrier = committed.index;
                 if is_retained {
                     // A clean session that subscribes meanwhile is either found now, or finds the message in its replica.
-                    self.broker.replica.reach_everywhere(committed.index).await?;
-                    self.broker.find_clean_subscribers(&mut routed).await;
+                    self.broker.replica().reach_everywhere(committed.index).await?;
+                    self.broker.routing().find_clean_subscribers(&mut routed).await;
                 }
             }
             Some(Err(failure @ Failure::Refused(Refusal::Stale))) => return Err(failure.into()),
             Some(Err(failure)) if ack.is_none() && !is_retained => {
-                self.broker.report_unstored(&routed.message, &failure)
+                self.broker.env().report_unstored(&routed.message, &failure)
             }
             Some(Err(failure @ Failure::Refused(Refusal::StoreFull | Refusal::TooManyRetained))) => {
                 return self.refuse_unstored(&routed.message, ack, &failure).await;
             }
             // The message may be in the log, so the client must get no verdict.
             Some(Err(failure)) => {
-                self.broker.report_unstored(&routed.message, &failure);
+                self.broker.env().report_unstored(&routed.message, &failure);
                 return Err(failure.into());
             }
         }
-        self.broker.deliver(routed, self.barrier).await;
+        self.broker.dispatcher().deliver(routed, self.barrier).await;
         Ok(response)
     }
 
@@ -215,15 +216,15 @@ impl Client {
         let mqtt = &mut self.socket.mqtt;
         match response {
             Response::Acknowledge(Ack { packet_id, qos, code }) => {
-                self.broker.recorder.sent_ack(&self.engine.id, packet_id, qos, code);
+                self.broker.recorder().sent_ack(&self.engine.id, packet_id, qos, code);
                 mqtt.acknowledge(packet_id, qos, code);
             }
             Response::Complete(packet_id, found) => {
-                self.broker.recorder.sent(&self.engine.id, || format!("PUBCOMP id={packet_id}"));
+                self.broker.recorder().sent(&self.engine.id, || format!("PUBCOMP id={packet_id}"));
                 mqtt.complete(packet_id, found);
             }
             Response::Pong => {
-                self.broker.recorder.sent(&self.engine.id, || "PINGRESP".into());
+                self.broker.recorder().sent(&self.engine.id, || "PINGRESP".into());
                 mqtt.pong();
             }
             Response::None => {}

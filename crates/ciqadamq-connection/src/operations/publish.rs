@@ -10,9 +10,11 @@ use rmqtt::utils::timestamp_millis;
 
 use super::unavailable;
 use crate::broker::Broker;
+use crate::delivery::encode;
+use crate::failure::{COMMIT_WAIT, Failure};
 use crate::message::{Message, validate};
 use crate::notices::BEHIND;
-use crate::replica::{COMMIT_WAIT, Commit, Failure, Flush};
+use crate::replica::{Commit, Flush};
 use crate::routing::{Logging, Routed};
 use crate::session::EngineSession;
 use crate::view::View;
@@ -23,7 +25,7 @@ const PUBLISHER: &str = "ciqadamq-rest";
 const HEADER_BYTES: usize = 10;
 
 pub(super) async fn all(broker: &Broker, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError> {
-    let (total, can_retain) = (messages.len(), broker.scx.extends.retain().await.enable());
+    let (total, can_retain) = (messages.len(), broker.scx().extends.retain().await.enable());
     let mut packets = Vec::new();
     for (index, message) in messages.into_iter().enumerate() {
         let invalid = |(field, reason): (_, &str)| OperationError::Invalid { index, field, reason: reason.into() };
@@ -41,7 +43,7 @@ pub(super) async fn all(broker: &Broker, messages: Vec<ApplicationMessage>) -> R
 }
 
 pub(super) fn publisher(broker: &Broker) -> From {
-    From::from_admin(Id::from(broker.scx.node.id(), PUBLISHER.into()))
+    From::from_admin(Id::from(broker.scx().node.id(), PUBLISHER.into()))
 }
 
 /// An error names the field and the reason.
@@ -52,7 +54,7 @@ fn check(
 ) -> Result<Publish, (&'static str, &'static str)> {
     let ApplicationMessage { topic, payload, qos, retain } = message;
     let qos = QoS::try_from(qos).map_err(|_| ("qos", "must be 0, 1 or 2"))?;
-    let is_too_large = HEADER_BYTES + topic.len() + payload.len() > broker.config.listener.max_packet_size as usize;
+    let is_too_large = HEADER_BYTES + topic.len() + payload.len() > broker.config().listener.max_packet_size as usize;
     let (topic, payload, properties) = (topic.into(), payload.into(), Some(Default::default()));
     let publish = Publish::from(CodecPublish { dup: false, retain, qos, topic, packet_id: None, payload, properties });
     let topic = &publish.topic;
@@ -60,7 +62,7 @@ fn check(
         () if topic.len() > u16::MAX.into() || topic.contains('\0') || validate(&publish, true).is_err() => {
             ("topic", "must be a Topic Name: 1 to 65,535 bytes in at most 1,000 levels, without +, # or NUL")
         }
-        () if validate(&publish, broker.config.allow_control_characters).is_err() => {
+        () if validate(&publish, broker.config().allow_control_characters).is_err() => {
             ("topic", "has a control character; see mqtt.allow_control_characters")
         }
         () if topic.contains("/$") => ("topic", "has a level that starts with $, which only the first level may"),
@@ -73,10 +75,10 @@ fn check(
 
 /// Extends `matched` by each message that is durable and delivered.
 async fn send(broker: &Broker, packets: Vec<Publish>, matched: &mut Vec<bool>) -> Result<(), Failure> {
-    let view = View { client_id: PUBLISHER.into(), node: broker.scx.node.id(), ..View::default() };
-    let engine = broker.engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
-    if broker.replica.reports.len() > BEHIND {
-        broker.replica.reports.handled(COMMIT_WAIT).await;
+    let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
+    let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
+    if broker.replica().reports.len() > BEHIND {
+        broker.replica().reports.handled(COMMIT_WAIT).await;
     }
     let (mut staged, mut outcome, mut logging) = (Vec::new(), Ok(()), Logging::IfNeeded);
     for publish in packets {
@@ -99,12 +101,12 @@ async fn send(broker: &Broker, packets: Vec<Publish>, matched: &mut Vec<bool>) -
             barrier = commit.done().await?.durable()?.index;
             if routed.message.publish.retain {
                 // A clean session that subscribes meanwhile is either found now, or finds the message in its replica.
-                broker.replica.reach_everywhere(barrier).await?;
-                broker.find_clean_subscribers(&mut routed).await;
+                broker.replica().reach_everywhere(barrier).await?;
+                broker.routing().find_clean_subscribers(&mut routed).await;
             }
         }
         matched.push(routed.count > 0);
-        broker.deliver(routed, barrier).await;
+        broker.dispatcher().deliver(routed, barrier).await;
     }
     outcome
 }
@@ -116,24 +118,25 @@ async fn stage(
     logging: Logging,
 ) -> Result<(Routed, Option<Commit>), Failure> {
     // Without a quorum the replica may lack subscriptions. The caller can use another node.
-    if matches!(broker.replica.hold().await, Availability::NoQuorum | Availability::Excluded) {
+    if matches!(broker.replica().hold().await, Availability::NoQuorum | Availability::Excluded) {
         return Err(Failure::NoQuorum);
     }
     let from = publisher(broker);
-    let publish = broker.scx.extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
+    let publish =
+        broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
     let message = Arc::new(Message::new(from, publish));
-    let msg_id = broker.archive(engine, &message).await;
-    let retain = broker.retain(engine, &message, msg_id).await?;
+    let msg_id = broker.dispatcher().archive(engine, &message).await;
+    let retain = broker.dispatcher().retain(engine, &message, msg_id).await?;
     let logging = if matches!(retain, Retain::Set { .. } | Retain::Clear) { Logging::Always } else { logging };
-    let (routed, plan) = broker.route(message.clone(), msg_id, logging).await;
-    broker.report_if_unrouted(&routed).await;
+    let (routed, plan) = broker.routing().route(message.clone(), msg_id, logging).await;
+    broker.routing().report_if_unrouted(&routed).await;
     let (flush, command) = match plan {
         Some(plan) => {
-            broker.check_disk()?;
-            (plan.flush, Command::Publish(broker.encode(&message, retain, plan)?))
+            broker.replica().check_disk()?;
+            (plan.flush, Command::Publish(encode(broker.config(), &message, retain, plan)?))
         }
         None if routed.must_follow_log => (Flush::Later, Command::Beat),
         None => return Ok((routed, None)),
     };
-    Ok((routed, Some(broker.replica.propose(command, flush).await?)))
+    Ok((routed, Some(broker.replica().propose(command, flush).await?)))
 }

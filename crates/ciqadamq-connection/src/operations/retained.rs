@@ -9,14 +9,21 @@ use rmqtt::utils::timestamp_millis;
 
 use super::publish::publisher;
 use crate::broker::Broker;
+use crate::calls::Calls;
 use crate::message::is_too_deep;
 
-pub(super) async fn list(broker: &Broker, filter: &str, after: &str, limit: usize) -> Result<Vec<RetainedInfo>> {
-    if broker.logs_retained() {
-        broker.refresh().await;
+pub(super) async fn list(
+    broker: &Broker,
+    calls: &Calls,
+    filter: &str,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<RetainedInfo>> {
+    if broker.retention().logs_retained() {
+        calls.refresh().await;
         let now = timestamp_millis();
         return Ok(broker
-            .replica
+            .replica()
             .read(|state| state.retained_after(filter, after, now).take(limit).map(info).collect()));
     }
     // rmqtt's interface has no ordered pages.
@@ -32,8 +39,8 @@ pub(super) async fn list(broker: &Broker, filter: &str, after: &str, limit: usiz
     Ok(page.collect())
 }
 
-pub(super) async fn read(broker: &Broker, topic: &str) -> Result<Option<ApplicationMessage>> {
-    Ok(find(broker, topic).await?.map(|Retain { publish, .. }| ApplicationMessage {
+pub(super) async fn read(broker: &Broker, calls: &Calls, topic: &str) -> Result<Option<ApplicationMessage>> {
+    Ok(find(broker, calls, topic).await?.map(|Retain { publish, .. }| ApplicationMessage {
         topic: topic.into(),
         payload: publish.payload.to_vec(),
         qos: publish.qos.value(),
@@ -41,25 +48,25 @@ pub(super) async fn read(broker: &Broker, topic: &str) -> Result<Option<Applicat
     }))
 }
 
-pub(super) async fn delete(broker: &Broker, topic: &str) -> Result<bool> {
-    let Some(Retain { mut publish, .. }) = find(broker, topic).await? else { return Ok(false) };
+pub(super) async fn delete(broker: &Broker, calls: &Calls, topic: &str) -> Result<bool> {
+    let Some(Retain { mut publish, .. }) = find(broker, calls, topic).await? else { return Ok(false) };
     publish.payload.clear();
     let empty = Retain { msg_id: None, from: publisher(broker), publish: publish.create_time(timestamp_millis()) };
-    broker.scx.extends.retain().await.set(&topic.into(), empty.clone(), None).await?;
-    broker.broadcast_retained(&empty, None).await?;
+    broker.scx().extends.retain().await.set(&topic.into(), empty.clone(), None).await?;
+    broker.dispatcher().remote().broadcast_retained(&empty, None).await?;
     Ok(true)
 }
 
-async fn find(broker: &Broker, topic: &str) -> Result<Option<Retain>> {
+async fn find(broker: &Broker, calls: &Calls, topic: &str) -> Result<Option<Retain>> {
     if topic_name_fault(topic).is_some() {
         return Ok(None);
     }
-    broker.refresh().await;
+    calls.refresh().await;
     Ok(load(broker, topic).await?.pop().map(|(_, retained)| retained))
 }
 
 async fn load(broker: &Broker, filter: &str) -> Result<Vec<(TopicName, Retain)>> {
-    let store = broker.scx.extends.retain().await;
+    let store = broker.scx().extends.retain().await;
     let can_match = store.enable() && !is_too_deep(filter) && !filter.contains("/$");
     if can_match { store.get(&filter.into()).await } else { Ok(Vec::new()) }
 }

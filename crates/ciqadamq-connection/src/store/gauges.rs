@@ -7,7 +7,8 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge};
 
-use crate::broker::Broker;
+use crate::metrics::Metrics;
+use crate::sessions::Sessions;
 
 const GAUGES: [(&str, &str); 8] = [
     ("sessions", "Persistent sessions that were last connected to this node"),
@@ -36,16 +37,16 @@ pub(super) struct Totals {
 }
 
 pub(super) struct Gauges {
-    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
     gauges: Vec<IntGauge>,
     counters: Vec<IntCounter>,
 }
 
 impl Totals {
     /// Each session and queued message counts on one node, so that the nodes' values add up.
-    pub(super) fn of(broker: &Broker) -> Self {
-        broker.replica.read(|state| {
-            let is_first = state.live_processes().next() == Some(broker.replica.log.process());
+    pub(super) fn of(sessions: &Sessions) -> Self {
+        sessions.replica().read(|state| {
+            let is_first = state.live_processes().next() == Some(sessions.replica().log.process());
             let mut totals = Self {
                 sessions: 0,
                 queued: if is_first { state.queued_in_groups() as u64 } else { 0 },
@@ -53,7 +54,7 @@ impl Totals {
                 owned: state.retained_by_user().values().map(|topics| topics.len() as u64).sum(),
                 usage: state.usage(),
             };
-            let is_listed = broker.is_listed_here(state);
+            let is_listed = sessions.is_listed_here(state);
             for session in state.sessions().filter(|session| session.is_persistent && is_listed(session)) {
                 totals.sessions += 1;
                 totals.queued += (session.queued() + session.in_flight().len()) as u64;
@@ -64,18 +65,18 @@ impl Totals {
 }
 
 impl Gauges {
-    pub(super) fn new(broker: Arc<Broker>) -> prometheus::Result<Self> {
-        let (name, metrics) = (|name: &str| format!("ciqadamq_session_store_{name}"), &broker.metrics);
+    pub(super) fn new(sessions: Arc<Sessions>, metrics: &Metrics, tracks_retained: bool) -> prometheus::Result<Self> {
+        let name = |name: &str| format!("ciqadamq_session_store_{name}");
         let mut gauges =
             GAUGES.iter().map(|(key, help)| IntGauge::new(name(key), *help)).collect::<Result<Vec<_>, _>>()?;
         let mut counters =
             COUNTERS.iter().map(|(key, help)| IntCounter::new(name(key), *help)).collect::<Result<Vec<_>, _>>()?;
         counters.extend([&metrics.stored, &metrics.refused, &metrics.expired_in_store].map(IntCounter::clone));
-        if broker.tracks_retained() {
+        if tracks_retained {
             gauges.push(IntGauge::new("ciqadamq_retain_owned", "Retained messages of users other than superusers")?);
             counters.push(metrics.retained_cleared.clone());
         }
-        Ok(Self { broker, gauges, counters })
+        Ok(Self { sessions, gauges, counters })
     }
 }
 
@@ -86,7 +87,7 @@ impl Collector for Gauges {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let (Totals { sessions, queued, retained, owned, usage }, log) =
-            (Totals::of(&self.broker), &self.broker.replica.log);
+            (Totals::of(&self.sessions), &self.sessions.replica().log);
         let (status, messages) = (log.status(), usage.messages.saturating_sub(retained));
         let values = [
             sessions,

@@ -84,7 +84,7 @@ impl<V: Clone + Default, const N: usize> Recent<V, N> {
 }
 
 /// Adds one node's record.
-pub(super) fn merge(all: &mut ClientHistory, one: ClientHistory) {
+pub(crate) fn merge(all: &mut ClientHistory, one: ClientHistory) {
     for (reason, count) in one.dropped {
         *all.dropped.entry(reason).or_default() += count;
     }

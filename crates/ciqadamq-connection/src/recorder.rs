@@ -1,26 +1,43 @@
 //! Describes what connections do, for the history and the traces. No description holds a password, payload or property.
 
+mod history;
+mod traces;
+
 use std::borrow::Cow;
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{NodeId, excerpt};
+use ciqadamq_core::{ClientHistory, NodeId, Trace, TraceBatch, excerpt};
 use ciqadamq_protocol::{Event, code};
 use rmqtt::types::{CodecPublish, ConnectInfo, Id, QoS, Reason, TopicFilter};
 
-use super::history::History;
-use super::traces::Traces;
+use self::history::History;
+pub(crate) use self::history::merge;
+use self::traces::Traces;
 
 /// The filters or Reason Codes of one packet that a trace shows.
 const ITEMS_MAX: usize = 8;
 
 pub(crate) struct Recorder {
-    pub(super) history: History,
-    pub(super) traces: Traces,
+    history: History,
+    traces: Traces,
 }
 
 impl Recorder {
     pub(crate) fn new(node: NodeId) -> Self {
         Self { history: History::default(), traces: Traces::new(node) }
+    }
+
+    pub(crate) fn history_of(&self, client_id: &str) -> ClientHistory {
+        self.history.of(client_id)
+    }
+
+    pub(crate) fn dropped_total(&self) -> u64 {
+        self.history.dropped_total()
+    }
+
+    /// Starts or renews a trace, and takes its events.
+    pub(crate) fn poll_trace(&self, trace: &Trace) -> Result<TraceBatch, String> {
+        self.traces.poll(trace)
     }
 
     pub(crate) fn connecting(&self, info: &ConnectInfo) {

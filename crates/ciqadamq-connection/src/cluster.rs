@@ -1,0 +1,55 @@
+//! The ways to the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
+
+use std::sync::Arc;
+
+use ciqadamq_core::Forwarding;
+use ciqadamq_session_state::NodeId;
+use rmqtt::shared::{DefaultShared, Shared};
+use rmqtt::types::{ForwardedRecipients, MsgID};
+use tracing::warn;
+
+use crate::env::Env;
+
+pub(crate) struct Cluster {
+    env: Arc<Env>,
+    forwarding: Option<Arc<dyn Forwarding>>,
+    engine_table: Box<dyn Shared>,
+}
+
+impl Cluster {
+    /// A node without others.
+    pub(crate) fn single(env: Arc<Env>) -> Self {
+        let engine_table = Box::new(DefaultShared::new(Some(env.scx().clone())));
+        Self { env, forwarding: None, engine_table }
+    }
+
+    /// `engine_table` is rmqtt-cluster-raft's session table.
+    pub(crate) fn joined(env: Arc<Env>, forwarding: Arc<dyn Forwarding>, engine_table: Box<dyn Shared>) -> Self {
+        Self { env, forwarding: Some(forwarding), engine_table }
+    }
+
+    /// `None` on a single node.
+    pub(crate) fn forwarding(&self) -> Option<&dyn Forwarding> {
+        self.forwarding.as_deref()
+    }
+
+    /// The other live nodes.
+    pub(crate) fn live_nodes(&self) -> Vec<NodeId> {
+        self.forwarding().map(Forwarding::live_nodes).unwrap_or_default()
+    }
+
+    /// The table that ours has replaced. It holds no sessions, and reaches the storage plugins of all nodes.
+    pub(crate) fn engine_table(&self) -> &dyn Shared {
+        &*self.engine_table
+    }
+
+    /// Tells rmqtt-message-storage on the publisher's node not to replay a message to these clients.
+    pub(crate) async fn mark_forwarded(&self, node: NodeId, msg_id: MsgID, recipients: ForwardedRecipients) {
+        if !recipients.is_empty()
+            && let Err(error) = self.engine_table().message_mark_forwarded(node, msg_id, recipients).await
+            && let Some(suppressed) = self.env.log_budget().spend()
+        {
+            warn!(%error, suppressed, "message storage did not record the recipients of a message");
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! The plugin's life: started, given its cluster and store, restored, serving, drained.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use async_trait::async_trait;
+use ciqadamq_core::{
+    Admission, Forwarding, FrameHandler, Health, OperationError, Principals, RetainedQuota, UserDirectory,
+};
+use ciqadamq_gate::{Gate, GateHandle};
+use ciqadamq_session_log::{ClusterDeps, SessionLog};
+use ciqadamq_session_store::migration::OldStore;
+use parking_lot::Mutex;
+use prometheus::Registry;
+use rmqtt::Result;
+use rmqtt::router::DefaultRouter;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+use crate::adapter::Adapter;
+use crate::adapter::router::AllRoutes;
+use crate::broker::{Broker, BrokerDeps, Restored};
+use crate::calls::{self, Calls};
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::import::{Importer, Rebuilt};
+use crate::maintenance::{LogWatch, Maintenance};
+use crate::owners::ChangedUsers;
+use crate::replica::Replica;
+use crate::reports::Reports;
+use crate::retention::{RetainedBy, Retention};
+use crate::sessions::Sessions;
+use crate::surveys::{self, Surveys};
+use crate::{client, store};
+
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// What the plugin works with.
+pub struct ConnectionDeps {
+    /// The open session log. The plugin starts it.
+    pub log: Arc<SessionLog>,
+    /// `None` on a single node.
+    pub cluster: Option<ClusterDeps>,
+    /// Sessions and Retained Messages follow the changes of its users.
+    pub directory: Option<Arc<dyn UserDirectory>>,
+    /// Gets the state of the store and of an import.
+    pub health: Arc<Health>,
+    /// Filled here, read by the ACL plugin.
+    pub principals: Arc<Principals>,
+}
+
+/// The connections and sessions of this node.
+pub struct Connections {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    calls: Arc<Calls>,
+    surveys: Arc<Surveys>,
+    log_watch: Arc<LogWatch>,
+    rebuilt: Arc<Rebuilt>,
+    /// [`Self::restore`] takes it.
+    setup: Mutex<Option<Setup>>,
+    restored: Restored,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+/// What start-up collects for the [`Broker`]. Nothing else reads it.
+struct Setup {
+    is_clustered: bool,
+    cluster: Option<Arc<Cluster>>,
+    retention: Option<Arc<Retention>>,
+    directory: Option<Arc<dyn UserDirectory>>,
+    changed_users: Arc<ChangedUsers>,
+    health: Arc<Health>,
+}
+
+/// Takes the frames of the other nodes.
+struct Frames(Restored);
+
+impl Connections {
+    /// Takes the session table back from rmqtt-cluster-raft, which has just started, and begins to use the other nodes.
+    ///
+    /// A node of a cluster calls this once, before [`Self::restore`].
+    pub async fn join_cluster(&self, forwarding: Arc<dyn Forwarding>) -> Arc<dyn FrameHandler> {
+        let mut table = self.env.scx().extends.shared_mut().await;
+        match self.setup.lock().as_mut() {
+            Some(setup) => {
+                let engine_table = std::mem::replace(&mut *table, Box::new(self.adapter()));
+                let join = || Arc::new(Cluster::joined(self.env.clone(), forwarding, engine_table));
+                *table = Box::new(self.adapter_for(setup.cluster.get_or_insert_with(join).clone()));
+            }
+            None => error!("this node cannot join a cluster: call join_cluster before restore"),
+        }
+        Arc::new(Frames(self.restored.clone()))
+    }
+
+    /// Registers and starts `ciqadamq-session-store`. Returns the per-user limit for the ACL, if owners are tracked.
+    ///
+    /// Fails after [`Self::restore`].
+    pub async fn register_store(
+        &self,
+        retained_by: RetainedBy,
+        registry: &Registry,
+    ) -> Result<Option<Arc<dyn RetainedQuota>>> {
+        let retention = {
+            let mut setup = self.setup.lock();
+            let setup = setup.as_mut().context("call register_store before restore")?;
+            let build = || Arc::new(Retention::new(retained_by, self.sessions.clone(), setup.directory.clone()));
+            setup.retention.get_or_insert_with(build).clone()
+        };
+        self.log_watch.report_store_plugin();
+        store::register(&self.env, &self.sessions, &retention, registry).await?;
+        Ok(retention.tracks_retained().then_some(retention as _))
+    }
+
+    /// Fires BeforeStartup, imports `old`, ends revoked sessions and starts the timers. Call it once, after the user
+    /// directory has caught up. In a cluster it waits for the other nodes for as long as that takes, and it fails
+    /// without an earlier [`Self::join_cluster`].
+    ///
+    /// `admission` decides who owns a session. With `None`, any accepted login may take any session.
+    pub async fn restore(&self, admission: Option<Arc<dyn Admission>>, old: Option<OldStore>) -> Result<()> {
+        let setup = self.setup.lock().take().context("call restore only once")?;
+        let replica = self.sessions.replica();
+        let importer = Importer::new(self.env.clone(), replica.clone(), setup.health.clone());
+        let broker = self.build(setup, admission).await?;
+        replica.log.joined().await;
+        self.env.scx().extends.hook_mgr().before_startup().await;
+        importer.import(old, &self.rebuilt, broker.parked()).await?;
+        broker.owners().check_all_owners().await;
+        let (sessions, messages) = replica.read(|state| (state.session_count(), state.usage().messages));
+        info!(sessions, messages, "sessions restored");
+        self.restored.set(broker.clone());
+        replica.log.enable_expiry();
+        self.spawn_tasks(&broker);
+        Ok(())
+    }
+
+    /// Serves the clients of the gate's listeners. A client that comes before [`Self::restore`] is done waits up to 30 s.
+    pub fn serve(&self, mut gate: Gate) -> GateHandle {
+        let closed = self.env.metrics().closed_before_connect.clone();
+        gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
+        let restored = self.restored.clone();
+        gate.serve_with(Arc::new(move |accepted| client::spawn(restored.clone(), accepted)))
+    }
+
+    /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.
+    ///
+    /// Returns `false` if some connections are still open after `limit`.
+    pub async fn drain(&self, limit: Duration) -> bool {
+        self.sessions.begin_drain();
+        let all_closed = async {
+            while self.env.scx().connections.count() > 0 {
+                sleep(DRAIN_POLL).await;
+            }
+            // If this fails, the other nodes or the next start detach the connections and publish their Wills.
+            drop(self.sessions.replica().catch_up().await);
+            let Ok(broker) = self.started() else { return };
+            broker.parked().release_parked();
+            if let Some(forwarding) = broker.cluster().forwarding() {
+                forwarding.flush().await;
+            }
+        };
+        let is_drained = timeout(limit, all_closed).await.is_ok();
+        self.tasks.lock().abort_all();
+        is_drained
+    }
+
+    /// Builds the parts that need no other plugin, and starts the log.
+    pub(crate) async fn start(env: Arc<Env>, deps: ConnectionDeps) -> Result<Self> {
+        let ConnectionDeps { log, cluster, directory, health, principals } = deps;
+        let replica = Arc::new(Replica::new(log.clone(), env.metrics().clone(), env.config().fires_offline_message));
+        let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals).await);
+        let restored = Restored::default();
+        let peers = cluster.as_ref().map(|cluster| cluster.peers.clone());
+        let calls = Arc::new(Calls::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));
+        let surveys = Arc::new(Surveys::new(env.clone(), sessions.clone(), peers));
+        let log_watch = Arc::new(LogWatch::new(sessions.clone(), health.clone()));
+        let changed_users = Arc::new(ChangedUsers::default());
+        if let Some(directory) = &directory {
+            directory.observe(changed_users.clone());
+        }
+        if let Some(cluster) = &cluster {
+            cluster.services.offer(calls::SERVICE, calls.clone());
+            cluster.services.offer(surveys::SERVICE, surveys.clone());
+        }
+        let setup =
+            Setup { is_clustered: cluster.is_some(), cluster: None, retention: None, directory, changed_users, health };
+        log.start(replica, cluster).await?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(log_watch.clone().watch_log());
+        Ok(Self {
+            env,
+            sessions,
+            calls,
+            surveys,
+            log_watch,
+            rebuilt: Arc::new(Rebuilt::new()),
+            setup: Mutex::new(Some(setup)),
+            restored,
+            tasks: Mutex::new(tasks),
+        })
+    }
+
+    /// The session table of a node that has not joined a cluster.
+    pub(crate) fn adapter(&self) -> Adapter {
+        self.adapter_for(Arc::new(Cluster::single(self.env.clone())))
+    }
+
+    /// The API opens before the sessions are restored.
+    pub(crate) fn started(&self) -> std::result::Result<&Broker, OperationError> {
+        self.restored.get().map(Arc::as_ref)
+    }
+
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
+    }
+
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    pub(crate) fn surveys(&self) -> &Surveys {
+        &self.surveys
+    }
+
+    fn adapter_for(&self, cluster: Arc<Cluster>) -> Adapter {
+        Adapter::new(
+            self.env.clone(),
+            self.sessions.clone(),
+            self.calls.clone(),
+            self.rebuilt.clone(),
+            self.restored.clone(),
+            cluster,
+        )
+    }
+
+    /// Builds the broker around the router that the plugins have left, and gives them [`AllRoutes`] in its place.
+    async fn build(&self, setup: Setup, admission: Option<Arc<dyn Admission>>) -> Result<Arc<Broker>> {
+        let Setup { is_clustered, cluster, retention, directory, changed_users, .. } = setup;
+        ensure!(cluster.is_some() || !is_clustered, "in a cluster, call join_cluster before restore");
+        let cluster = cluster.unwrap_or_else(|| Arc::new(Cluster::single(self.env.clone())));
+        let retention = retention
+            .unwrap_or_else(|| Arc::new(Retention::new(RetainedBy::Plugin, self.sessions.clone(), directory.clone())));
+        let mut router = self.env.scx().extends.router_mut().await;
+        let broker = Arc::new(Broker::new(BrokerDeps {
+            env: self.env.clone(),
+            sessions: self.sessions.clone(),
+            cluster,
+            retention,
+            router: std::mem::replace(&mut *router, Box::new(DefaultRouter::new(None))).into(),
+            admission,
+            directory,
+            changed_users,
+        }));
+        *router = Box::new(AllRoutes::new(broker.clone(), self.calls.clone()));
+        Ok(broker)
+    }
+
+    fn spawn_tasks(&self, broker: &Broker) {
+        let maintenance = Arc::new(Maintenance::new(
+            self.env.clone(),
+            self.sessions.clone(),
+            broker.dispatcher().clone(),
+            broker.parked().clone(),
+        ));
+        let mut tasks = self.tasks.lock();
+        tasks.spawn(self.sessions.replica().clone().send_deferred());
+        tasks.spawn(Reports::new(self.env.clone(), self.sessions.clone()).fire_reports());
+        tasks.spawn(broker.wills().clone().publish_due_wills());
+        tasks.spawn(broker.wills().clone().deliver_wills());
+        tasks.spawn(broker.owners().clone().follow_users());
+        tasks.spawn(maintenance.clone().beat());
+        tasks.spawn(maintenance.clone().sweep_mailboxes());
+        tasks.spawn(maintenance.update_gauges());
+    }
+}
+
+#[async_trait]
+impl FrameHandler for Frames {
+    async fn handle(&self, frame: &[u8]) {
+        match self.0.wait().await {
+            Ok(broker) => broker.dispatcher().receive(frame).await,
+            Err(_) => warn!("message from another node dropped: the sessions are not restored yet"),
+        }
+    }
+}

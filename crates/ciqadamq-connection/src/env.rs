@@ -1,0 +1,89 @@
+//! What every part works with: rmqtt's context, the settings, and the places that events are reported to.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use ciqadamq_core::{AUDIT, LogBudget, Principal, excerpt};
+use ciqadamq_protocol::Violation;
+use futures::FutureExt as _;
+use rmqtt::context::ServerContext;
+use rmqtt::types::{Id, ListenerId};
+use tracing::warn;
+
+use crate::config::ConnectionConfig;
+use crate::failure::Failure;
+use crate::message::Message;
+use crate::metrics::Metrics;
+use crate::recorder::Recorder;
+
+/// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
+pub(crate) const TCP_LISTENER: ListenerId = 1;
+/// rmqtt's listener id for all other transports.
+pub(crate) const OTHER_LISTENER: ListenerId = 2;
+
+pub(crate) struct Env {
+    scx: ServerContext,
+    config: ConnectionConfig,
+    metrics: Arc<Metrics>,
+    recorder: Recorder,
+    log_budget: LogBudget,
+}
+
+impl Env {
+    pub(crate) fn new(scx: ServerContext, config: ConnectionConfig, metrics: Arc<Metrics>) -> Self {
+        let recorder = Recorder::new(scx.node.id());
+        Self { scx, config, metrics, recorder, log_budget: LogBudget::default() }
+    }
+
+    pub(crate) fn scx(&self) -> &ServerContext {
+        &self.scx
+    }
+
+    pub(crate) fn config(&self) -> &ConnectionConfig {
+        &self.config
+    }
+
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    pub(crate) fn log_budget(&self) -> &LogBudget {
+        &self.log_budget
+    }
+
+    pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {
+        self.config.allow_control_characters || is_superuser || principal.is_some_and(|who| who.subject().superuser)
+    }
+
+    pub(crate) fn report_violation(&self, id: &Id, violation: &Violation) {
+        self.metrics.violations.inc();
+        if let Some(suppressed) = self.log_budget.spend() {
+            warn!(
+                target: AUDIT,
+                event = "protocol_violation",
+                reason = violation.reason,
+                username = id.username_ref(),
+                client_id = &*id.client_id,
+                address = id.remote_addr.map(tracing::field::display),
+                suppressed,
+                "packet refused"
+            );
+        }
+    }
+
+    pub(crate) fn report_unstored(&self, message: &Message, failure: &Failure) {
+        if let Some(suppressed) = self.log_budget.spend() {
+            let (client_id, topic) = (&*message.from.client_id, excerpt(&message.publish.topic));
+            warn!(client_id, topic, reason = %failure, suppressed, "message could not be stored");
+        }
+    }
+}
+
+/// Keeps a hook's panic, which is logged, from ending the calling task.
+pub(crate) async fn guarded<T: Default>(work: impl Future<Output = T>) -> T {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_default()
+}

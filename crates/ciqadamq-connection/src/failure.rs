@@ -1,0 +1,52 @@
+//! The ways in which a change to the session log fails.
+
+use std::time::Duration;
+
+use ciqadamq_core::OperationError;
+use ciqadamq_protocol::code;
+use ciqadamq_session_log::Fault;
+use ciqadamq_session_state::Refusal;
+use thiserror::Error;
+
+/// The longest wait for the log.
+pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);
+
+/// Why a change cannot be acknowledged.
+#[derive(Debug, Clone, Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Disk(#[from] Fault),
+    #[error("the session store could not write the change")]
+    NotDurable,
+    #[error("the session log has no quorum")]
+    NoQuorum,
+    #[error("the session log did not respond in time")]
+    TimedOut,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Failure {
+    pub(crate) fn other(error: impl ToString) -> Self {
+        Self::Other(error.to_string())
+    }
+
+    /// The Reason Code for DISCONNECT.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
+                code::QUOTA_EXCEEDED
+            }
+            Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
+            _ => code::UNSPECIFIED_ERROR,
+        }
+    }
+}
+
+impl From<Failure> for OperationError {
+    fn from(failure: Failure) -> Self {
+        Self::Unavailable(failure.to_string())
+    }
+}

@@ -1,0 +1,146 @@
+//! The sessions as this node knows them: all of them in the replica, and its own connections in the table.
+//!
+//! This part needs no other plugin, so it serves the API while the node starts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ciqadamq_core::Principals;
+use ciqadamq_session_state::{self as state, Command, Owner, Refusal, Request, State};
+use futures::FutureExt as _;
+use rmqtt::context::ServerContext;
+use rmqtt::types::{ConnectInfo, DisconnectInfo};
+use tokio::task::unconstrained;
+use tokio::time::Instant;
+
+use crate::close::Close;
+use crate::content::Contents;
+use crate::env::Env;
+use crate::failure::Failure;
+use crate::replica::{Flush, Replica};
+use crate::session::{EngineSession, Session};
+use crate::table::{LOCK_WAIT, Table};
+use crate::view::View;
+
+pub(crate) struct Sessions {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    table: Table,
+    contents: Contents,
+    principals: Arc<Principals>,
+    /// The context of the objects that stand for offline sessions. It keeps them out of gauges and session storage.
+    scratch: ServerContext,
+    is_draining: AtomicBool,
+}
+
+impl Sessions {
+    pub(crate) async fn new(env: Arc<Env>, replica: Arc<Replica>, principals: Arc<Principals>) -> Self {
+        let scratch = ServerContext::new().node_id(env.scx().node.id()).busy_check_enable(false).build().await;
+        Self {
+            env,
+            replica,
+            table: Table::default(),
+            contents: Contents::default(),
+            principals,
+            scratch,
+            is_draining: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn replica(&self) -> &Arc<Replica> {
+        &self.replica
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        &self.table
+    }
+
+    pub(crate) fn contents(&self) -> &Contents {
+        &self.contents
+    }
+
+    pub(crate) fn principals(&self) -> &Principals {
+        &self.principals
+    }
+
+    /// Asks every connection to close. No login is accepted afterwards.
+    pub(crate) fn begin_drain(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
+        self.table.all().iter().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::SeqCst)
+    }
+
+    /// Ends a session, wherever it is connected, if its owner meets `condition`. Returns whether it did.
+    pub(crate) async fn end(
+        &self,
+        client_id: &str,
+        publish_will: bool,
+        condition: impl Fn(&Owner) -> bool,
+    ) -> Result<bool, Failure> {
+        let deadline = Instant::now() + LOCK_WAIT;
+        while Instant::now() < deadline {
+            let found = self
+                .replica
+                .read(|state| state.session(client_id).map(|session| (session.handle(), session.owner.clone())));
+            let Some((handle, _)) = found.filter(|(_, owner)| condition(owner)) else { return Ok(false) };
+            let request = Request::End { publish_will };
+            match self.replica.propose(Command::Session(handle, request), Flush::Now).await?.done().await {
+                Err(Failure::Refused(Refusal::Stale | Refusal::Unknown)) => {}
+                outcome => return self.replica.reach_everywhere(outcome?.index).await.map(|()| true),
+            }
+        }
+        Err(Failure::TimedOut)
+    }
+
+    /// A connected session's waiting and unacknowledged messages.
+    pub(crate) fn counts(&self, session: &Session) -> (usize, usize) {
+        let logged = self.replica.read(|state| {
+            state.session_by_id(session.handle.session).map(|session| (session.queued(), session.in_flight().len()))
+        });
+        session.mailbox.counts(logged.unwrap_or_default())
+    }
+
+    /// Tells the sessions that this node lists and counts: its own, and on the first live node those of down nodes.
+    pub(crate) fn is_listed_here(&self, state: &State) -> impl Fn(&state::Session) -> bool + use<> {
+        let (me, live) =
+            (self.env.scx().node.id(), state.live_processes().map(|process| process.node).collect::<Vec<_>>());
+        move |session| session.node == me || live.first() == Some(&me) && !live.contains(&session.node)
+    }
+
+    /// rmqtt's object for a session that has no connection on this node.
+    pub(crate) fn engine_of(&self, view: &View) -> Option<EngineSession> {
+        let (mut info, listener) = (view.info(), &self.env.config().listener);
+        if let ConnectInfo::V5(_, connect) = &mut info {
+            connect.session_expiry_interval_secs = view.expiry_secs;
+        }
+        let (id, info) = (info.id().clone(), Arc::new(info));
+        let building = async {
+            let fitter = self.env.scx().extends.fitter_mgr().await.create(info.clone(), id.clone(), listener.clone());
+            let disconnect = (!view.is_online).then(|| DisconnectInfo::new(view.since));
+            EngineSession::new(
+                id.clone(),
+                self.scratch.clone(),
+                usize::MAX,
+                listener.clone(),
+                fitter,
+                None,
+                listener.max_inflight,
+                view.created_at,
+                info,
+                false,
+                false,
+                view.is_online,
+                id.create_time,
+                view.subscription_map(),
+                disconnect,
+                None,
+            )
+            .await
+        };
+        // It awaits only locks that nobody writes after start-up.
+        unconstrained(building).now_or_never()?.ok()
+    }
+}
