@@ -1,15 +1,12 @@
 //! The plugin fires rmqtt's hooks in the order in which rmqtt's own connection loop fires them.
 #![allow(clippy::unwrap_used)]
 
+mod support;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_connection::{ConnectionConfig, ConnectionDeps};
-use ciqadamq_gate::{Gate, GateConfig, GateListener, ProxyProtocol, Transport};
-use ciqadamq_session_log::{Durability, LogConfig, SessionLog};
-use ciqadamq_session_state::Limits;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Client, Connect, Link, Version, eventually, free_addresses};
 use parking_lot::Mutex;
@@ -104,37 +101,9 @@ fn with_rmqtt(runtime: &Runtime, addr: SocketAddr, version: Version) -> Vec<Type
 fn with_the_plugin(runtime: &Runtime, addr: SocketAddr, version: Version) -> Vec<Type> {
     let (recorder, registry) = (Recorder::default(), Registry::new());
     let _gate = runtime.block_on(async {
-        let config = ConnectionConfig {
-            listener: Arc::new(Builder::new()),
-            queue_bytes_max: 1 << 20,
-            connections_max: 0,
-            sessions_per_user: 0,
-            stall_timeout: Duration::ZERO,
-            allow_control_characters: false,
-            one_copy_per_session: false,
-            reuse_offline_client_ids: false,
-            fires_offline_message: true,
-        };
-        let limits =
-            Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
-        let log = SessionLog::open(
-            LogConfig { durability: Durability::Memory, ..LogConfig::new(0, "unused".into(), limits) },
-            Arc::default(),
-        )
-        .unwrap();
-        let deps =
-            ConnectionDeps { log, cluster: None, directory: None, health: Arc::default(), principals: Arc::default() };
-        let connections =
-            ciqadamq_connection::register(&recorder.context().await, config, deps, &registry).await.unwrap();
+        let connections = support::register(&recorder.context().await, &registry).await;
         connections.restore(None, None).await.unwrap();
-        let listener = GateListener {
-            name: "tcp",
-            addr,
-            transport: Transport::Tcp,
-            proxy_protocol: ProxyProtocol::Off,
-            tls: None,
-        };
-        (connections.serve(Gate::bind(GateConfig::new(vec![listener]), &registry).unwrap()), connections)
+        (connections.serve(support::gate(addr, &registry)), connections)
     });
     recorder.story(addr, version)
 }
