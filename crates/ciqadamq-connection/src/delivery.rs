@@ -15,7 +15,7 @@ use crate::config::ConnectionConfig;
 use crate::env::Env;
 use crate::failure::Failure;
 use crate::mailbox::Mailbox;
-use crate::message::{Delivery, Message, seconds};
+use crate::message::{Delivery, DropCause, Message, seconds};
 use crate::queue::{BATCH, Mark};
 use crate::remote::{Header, Remote, decode_frame};
 use crate::replica::{Commit, Flush, Replica};
@@ -174,7 +174,7 @@ impl Dispatcher {
                 (self.backlog.push(&mut state.queue, Delivery { follows, ..delivery }), Reason::MessageQueueFull)
             });
             if !dropped.is_empty() {
-                Box::pin(self.discard(&mailbox, dropped, reason)).await;
+                Box::pin(self.discard(&mailbox, dropped, DropCause::Other(reason))).await;
             }
         }
     }
@@ -182,19 +182,19 @@ impl Dispatcher {
     /// Queues deliveries ahead of all that arrived since `mark`. A full queue drops them.
     pub(crate) async fn insert(&self, mailbox: &Mailbox, mark: &mut Mark, deliveries: Vec<Delivery>) {
         let refused = mailbox.with(|state| self.backlog.insert(&mut state.queue, mark, deliveries));
-        self.discard(mailbox, refused, Reason::MessageQueueFull).await;
+        self.discard(mailbox, refused, DropCause::Other(Reason::MessageQueueFull)).await;
     }
 
     /// Tells the hooks about deliveries that have left a connection's queue unsent.
-    pub(crate) async fn discard(&self, mailbox: &Mailbox, deliveries: Vec<Delivery>, reason: Reason) {
-        self.env.recorder().dropped(&mailbox.id, &reason, deliveries.len());
+    pub(crate) async fn discard(&self, mailbox: &Mailbox, deliveries: Vec<Delivery>, cause: DropCause) {
+        self.env.recorder().dropped(&mailbox.id, &cause, deliveries.len());
         for (count, delivery) in (1..).zip(deliveries) {
             let (from, publish) = delivery.to_publish(None);
             self.env
                 .scx()
                 .extends
                 .hook_mgr()
-                .message_dropped(Some(mailbox.id.clone()), from, publish, reason.clone())
+                .message_dropped(Some(mailbox.id.clone()), from, publish, cause.reason())
                 .await;
             if count % BATCH == 0 {
                 yield_now().await;

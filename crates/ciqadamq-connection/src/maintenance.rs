@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::close::Close;
 use crate::delivery::Dispatcher;
 use crate::env::{Env, guarded};
+use crate::message::DropCause;
 use crate::mirror;
 use crate::parked::Parked;
 use crate::replica::Flush;
@@ -120,7 +121,12 @@ impl Maintenance {
                     // What held its messages up may have expired, here or in the log.
                     session.mailbox.signal();
                 }
-                guarded(self.dispatcher.discard(&session.mailbox, expired, Reason::MessageExpiration)).await;
+                guarded(self.dispatcher.discard(
+                    &session.mailbox,
+                    expired,
+                    DropCause::Other(Reason::MessageExpiration),
+                ))
+                .await;
                 tokio::task::consume_budget().await;
             }
         }

@@ -5,14 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ciqadamq_core::{USER_PROPERTIES_MAX, topic_name_fault};
+use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_state::Millis;
-use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
+use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason};
 use rmqtt::utils::timestamp_millis;
 
-/// The reason for dropping a message that its recipient cannot take.
-pub(crate) const TOO_LARGE: &str = "over the client's Maximum Packet Size";
 /// Approximate memory of a queued message, apart from its content.
 const MESSAGE_OVERHEAD: usize = 384;
 /// The same for a User Property.
@@ -132,6 +130,35 @@ impl Delivery {
         }
         (from, publish)
     }
+}
+
+/// Why a delivery is dropped. rmqtt's `Reason` has only a text for a message that is too large.
+#[derive(Clone)]
+pub(crate) enum DropCause {
+    /// It is over its recipient's Maximum Packet Size.
+    TooLarge,
+    Other(Reason),
+}
+
+impl DropCause {
+    /// The reason that hooks get.
+    pub(crate) fn reason(&self) -> Reason {
+        match self {
+            Self::TooLarge => Reason::from_static("over the client's Maximum Packet Size"),
+            Self::Other(reason) => reason.clone(),
+        }
+    }
+}
+
+/// Whether a message holds what makes a PUBLISH a Malformed Packet. Hooks may have rewritten it since it was decoded.
+pub(crate) fn is_malformed(publish: &Publish) -> bool {
+    if topic_name_fault(&publish.topic) == Some(TopicNameFault::Nul) {
+        return true;
+    }
+    let Some(properties) = &publish.properties else { return false };
+    let pairs = properties.user_properties.iter().flat_map(|(name, value)| [&**name, &**value]);
+    let texts = pairs.chain(properties.content_type.as_deref());
+    !properties.subscription_ids.is_empty() || has_malformed_properties(texts, properties.response_topic.as_deref())
 }
 
 /// Checks a client's message or Will for what no ACL may allow.

@@ -10,9 +10,11 @@ use ciqadamq_core::{ClientHistory, NodeId, Trace, TraceBatch, excerpt};
 use ciqadamq_protocol::{Event, code};
 use rmqtt::types::{CodecPublish, ConnectInfo, Id, QoS, Reason, TopicFilter};
 
-use self::history::History;
 pub(crate) use self::history::merge;
+use self::history::{Action, History};
+pub(crate) use self::traces::TooManyTraces;
 use self::traces::Traces;
+use crate::message::DropCause;
 
 /// The filters or Reason Codes of one packet that a trace shows.
 const ITEMS_MAX: usize = 8;
@@ -36,7 +38,7 @@ impl Recorder {
     }
 
     /// Starts or renews a trace, and takes its events.
-    pub(crate) fn poll_trace(&self, trace: &Trace) -> Result<TraceBatch, String> {
+    pub(crate) fn poll_trace(&self, trace: &Trace) -> Result<TraceBatch, TooManyTraces> {
         self.traces.poll(trace)
     }
 
@@ -50,7 +52,7 @@ impl Recorder {
     }
 
     pub(crate) fn refused_login(&self, id: &Id, code: u8) {
-        self.denied(id, "connect", id.username_ref(), &code_text(code));
+        self.denied(id, Action::Connect, id.username_ref(), &code_text(code));
     }
 
     #[inline]
@@ -82,7 +84,7 @@ impl Recorder {
 
     pub(crate) fn subscribed(&self, id: &Id, filter: &str, code: u8) {
         if code::is_failure(code) {
-            self.denied(id, "subscribe", filter, &code_text(code));
+            self.denied(id, Action::Subscribe, filter, &code_text(code));
         } else {
             self.allowed(id, "subscribe", filter);
         }
@@ -93,19 +95,20 @@ impl Recorder {
         self.traces.record(id, "allowed", || format!("{action} {:?}", excerpt(subject)));
     }
 
-    pub(crate) fn refused_publish(&self, id: &Id, topic: &str, code: u8, reason: &str) {
-        let reason = if reason == "NotAuthorized" { code_text(code) } else { reason.into() };
-        self.denied(id, "publish", topic, &reason);
+    /// Without a `reason`, the Reason Code is described.
+    pub(crate) fn refused_publish(&self, id: &Id, topic: &str, code: u8, reason: Option<&str>) {
+        let reason = reason.map_or_else(|| code_text(code), Into::into);
+        self.denied(id, Action::Publish, topic, &reason);
     }
 
-    pub(crate) fn dropped(&self, id: &Id, reason: &Reason, count: usize) {
-        let reason = match reason {
+    pub(crate) fn dropped(&self, id: &Id, cause: &DropCause, count: usize) {
+        let reason = match cause {
             _ if count == 0 => return,
-            Reason::MessageQueueFull => "queue_full",
-            Reason::MessageExpiration => "expired",
-            Reason::SessionExpiration => "session_expired",
-            Reason::Error(text) if *text == crate::message::TOO_LARGE => "too_large",
-            _ => "session_ended",
+            DropCause::Other(Reason::MessageQueueFull) => "queue_full",
+            DropCause::Other(Reason::MessageExpiration) => "expired",
+            DropCause::Other(Reason::SessionExpiration) => "session_expired",
+            DropCause::TooLarge => "too_large",
+            DropCause::Other(_) => "session_ended",
         };
         self.history.add_drops(&id.client_id, reason, count as u64);
         self.traces.record(id, "dropped", || format!("{reason} count={count}"));
@@ -129,9 +132,9 @@ impl Recorder {
         self.history.set_disconnect(&id.client_id, text);
     }
 
-    fn denied(&self, id: &Id, action: &str, subject: &str, reason: &str) {
+    fn denied(&self, id: &Id, action: Action, subject: &str, reason: &str) {
         self.history.add_denial(&id.client_id, action, subject, reason);
-        self.traces.record(id, "denied", || format!("{action} {:?}: {}", excerpt(subject), excerpt(reason)));
+        self.traces.record(id, "denied", || format!("{} {:?}: {}", action.name(), excerpt(subject), excerpt(reason)));
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::task::yield_now;
 use tracing::info;
 
 use crate::env::{Env, guarded};
+use crate::message::DropCause;
 use crate::notices::{Report, end_reason};
 use crate::queue::BATCH;
 use crate::sessions::Sessions;
@@ -49,10 +50,15 @@ impl Reports {
             }
             Report::Dropped(view, stored, reason) => {
                 let (from, publish) = self.sessions.contents().for_hooks(stored).await;
-                let to = view.as_ref().map(|view| view.id()).inspect(|id| self.env.recorder().dropped(id, reason, 1));
+                let to = view
+                    .as_ref()
+                    .map(|view| view.id())
+                    .inspect(|id| self.env.recorder().dropped(id, &DropCause::Other(reason.clone()), 1));
                 hooks.message_dropped(to, from, publish, reason.clone()).await;
             }
-            Report::Expired(view, count) => self.env.recorder().dropped(&view.id(), &Reason::MessageExpiration, *count),
+            Report::Expired(view, count) => {
+                self.env.recorder().dropped(&view.id(), &DropCause::Other(Reason::MessageExpiration), *count)
+            }
             Report::Ended(view, reason) => {
                 if *reason == EndReason::Evicted
                     && let Some(suppressed) = self.env.log_budget().spend()

@@ -94,9 +94,13 @@ impl InternalService for Surveys {
         let call = postcard::from_bytes(&body).map_err(|error| ServiceError::BadRequest(error.to_string()))?;
         let response = match call {
             Call::Diagnose(client_id) => postcard::to_stdvec(&self.findings(&client_id).await),
-            Call::Trace(trace) => {
-                postcard::to_stdvec(&self.env.recorder().poll_trace(&trace).map_err(ServiceError::Unavailable)?)
-            }
+            Call::Trace(trace) => postcard::to_stdvec(
+                &self
+                    .env
+                    .recorder()
+                    .poll_trace(&trace)
+                    .map_err(|error| ServiceError::Unavailable(error.to_string()))?,
+            ),
             Call::Statistics => postcard::to_stdvec(&self.statistics()),
         };
         response.map_err(|error| ServiceError::Unavailable(error.to_string()))

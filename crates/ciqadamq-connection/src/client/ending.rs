@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 use super::Client;
 use crate::close::Close;
 use crate::env::guarded;
-use crate::message::seconds;
+use crate::message::{DropCause, seconds};
 
 impl Client {
     /// The session is free before this waits for the socket.
@@ -59,7 +59,7 @@ impl Client {
         let mailbox = &self.session.mailbox;
         self.broker
             .dispatcher()
-            .discard(mailbox, mailbox.with(|state| state.queue.drain()), close.reason.clone())
+            .discard(mailbox, mailbox.with(|state| state.queue.drain()), DropCause::Other(close.reason.clone()))
             .await;
         if expiry_secs == 0 && !mailbox.is_superseded() {
             self.hooks.session_terminated(close.reason.clone()).await;

@@ -13,7 +13,7 @@ use tracing::error;
 use super::{Client, Flow};
 use crate::content::Stored;
 use crate::mailbox::State;
-use crate::message::TOO_LARGE;
+use crate::message::DropCause;
 use crate::queue::{InFlight, Outbound, Queue, Window};
 
 /// Queued bytes that are encoded for one write.
@@ -70,7 +70,7 @@ impl Client {
                     self.logged.in_flight.insert(id, InFlight { delivery: next.delivery, is_received: false });
                 }
                 (Ok(()), _) => {}
-                (Err(reason), _) => Box::pin(self.skip(next, *reason)).await,
+                (Err(cause), _) => Box::pin(self.skip(next, *cause)).await,
             }
         }
         if has_logged {
@@ -229,7 +229,7 @@ impl Client {
     }
 
     /// Drops a message instead of sending it.
-    async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, reason: Reason) {
+    async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, cause: DropCause) {
         let Self { broker, session, logged, .. } = self;
         match packet_id {
             Some(id) if is_logged(id) => drop(
@@ -241,11 +241,11 @@ impl Client {
             None => {}
         }
         logged.is_due |= logged.next.is_some();
-        broker.dispatcher().discard(&session.mailbox, vec![delivery], reason).await;
+        broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
     }
 
     /// Encodes one PUBLISH, or says why the message is dropped.
-    async fn send(&mut self, next: &Outbound, now: i64) -> Result<(), Box<Reason>> {
+    async fn send(&mut self, next: &Outbound, now: i64) -> Result<(), Box<DropCause>> {
         let &Outbound { ref delivery, packet_id, dup } = next;
         let (from, mut publish) = delivery.to_publish(packet_id);
         publish.dup = dup;
@@ -253,7 +253,7 @@ impl Client {
         // A QoS 2 exchange that has begun is completed (MQTT-4.3.3-7).
         let has_begun = dup && delivery.qos == QoS::ExactlyOnce;
         if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
-            return Err(Reason::MessageExpiration.into());
+            return Err(DropCause::Other(Reason::MessageExpiration).into());
         }
         let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
         let expiry = match delivery.message.expiry_interval() {
@@ -268,7 +268,7 @@ impl Client {
         if self.socket.mqtt.publish(outgoing).is_err() {
             // Discarded as if it had been sent (MQTT-3.1.2-25).
             self.broker.metrics().too_large.inc();
-            return Err(Reason::from_static(TOO_LARGE).into());
+            return Err(DropCause::TooLarge.into());
         }
         self.broker.recorder().sent_publish(&self.engine.id, &publish);
         self.broker.metrics().sent.inc();

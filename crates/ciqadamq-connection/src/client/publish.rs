@@ -4,7 +4,6 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ciqadamq_codec::fingerprint;
-use ciqadamq_core::MALFORMED;
 use ciqadamq_protocol::{Violation, code};
 use ciqadamq_session_log::{Availability, Fault};
 use ciqadamq_session_state::{Audience, CloseReason, Command, Inbound, Request, Retain};
@@ -18,7 +17,7 @@ use super::{Client, Flow, THROTTLE_MAX};
 use crate::close::Close;
 use crate::delivery::encode;
 use crate::failure::Failure;
-use crate::message::{Message, validate};
+use crate::message::{Message, is_malformed, validate};
 use crate::notices::BEHIND;
 use crate::replica::{Commit, Flush};
 use crate::routing::{Logging, Plan};
@@ -26,9 +25,21 @@ use crate::routing::{Logging, Plan};
 /// Why a message is refused.
 struct Refused {
     code: u8,
-    reason: String,
+    /// `None` if a hook gave only a Reason Code.
+    reason: Option<String>,
     /// Close the connection instead of acknowledging with `code`.
     disconnect: bool,
+}
+
+impl Refused {
+    fn by_hook(verdict: &PublishResult, publish: &Publish) -> Self {
+        let reason = verdict.reason_string.as_deref();
+        // A hook can return only the Reason Codes of PUBACK, which has none for a Malformed Packet.
+        let is_unspecified = verdict.reason_code == PublishAckReason::UnspecifiedError;
+        let is_malformed = is_unspecified && is_malformed(publish) || asks_for_malformed(reason);
+        let code = if is_malformed { code::MALFORMED_PACKET } else { verdict.reason_code.into() };
+        Self { code, reason: reason.map(Into::into), disconnect: verdict.disconnect }
+    }
 }
 
 impl Client {
@@ -83,7 +94,7 @@ impl Client {
         self.refuse(
             message,
             ack,
-            Refused { code: failure.code(), reason: "message cannot be stored".into(), disconnect },
+            Refused { code: failure.code(), reason: Some("message cannot be stored".into()), disconnect },
         )
         .await
     }
@@ -92,16 +103,13 @@ impl Client {
         let verdict = self.hooks.message_publish_check_acl(publish).await.pub_res();
         if !verdict.is_success() {
             self.broker.scx().metrics.client_publish_auth_error_inc();
-            let reason =
-                verdict.reason_string.map_or_else(|| format!("{:?}", verdict.reason_code), |text| text.to_string());
-            let code = if reason == MALFORMED { code::MALFORMED_PACKET } else { verdict.reason_code.into() };
-            return Err(Refused { code, reason, disconnect: verdict.disconnect });
+            return Err(Refused::by_hook(&verdict, publish));
         }
         self.broker.recorder().allowed(&self.engine.id, "publish", &publish.topic);
         let is_trusted = self.broker.env().allows_control_characters(self.is_superuser, self.principal.as_deref());
         let refuse = |violation: Violation, disconnect: bool| {
             self.broker.env().report_violation(&self.engine.id, &violation);
-            Refused { code: violation.code, reason: violation.reason.into(), disconnect }
+            Refused { code: violation.code, reason: Some(violation.reason.into()), disconnect }
         };
         // A client resends its message first after each reconnect. Closing again would lock it out.
         validate(publish, is_trusted).map_err(|violation| refuse(violation, !publish.dup))?;
@@ -210,10 +218,17 @@ impl Client {
 
     async fn refuse(&self, message: &Message, ack: Option<Ack>, refused: Refused) -> Flow<Response> {
         let Refused { code, reason, disconnect } = refused;
-        self.broker.recorder().refused_publish(&self.engine.id, &message.publish.topic, code, &reason);
         // Not every Reason Code of DISCONNECT is allowed in an acknowledgement.
         let ack_code = PublishAckReason::try_from(code).unwrap_or(PublishAckReason::UnspecifiedError);
-        let reason = Reason::PublishResult(PublishResult::reason_code(ack_code, Some(reason.into()), disconnect));
+        let is_explained = reason.is_some() || code != code::NOT_AUTHORIZED;
+        let text = reason.unwrap_or_else(|| format!("{ack_code:?}"));
+        self.broker.recorder().refused_publish(
+            &self.engine.id,
+            &message.publish.topic,
+            code,
+            is_explained.then_some(&text),
+        );
+        let reason = Reason::PublishResult(PublishResult::reason_code(ack_code, Some(text.into()), disconnect));
         let scx = self.broker.scx();
         scx.metrics.client_publish_error_inc();
         scx.extends
@@ -224,5 +239,32 @@ impl Client {
             return Err(Close::new(code, reason));
         }
         Ok(ack.map_or(Response::None, |ack| Response::Acknowledge(Ack { code: ack_code.into(), ..ack })))
+    }
+}
+
+/// Released versions let another plugin ask for Malformed Packet with a Reason String.
+fn asks_for_malformed(reason: Option<&str>) -> bool {
+    cfg!(feature = "compat") && reason == Some(ciqadamq_core::MALFORMED)
+}
+
+#[cfg(test)]
+mod tests {
+    use rmqtt::codec::v5::PublishProperties;
+
+    use super::*;
+
+    fn code_of(reason_code: PublishAckReason, response_topic: &str) -> u8 {
+        let mut publish = Message::placeholder().publish.clone();
+        publish.topic = "a".into();
+        publish.properties =
+            Some(PublishProperties { response_topic: Some(response_topic.into()), ..Default::default() });
+        Refused::by_hook(&PublishResult::reason_code(reason_code, None, true), &publish).code
+    }
+
+    #[test]
+    fn only_an_unspecified_refusal_of_a_malformed_message_becomes_malformed_packet() {
+        assert_eq!(code_of(PublishAckReason::UnspecifiedError, "a/#"), code::MALFORMED_PACKET);
+        assert_eq!(code_of(PublishAckReason::UnspecifiedError, "a/b"), code::UNSPECIFIED_ERROR);
+        assert_eq!(code_of(PublishAckReason::NotAuthorized, "a/#"), code::NOT_AUTHORIZED);
     }
 }

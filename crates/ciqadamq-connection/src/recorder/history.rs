@@ -13,6 +13,24 @@ use rmqtt::utils::timestamp_millis;
 /// Different denials for one client.
 const DENIALS_MAX: usize = 10;
 
+/// What a client was denied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Connect,
+    Subscribe,
+    Publish,
+}
+
+impl Action {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Connect => "connect",
+            Self::Subscribe => "subscribe",
+            Self::Publish => "publish",
+        }
+    }
+}
+
 /// Each kind has its own table, so that a flood of failed logins displaces nothing else.
 #[derive(Default)]
 pub(super) struct History {
@@ -40,10 +58,10 @@ impl History {
         });
     }
 
-    pub(super) fn add_denial(&self, client_id: &str, action: &str, subject: &str, reason: &str) {
+    pub(super) fn add_denial(&self, client_id: &str, action: Action, subject: &str, reason: &str) {
         let (subject, reason) = (excerpt(subject).into(), excerpt(reason).into());
-        let denial = Denial { at: timestamp_millis(), action: action.into(), subject, reason, count: 1 };
-        let table = if action == "connect" { &self.refused_logins } else { &self.denials };
+        let denial = Denial { at: timestamp_millis(), action: action.name().into(), subject, reason, count: 1 };
+        let table = if action == Action::Connect { &self.refused_logins } else { &self.denials };
         table.update(client_id, |all| insert(all, denial));
     }
 
@@ -120,10 +138,10 @@ mod tests {
     #[test]
     fn repeats_and_failed_logins_displace_no_denial() {
         let history = History::default();
-        history.add_denial("phone", "subscribe", "a", "no");
+        history.add_denial("phone", Action::Subscribe, "a", "no");
         for n in 0..4000 {
-            history.add_denial("phone", "publish", "b", "no");
-            history.add_denial(&n.to_string(), "connect", "guest", "no");
+            history.add_denial("phone", Action::Publish, "b", "no");
+            history.add_denial(&n.to_string(), Action::Connect, "guest", "no");
         }
         let counts: Vec<_> = history.of("phone").denials.iter().map(|denial| denial.count).collect();
         assert_eq!(counts, [4000, 1]);

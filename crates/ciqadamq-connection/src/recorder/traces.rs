@@ -7,12 +7,17 @@ use ciqadamq_core::{NodeId, Trace, TraceBatch, TraceEvent, excerpt};
 use parking_lot::{Mutex, RwLock};
 use rmqtt::types::Id;
 use rmqtt::utils::timestamp_millis;
+use thiserror::Error;
 
 const TRACES_MAX: usize = 16;
 /// Events of one trace between two polls. Further ones are only counted.
 const EVENTS_MAX: usize = 1000;
 /// A trace ends this long after its last poll, so it cannot outlive the node that asked for it.
 const LEASE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Error)]
+#[error("{TRACES_MAX} traces are running; stop one and try again")]
+pub(crate) struct TooManyTraces;
 
 pub(super) struct Traces {
     node: NodeId,
@@ -32,7 +37,7 @@ impl Traces {
     }
 
     /// Starts or renews a trace, and takes its events.
-    pub(super) fn poll(&self, trace: &Trace) -> Result<TraceBatch, String> {
+    pub(super) fn poll(&self, trace: &Trace) -> Result<TraceBatch, TooManyTraces> {
         self.expire(Instant::now());
         let (mut running, until) = (self.running.write(), Instant::now() + LEASE);
         if let Some(known) = running.iter_mut().find(|known| known.trace.id == trace.id) {
@@ -40,7 +45,7 @@ impl Traces {
             return Ok(std::mem::take(known.batch.get_mut()));
         }
         if running.len() >= TRACES_MAX {
-            return Err(format!("{TRACES_MAX} traces are running; stop one and try again"));
+            return Err(TooManyTraces);
         }
         running.push(Running { trace: trace.clone(), until, batch: Mutex::default() });
         self.is_active.store(true, Ordering::Relaxed);
@@ -94,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn traces_are_limited_in_number_size_and_time() -> Result<(), String> {
+    fn traces_are_limited_in_number_size_and_time() -> Result<(), TooManyTraces> {
         let (traces, phone) = (Traces::new(1), Id::from(1, "phone".into()));
         let trace = |id: usize| Trace { id: id as u64, client_id: Some("phone".into()), username: None };
         (0..TRACES_MAX).try_for_each(|id| traces.poll(&trace(id)).map(drop))?;
