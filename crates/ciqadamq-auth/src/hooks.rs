@@ -8,22 +8,31 @@ use rmqtt::codec::types::MQTT_LEVEL_5;
 use rmqtt::codec::{v3, v5};
 use rmqtt::context::ServerContext;
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
-use rmqtt::types::{AuthResult, ConnectAckReason, ConnectInfo, LastWill};
+use rmqtt::types::{AuthResult, ConnectAckReason, ConnectInfo, Id, LastWill};
 use tokio::sync::Notify;
 
 use crate::admission::Authenticator;
 use crate::login::{ExternalVerdict, Login, WillOf};
-use crate::stock::Auth;
 
 /// Before `rmqtt-auth-http` (100) and `rmqtt-auth-jwt` (50): a user of ours is judged by nobody else.
 pub const PRIORITY: Priority = 200;
+
+/// The part of the plugin that only a stock rmqtt server needs.
+#[async_trait]
+pub(crate) trait StockSessions: Send + Sync {
+    /// Adds the hooks that follow rmqtt's sessions.
+    async fn add_hooks(self: Arc<Self>, register: &dyn Register);
+
+    /// Completes the authentication hook.
+    async fn authenticated(&self, id: &Id, result: AuthResult) -> AuthResult;
+}
 
 /// Adds the hooks of a login. `None` accepts everybody as a superuser.
 pub(crate) async fn add_admission(
     register: &dyn Register,
     scx: ServerContext,
     authenticator: Option<Arc<Authenticator>>,
-    stock: Option<Arc<Auth>>,
+    stock: Option<Arc<dyn StockSessions>>,
 ) {
     if let Some(authenticator) = authenticator.clone() {
         register.add_priority(Type::ClientConnected, PRIORITY, Box::new(Connected(authenticator))).await;
@@ -53,7 +62,7 @@ tokio::task_local! {
 struct Authenticate {
     scx: ServerContext,
     authenticator: Option<Arc<Authenticator>>,
-    stock: Option<Arc<Auth>>,
+    stock: Option<Arc<dyn StockSessions>>,
 }
 
 #[async_trait]
@@ -67,7 +76,7 @@ impl Handler for Authenticate {
             None => AuthResult::Allow(true, None),
         };
         if let Some(auth) = &self.stock {
-            result = auth.admit(connect.id(), result).await;
+            result = auth.authenticated(connect.id(), result).await;
         }
         (false, Some(HookResult::AuthResult(result)))
     }

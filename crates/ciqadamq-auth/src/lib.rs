@@ -18,6 +18,7 @@ mod metrics;
 mod phc;
 mod pool;
 mod rejected;
+#[cfg(feature = "compat")]
 mod stock;
 mod verifiers;
 
@@ -29,4 +30,5 @@ pub use login::Refusal;
 pub use login::rabbitmq::HttpLogins;
 pub use phc::HashParams;
 pub use pool::HashPool;
+#[cfg(feature = "compat")]
 pub use stock::{Auth, AuthDeps, EnginePeer, MaySubscribe, Sessions, register, register_disabled};

@@ -2,6 +2,8 @@
 
 mod external;
 pub(crate) mod rabbitmq;
+#[cfg(feature = "compat")]
+mod restore;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
     AUDIT, AccessRules, Command, DirectoryError, HashError, LogBudget, PASSWORD_BYTES_MAX, PasswordHash,
-    PasswordHashing, Principal, Principals, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User, UserDirectory,
-    UserId, Username, excerpt,
+    PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User, UserDirectory, Username,
+    excerpt,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -446,35 +448,6 @@ impl Judge {
     /// The userid behind a user name. Any other name gets a prefix that no userid can have.
     pub fn person(&self, username: &str) -> String {
         self.user(username).ok().flatten().map_or_else(|| format!("/{username}"), |user| user.userid.to_string())
-    }
-
-    /// Rebuilds the principal of a stored session and adds it to `principals`. `None` if the login is revoked.
-    pub fn restore(
-        &self,
-        principals: &Principals,
-        client_id: &str,
-        tag: u64,
-        username: &str,
-        userid: &str,
-        login: Revision,
-    ) -> Result<Option<Arc<Principal>>, DirectoryError> {
-        let principal = if login.is_external() {
-            let Ok(userid) = UserId::new(userid) else { return Ok(None) };
-            external::principal(username, userid, client_id, tag, login)
-        } else {
-            let user = self.user(username)?.filter(|user| user.userid.as_str() == userid && user.admits(login));
-            let Some(user) = user else { return Ok(None) };
-            Principal::new(username, user.userid.clone(), client_id, tag, login, user.superuser, user.admin)
-                .with_permissions_of(&user)
-        };
-        let principal = Arc::new(principal);
-        // Insert first, then confirm: a concurrent change of the user either finds the principal or is seen here.
-        principals.insert(principal.clone());
-        let is_valid = self.confirm(&principal);
-        if !matches!(is_valid, Ok(true)) {
-            principals.remove(client_id, tag);
-        }
-        Ok(is_valid?.then_some(principal))
     }
 
     /// Writes what is only in memory to disk.

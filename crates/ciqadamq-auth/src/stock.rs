@@ -19,7 +19,6 @@ use tracing::warn;
 use crate::admission::plugin;
 use crate::{AdmissionDeps, AuthConfig, Authenticator, HashPool};
 
-pub(crate) use hooks::add_hooks;
 pub use sessions::{EnginePeer, Sessions};
 
 /// Whether a subject may have a subscription.

@@ -109,6 +109,7 @@ impl Cluster {
     }
 
     /// Reports that this node serves clients, on a stock rmqtt server where `rmqtt-cluster-raft` forwards by itself.
+    #[cfg(feature = "compat")]
     #[deprecated(note = "use `take_routing` and `start_forwarding`, which keep messages in order")]
     pub async fn serve(self: &Arc<Self>) {
         self.member.liveness.update(|state| state.serves = true);

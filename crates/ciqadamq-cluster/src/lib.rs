@@ -22,6 +22,7 @@ mod plugin;
 mod port;
 mod reach;
 mod routes;
+#[cfg(feature = "compat")]
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ pub use member::ClusterDeps;
 pub use metrics::ClusterMetrics;
 pub use part::{PART, RoutesPart};
 pub use plugin::register;
+#[cfg(feature = "compat")]
 #[allow(deprecated)]
 pub use sessions::AllSessions;
 pub use wire::SERVICE;

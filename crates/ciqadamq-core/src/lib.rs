@@ -41,6 +41,7 @@ mod health;
 mod internal;
 mod meter;
 mod operations;
+#[cfg(feature = "compat")]
 mod owners;
 mod pattern;
 mod permissions;
@@ -86,6 +87,7 @@ pub use operations::{
     ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,
     Statistics, Trace, TraceBatch, TraceEvent,
 };
+#[cfg(feature = "compat")]
 pub use owners::RemoteOwners;
 pub use pattern::Pattern;
 pub use permissions::{Permissions, Ruling};

@@ -1,24 +1,16 @@
 //! The hooks, and nothing but their translation.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::Publish;
 
-use crate::sweep::Offline;
-
 /// Last in the chain: plugins that rewrite a message build it anew from the original, without our change.
 pub const PRIORITY: Priority = 0;
 
-pub(crate) async fn add(register: &dyn Register, cap: NonZeroU32, offline: Option<&Arc<Offline>>) {
-    use Type::*;
-    register.add_priority(MessagePublish, PRIORITY, Box::new(Cap(cap))).await;
-    let Some(offline) = offline else { return };
-    for hook in [OfflineMessage, ClientDisconnected, ClientConnected, SessionTerminated] {
-        register.add_priority(hook, PRIORITY, Box::new(Hooks { offline: offline.clone() })).await;
-    }
+pub(crate) async fn add(register: &dyn Register, cap: NonZeroU32) {
+    register.add_priority(Type::MessagePublish, PRIORITY, Box::new(Cap(cap))).await;
 }
 
 struct Cap(NonZeroU32);
@@ -28,32 +20,6 @@ impl Handler for Cap {
     async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
         let Parameter::MessagePublish(_, _, publish) = param else { return (true, acc) };
         (true, capped(publish, acc, self.0))
-    }
-}
-
-struct Hooks {
-    offline: Arc<Offline>,
-}
-
-#[async_trait]
-impl Handler for Hooks {
-    async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
-        match param {
-            // Runs in the session's own task, before the message is pushed: nobody else touches the queue now.
-            Parameter::OfflineMessage(session, _, _) => {
-                self.offline.arrived(session);
-                (true, acc)
-            }
-            Parameter::ClientDisconnected(session, _) => {
-                self.offline.went(session);
-                (true, acc)
-            }
-            Parameter::ClientConnected(session) | Parameter::SessionTerminated(session, _) => {
-                self.offline.forget(session);
-                (true, acc)
-            }
-            _ => (true, acc),
-        }
     }
 }
 

@@ -14,12 +14,17 @@
 //! The queue belongs to the session's own task, and can only be popped and pushed. So the sweep never takes apart a
 //! queue that may still hold something: it empties one in which nothing arrived for a whole cap, where everything has
 //! expired; and for a queue that keeps filling, the expired front is removed from inside the session's task, when the
-//! next message arrives (see [`hooks`]).
+//! next message arrives.
 
 mod fitter;
 mod hooks;
 mod plugin;
+#[cfg(feature = "compat")]
+mod stock;
+#[cfg(feature = "compat")]
 mod sweep;
 
 pub use hooks::PRIORITY;
-pub use plugin::{register, register_cap};
+pub use plugin::register_cap;
+#[cfg(feature = "compat")]
+pub use stock::register;

@@ -15,11 +15,10 @@ use tracing::{info, warn};
 
 use super::Authenticator;
 use crate::config::{AuthConfig, LoginOptions};
-use crate::hooks;
+use crate::hooks::{self, StockSessions};
 use crate::login::Judge;
 use crate::metrics::{AuthMetrics, HashLoad};
 use crate::pool::HashPool;
-use crate::stock::{self, Auth};
 
 const NAME: &str = env!("CARGO_PKG_NAME");
 
@@ -88,7 +87,7 @@ pub async fn register_open_admission(scx: &ServerContext) -> Result<()> {
 pub(crate) async fn register(
     scx: &ServerContext,
     authenticator: Option<Arc<Authenticator>>,
-    stock: Option<Arc<Auth>>,
+    stock: Option<Arc<dyn StockSessions>>,
 ) -> Result<()> {
     let context = scx.clone();
     let factory = move || -> DynPluginResult {
@@ -108,7 +107,7 @@ struct AdmissionPlugin {
     scx: ServerContext,
     authenticator: Option<Arc<Authenticator>>,
     /// Set on a stock rmqtt server.
-    stock: Option<Arc<Auth>>,
+    stock: Option<Arc<dyn StockSessions>>,
     hooks: Box<dyn Register>,
 }
 
@@ -117,7 +116,7 @@ impl Plugin for AdmissionPlugin {
     async fn init(&mut self) -> Result<()> {
         hooks::add_admission(&*self.hooks, self.scx.clone(), self.authenticator.clone(), self.stock.clone()).await;
         if let Some(auth) = &self.stock {
-            stock::add_hooks(&*self.hooks, auth).await;
+            auth.clone().add_hooks(&*self.hooks).await;
         }
         Ok(())
     }

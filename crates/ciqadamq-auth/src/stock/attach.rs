@@ -25,7 +25,7 @@ pub(super) struct Reservation {
 
 impl Auth {
     /// Completes the authentication hook.
-    pub(crate) async fn admit(&self, id: &Id, result: AuthResult) -> AuthResult {
+    pub(super) async fn admit(&self, id: &Id, result: AuthResult) -> AuthResult {
         let tag = login_tag(id);
         let principal = match self.authenticator.take_verdict(tag) {
             _ if !matches!(result, AuthResult::Allow(..)) => return result,

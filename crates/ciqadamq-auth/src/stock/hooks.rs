@@ -6,22 +6,30 @@ use async_trait::async_trait;
 use ciqadamq_core::login_tag;
 use rmqtt::codec::v5::SubscribeAckReason;
 use rmqtt::hook::{Handler, HookResult, Parameter, Register, ReturnType, Type};
-use rmqtt::types::{PublishAclResult, SubscribeAclResult};
+use rmqtt::types::{AuthResult, Id, PublishAclResult, SubscribeAclResult};
 
 use super::Auth;
+use crate::hooks::StockSessions;
 
-pub(crate) async fn add_hooks(register: &dyn Register, auth: &Arc<Auth>) {
-    for hook in [
-        Type::ClientConnected,
-        Type::ClientDisconnected,
-        Type::ClientKeepalive,
-        Type::SessionTerminated,
-        Type::ClientSubscribeCheckAcl,
-        Type::MessagePublishCheckAcl,
-        Type::MessageExpiryCheck,
-    ] {
-        // Before the ACL, which finds a principal by its client id alone.
-        register.add_priority(hook, crate::PRIORITY + 1, Box::new(Hooks(auth.clone()))).await;
+#[async_trait]
+impl StockSessions for Auth {
+    async fn add_hooks(self: Arc<Self>, register: &dyn Register) {
+        for hook in [
+            Type::ClientConnected,
+            Type::ClientDisconnected,
+            Type::ClientKeepalive,
+            Type::SessionTerminated,
+            Type::ClientSubscribeCheckAcl,
+            Type::MessagePublishCheckAcl,
+            Type::MessageExpiryCheck,
+        ] {
+            // Before the ACL, which finds a principal by its client id alone.
+            register.add_priority(hook, crate::PRIORITY + 1, Box::new(Hooks(self.clone()))).await;
+        }
+    }
+
+    async fn authenticated(&self, id: &Id, result: AuthResult) -> AuthResult {
+        self.admit(id, result).await
     }
 }
 

@@ -35,6 +35,7 @@ async fn the_plugin_replicates_routes_and_their_removal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "compat")]
 #[allow(deprecated)]
 async fn a_stock_server_keeps_the_plugins_router_and_grpc() {
     let network = Network::new().await;
