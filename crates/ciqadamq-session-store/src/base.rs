@@ -4,6 +4,9 @@
 //! alone would do without the log, at a price: a commit of 64 messages costs it twice the time, and most messages are
 //! acknowledged before a checkpoint ever sees them.
 
+#[cfg(feature = "compat")]
+mod writing;
+
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -13,12 +16,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use sled::{Batch, Db};
+use sled::Db;
 
 use crate::journal::sync_dir;
-use crate::records::{Heard, MessageId, Millis, SessionState};
+use crate::records::{Heard, MessageId, SessionState};
 use crate::state::{Key, Place, State, Stored};
 use crate::wire::{Put, Take};
+
+#[cfg(feature = "compat")]
+pub(crate) use writing::value;
 
 /// Version of keys and values.
 const FORMAT: u32 = 2;
@@ -87,22 +93,12 @@ impl Base {
         Ok(Self { db, path: path.to_owned(), synced: Mutex::default(), broken: AtomicBool::new(false) })
     }
 
-    /// Whether a write has failed. sled takes none after that until it is opened anew; it can still be read.
-    pub(crate) fn is_broken(&self) -> bool {
-        self.broken.load(Ordering::Acquire)
-    }
-
     pub(crate) fn break_down(&self) {
         self.broken.store(true, Ordering::Release);
     }
 
     fn written<T>(&self, outcome: sled::Result<T>) -> Result<T, BaseError> {
         Ok(outcome.inspect_err(|_| self.break_down())?)
-    }
-
-    /// Where it is.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// The note about the whole; `None` in a new one.
@@ -160,20 +156,6 @@ impl Base {
         Ok(value.get(8..).unwrap_or_default().to_vec())
     }
 
-    /// Writes values; nothing is durable before [`finish`](Self::finish).
-    pub(crate) fn write(&self, values: Vec<(Key, Option<Vec<u8>>)>) -> Result<(), BaseError> {
-        #[cfg(test)]
-        crate::trial::step(&self.path)?;
-        let mut batch = Batch::default();
-        for (key, value) in values {
-            match value {
-                Some(value) => batch.insert(encode_key(&key), value),
-                None => batch.remove(encode_key(&key)),
-            }
-        }
-        self.written(self.db.apply_batch(batch))
-    }
-
     /// Makes what was written durable, and then, durably too, that the log counts from `meta.replay_from` on.
     pub(crate) fn finish(&self, meta: Meta) -> Result<(), BaseError> {
         self.sync()?;
@@ -224,19 +206,6 @@ impl Base {
         *synced = there;
         Ok(())
     }
-
-    /// Bytes on disk.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.db.size_on_disk().unwrap_or(0)
-    }
-}
-
-/// The value of a message: when it expires, and its bytes.
-pub(crate) fn value(expires_at: Millis, message: &[u8]) -> Vec<u8> {
-    let mut value = Vec::with_capacity(8 + message.len());
-    value.i64(expires_at);
-    value.extend_from_slice(message);
-    value
 }
 
 fn stored(value: &[u8]) -> Option<Stored> {

@@ -5,9 +5,8 @@
 
 use crate::records::{
     Inbound, MessageId, Millis, Origin, Owed, Reached, Seq, SessionNo, SessionRecord, decode_recipient,
-    encode_recipient,
 };
-use crate::wire::{Malformed, Put, Take};
+use crate::wire::{Malformed, Take};
 
 /// One change.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,88 +52,6 @@ pub(crate) enum Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// Appends the command. Where it carries a message, that stands at the end.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Session { no, record } => {
-                out.u8(1);
-                out.u64(*no);
-                record.encode(out);
-            }
-            Self::End { no } => {
-                out.u8(2);
-                out.u64(*no);
-            }
-            Self::Subscribe { no, filter, options } => {
-                out.u8(3);
-                out.u64(*no);
-                out.bytes(filter.as_bytes());
-                out.bytes(options);
-            }
-            Self::Unsubscribe { no, filter } => {
-                out.u8(4);
-                out.u64(*no);
-                out.bytes(filter.as_bytes());
-            }
-            Self::Publish { id, expires_at, recipients, inbound, message } => {
-                out.u8(5);
-                out.u64(*id);
-                out.i64(*expires_at);
-                out.u32(recipients.len() as u32);
-                for (no, owed) in recipients {
-                    out.u64(*no);
-                    encode_recipient(out, owed.seq, owed.qos, owed.retain, owed.subscription_ids.as_deref());
-                }
-                out.u8(inbound.is_some().into());
-                if let Some((no, inbound)) = inbound {
-                    out.u64(*no);
-                    out.u16(inbound.packet_id);
-                    out.u64(inbound.hash);
-                }
-                out.bytes(message);
-            }
-            Self::Sent { no, seq } => place(out, 6, *no, *seq),
-            Self::Received { no, seq } => place(out, 7, *no, *seq),
-            Self::Done { no, seq } => place(out, 8, *no, *seq),
-            Self::Released { no, packet_id } => {
-                out.u8(9);
-                out.u64(*no);
-                out.u16(*packet_id);
-            }
-            Self::Retain { topic, expires_at, message } => {
-                out.u8(10);
-                out.bytes(topic.as_bytes());
-                out.i64(*expires_at);
-                out.bytes(message);
-            }
-            Self::Clear { topic } => {
-                out.u8(11);
-                out.bytes(topic.as_bytes());
-            }
-            Self::Heard { node, boot, number, origin } => {
-                out.u8(12);
-                [node, boot, number].into_iter().for_each(|n| out.u64(*n));
-                out.u8(origin.is_some().into());
-                out.u32(origin.unwrap_or_default());
-            }
-            Self::Taken { node, tag } => place(out, 13, *node, *tag),
-            Self::Origin(Origin { node, message }) => {
-                out.u8(14);
-                out.u64(*node);
-                out.u32(*message);
-            }
-            Self::Inbound { no, inbound } => {
-                out.u8(15);
-                out.u64(*no);
-                inbound.encode(out);
-            }
-            Self::CutOff { no, at, before } => {
-                place(out, 16, *no, *before);
-                out.i64(*at);
-            }
-        }
-    }
-
     /// Takes a command from the front.
     pub(crate) fn decode(from: &mut Take<'a>) -> Result<Self, Malformed> {
         Ok(match from.u8()? {
@@ -175,10 +92,4 @@ impl<'a> Command<'a> {
             _ => return Err(Malformed("a command of another version")),
         })
     }
-}
-
-fn place(out: &mut Vec<u8>, kind: u8, no: SessionNo, seq: Seq) {
-    out.u8(kind);
-    out.u64(no);
-    out.u64(seq);
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+#[cfg(feature = "compat")]
 use crate::OpenError;
 
 /// What an acknowledgement promises.
@@ -64,6 +65,7 @@ impl StoreConfig {
         Self { path: path.into(), ..Self::default() }
     }
 
+    #[cfg(feature = "compat")]
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let mut problems = Vec::new();
         if self.path.as_os_str().is_empty() {

@@ -7,9 +7,9 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 use crate::Refusal;
+use crate::clock::now;
 use crate::command::Command;
 use crate::journal::{FRAME_ALIGN, FRAME_HEAD};
-use crate::records::Millis;
 use crate::state::{Place, State, Stored};
 use crate::wire::{Put, Take};
 
@@ -224,11 +224,4 @@ impl Frame {
         self.bytes = bytes;
         self.replaced.clear();
     }
-}
-
-/// The time of day.
-pub(crate) fn now() -> Millis {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    // A clock before 1970 is wrong anyway; nothing expires then.
-    since.map_or(0, |d| d.as_millis() as Millis)
 }

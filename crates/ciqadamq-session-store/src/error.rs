@@ -47,6 +47,7 @@ pub enum OpenError {
 }
 
 /// Why a message is not taken. Nothing of it is kept.
+#[cfg(feature = "compat")]
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// `max_bytes` or `max_messages` is reached.

@@ -1,8 +1,10 @@
 //! Reads a node's unreplicated store as the steps that import it into the session log.
 
 mod outboxes;
+mod reader;
 mod sessions;
 #[cfg(test)]
+#[cfg(feature = "compat")]
 mod tests;
 
 use std::fs::{self, File};
@@ -18,11 +20,11 @@ use ciqadamq_session_state::{Audience, Import, Message, NodeId, Owner, Retain};
 use rmqtt::types::{From, Publish};
 use tracing::error;
 
-use crate::core::now;
+use crate::clock::now;
 use crate::journal::sync_dir;
-use crate::open::{base_path, generations};
-use crate::store::aside;
-use crate::{Millis, OpenError, Store, StoreConfig};
+use crate::open::{aside, base_path, generations};
+use crate::{Millis, OpenError};
+use reader::Reader;
 
 /// The file that marks a store as imported.
 const MARKER: &str = "imported";
@@ -33,7 +35,7 @@ type Emit<'a> = dyn FnMut(Import) -> anyhow::Result<()> + 'a;
 ///
 /// A record that cannot be read is logged and skipped, so that it does not keep the others from their clients.
 pub struct OldStore {
-    store: Store,
+    store: Reader,
     node: NodeId,
     message_expiry_secs: u32,
 }
@@ -54,7 +56,7 @@ impl OldStore {
             return Ok(None);
         }
         let secs = u32::try_from(message_expiry.as_secs()).ok().filter(|secs| *secs > 0);
-        match Store::open_for_reading(StoreConfig::at(dir)) {
+        match Reader::open(dir) {
             Err(OpenError::Corrupt { reason, .. }) => {
                 let path = set_aside(dir).map_err(failed)?;
                 error!(path = %path.display(), reason, "the session store was damaged: it is set aside, and a new one is in use");
@@ -81,7 +83,7 @@ impl OldStore {
 
     /// Closes the store and marks it as imported. Call this after [`Import::Done`] is committed.
     pub fn finish(self) -> io::Result<()> {
-        let dir = self.store.config().path.clone();
+        let dir = self.store.dir().to_owned();
         drop(self);
         File::create(dir.join(MARKER))?.sync_all()?;
         sync_dir(&dir)
@@ -90,7 +92,7 @@ impl OldStore {
     fn retained(&self, emit: &mut Emit<'_>) -> anyhow::Result<()> {
         let mut decoder = Decoder::default();
         for (topic, expires_at) in self.store.retained() {
-            let Some((from, publish)) = self.store.retained_message(&topic).and_then(|bytes| decoder.message(&bytes))
+            let Some((from, publish)) = self.store.retained_message(topic).and_then(|bytes| decoder.message(&bytes))
             else {
                 error!(topic, "retained message cannot be read and is not imported");
                 continue;

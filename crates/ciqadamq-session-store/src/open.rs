@@ -1,71 +1,41 @@
 //! Opening: sled first, then the log on top of it.
 
-use std::collections::{HashMap, HashSet};
+#[cfg(feature = "compat")]
+pub(crate) mod for_writing;
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
-
 use crate::base::{Base, BaseError, Meta};
+use crate::clock::now;
 use crate::command::Command;
-use crate::core::{Core, Frame, now};
 use crate::journal::{Journal, ReplayError, sync_dir};
 use crate::records::{Millis, SessionNo, SessionState};
 use crate::state::State;
-use crate::store::{Disk, Inner, Tally};
 use crate::wire::Take;
-use crate::{BEAT_EVERY, Durability, OpenError, StoreConfig};
+use crate::{OpenError, StoreConfig};
 
 /// A broker that is being restarted may still be letting go of the store.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 
-pub(crate) fn open(config: StoreConfig) -> Result<Inner, OpenError> {
-    let mut state = State { next_session: 1, next_message: 1, ..State::default() };
-    let (disk, last, frame_at, log_bytes) = if config.durability == Durability::Memory {
-        // Other nodes know messages by their numbers: those of the process before must not come again.
-        state.next_message = (now().unsigned_abs() << 10).max(1);
-        state.in_memory = Some(HashMap::new());
-        (None, now(), 0, 0)
-    } else {
-        let (opened, last) = open_disk(&config, &mut state).map_err(|error| error.at(&config.path))?;
-        let (end, bytes) = {
-            let journal = opened.journal.lock();
-            (journal.end(), journal.bytes())
-        };
-        (Some(opened), last, end, bytes)
-    };
-    let mut core = Core {
-        state,
-        frame: Frame::default(),
-        frame_at,
-        fault: None,
-        mending: false,
-        folded: 0,
-        unsettled: false,
-        doubtful: HashSet::new(),
-        short: None,
-        closed: false,
-        volatile: disk.is_none(),
-        enough: 0,
-    };
-    disconnect(&mut core, last);
-    // By its files, not by what is in them: each start begins another one.
-    let checkpoint_wanted = AtomicBool::new(log_bytes >= config.checkpoint_bytes);
-    Ok(Inner {
-        config,
-        core: Mutex::new(core),
-        wake: Condvar::new(),
-        disk,
-        faulted: AtomicBool::new(false),
-        checkpoint_wanted,
-        fold: Condvar::new(),
-        folding: Mutex::new(()),
-        tally: Tally::default(),
-    })
+/// How often [`Store::beat`](crate::Store::beat) is called, at least.
+pub const BEAT_EVERY: Duration = Duration::from_secs(15);
+
+/// The files of a store that has been read.
+pub(crate) struct Loaded {
+    pub(crate) base: Base,
+    #[cfg_attr(not(feature = "compat"), expect(dead_code, reason = "only a writer needs it"))]
+    meta: Meta,
+    pub(crate) journal: Journal,
+    /// When the last frame was written.
+    pub(crate) last_alive: Millis,
+}
+
+/// Reads a store into `state`, and recovers from a crash.
+pub(crate) fn load(config: &StoreConfig, state: &mut State) -> Result<Loaded, OpenError> {
+    load_files(config, state).map_err(|error| error.at(&config.path))
 }
 
 enum Failure {
@@ -104,8 +74,7 @@ impl Failure {
     }
 }
 
-/// Also when the store was alive for the last time.
-fn open_disk(config: &StoreConfig, state: &mut State) -> Result<(Disk, Millis), Failure> {
+fn load_files(config: &StoreConfig, state: &mut State) -> Result<Loaded, Failure> {
     let path = &config.path;
     let log = path.join("log");
     make_private(path)?;
@@ -127,13 +96,6 @@ fn open_disk(config: &StoreConfig, state: &mut State) -> Result<(Disk, Millis), 
     if dangling > 0 {
         return Err(BaseError::Corrupt(format!("{dangling} sessions are owed messages that are nowhere")).into());
     }
-    if !meta.has_log {
-        // Before anything is promised: from here on a log that is not there is one that was lost.
-        if journal.segments().start().is_none() {
-            journal.rotate()?;
-        }
-        base.finish(Meta { has_log: true, ..meta })?;
-    }
     tracing::info!(
         path = %path.display(),
         sessions = state.sessions.len(),
@@ -142,9 +104,7 @@ fn open_disk(config: &StoreConfig, state: &mut State) -> Result<(Disk, Millis), 
         seconds = began.elapsed().as_secs_f64(),
         "session store open"
     );
-    let segments = journal.segments();
-    let disk = Disk { store: meta.store, segments, journal: Mutex::new(journal), base: Mutex::new(Arc::new(base)) };
-    Ok((disk, last.unwrap_or_else(now)))
+    Ok(Loaded { base, meta, journal, last_alive: last.unwrap_or_else(now) })
 }
 
 /// Applies the commands of a frame; returns when it was written.
@@ -164,12 +124,11 @@ fn apply(state: &mut State, payload: &[u8], at: u64) -> Result<Millis, crate::wi
 
 /// Connections end with the process: sessions that were online are not, since the sign of life that did not come. It is written, for the next
 /// start finds later ones.
-fn disconnect(core: &mut Core, last: Millis) {
+pub(crate) fn cut_offs(state: &mut State, last: Millis) -> Vec<Command<'static>> {
     let at = last.saturating_add(BEAT_EVERY.as_millis() as Millis).min(now());
-    let online = core.state.sessions.iter_mut().filter(|(_, session)| session.record.disconnected_at.is_none());
+    let online = state.sessions.iter_mut().filter(|(_, session)| session.record.disconnected_at.is_none());
     let cut_off = |(no, session): (&SessionNo, &mut SessionState)| (*no, session.perhaps_sent_before());
-    let online: Vec<_> = online.map(cut_off).collect();
-    online.into_iter().for_each(|(no, before)| core.push(Command::CutOff { no, at, before }));
+    online.map(cut_off).map(|(no, before)| Command::CutOff { no, at, before }).collect()
 }
 
 /// The newest sled that was finished. Another one is what a rewriting that was cut short has left.
@@ -249,6 +208,12 @@ pub(crate) fn make_private(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
+pub(crate) fn aside(path: &Path) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".corrupt-{}", now() / 1000));
+    path.with_file_name(name)
+}
+
 /// A number that no other store has.
 fn random() -> u64 {
     use std::hash::{BuildHasher, RandomState};
@@ -256,4 +221,5 @@ fn random() -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(feature = "compat")]
 mod tests;

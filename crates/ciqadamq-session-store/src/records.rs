@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::wire::{Malformed, Put, Take};
+use crate::wire::{Malformed, Take};
 
 /// A session of this store; never given out twice.
 pub type SessionNo = u64;
@@ -87,29 +87,9 @@ impl SessionRecord {
         self.client_id.starts_with('\0')
     }
 
-    /// Bytes of [`encode`](Self::encode), rather too many.
+    /// An upper limit on its encoded bytes.
     pub(crate) fn size(&self) -> u64 {
         (256 + self.client_id.len() + self.connection.len()) as u64
-    }
-
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.bytes(self.client_id.as_bytes());
-        option(out, self.owner.username.as_deref());
-        option(out, self.owner.userid.as_deref());
-        out.u64(self.owner.login);
-        out.bytes(&self.connection);
-        out.i64(self.created_at);
-        out.i64(self.disconnected_at.unwrap_or(i64::MIN));
-        out.u32(self.expiry_secs);
-        let flags = [self.will_pending, self.leaving.is_some(), self.arriving, self.receive_maximum > 0];
-        out.u8(flags.into_iter().rev().fold(0, |all, flag| all << 1 | u8::from(flag)));
-        if let Some(Leaving { to, tag }) = self.leaving {
-            out.u64(to);
-            out.u64(tag);
-        }
-        if self.receive_maximum > 0 {
-            out.u16(self.receive_maximum);
-        }
     }
 
     pub(crate) fn decode(from: &mut Take<'_>) -> Result<Self, Malformed> {
@@ -138,13 +118,6 @@ impl SessionRecord {
 /// Bytes that a subscription takes in its session.
 pub(crate) fn size_of_subscription(filter: &str, options: &[u8]) -> u64 {
     (filter.len() + options.len() + 8) as u64
-}
-
-fn option(out: &mut Vec<u8>, value: Option<&str>) {
-    out.u8(value.is_some().into());
-    if let Some(value) = value {
-        out.bytes(value.as_bytes());
-    }
 }
 
 fn optional(from: &mut Take<'_>) -> Result<Option<String>, Malformed> {
@@ -204,17 +177,6 @@ impl Owed {
         self.stage != Stage::Received
     }
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.u64(self.message);
-        encode_recipient(out, self.seq, self.qos, self.retain, self.subscription_ids.as_deref());
-        out.u8(match self.stage {
-            Stage::Queued if self.perhaps_sent => 3,
-            Stage::Queued => 0,
-            Stage::Sent => 1,
-            Stage::Received => 2,
-        });
-    }
-
     pub(crate) fn decode(from: &mut Take<'_>) -> Result<Self, Malformed> {
         let message = from.u64()?;
         let mut owed = decode_recipient(from, message)?;
@@ -237,16 +199,6 @@ pub fn packet_id(seq: Seq) -> u16 {
     (seq % PACKET_IDS + 1) as u16
 }
 
-pub(crate) fn encode_recipient(out: &mut Vec<u8>, seq: Seq, qos: u8, retain: bool, ids: Option<&[u32]>) {
-    out.u64(seq);
-    out.u8(qos | u8::from(retain) << 2);
-    let ids = ids.unwrap_or_default();
-    // A filter has one, and a client's filters that match one topic are few.
-    let n = ids.len().min(u16::MAX.into());
-    out.u16(n as u16);
-    ids[..n].iter().for_each(|id| out.u32(*id));
-}
-
 pub(crate) fn decode_recipient(from: &mut Take<'_>, message: MessageId) -> Result<Owed, Malformed> {
     let seq = from.u64()?;
     let flags = from.u8()?;
@@ -267,12 +219,6 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.u16(self.packet_id);
-        out.u64(self.hash);
-        out.u64(self.reached.encode());
-    }
-
     pub(crate) fn decode(from: &mut Take<'_>) -> Result<Self, Malformed> {
         Ok(Self { packet_id: from.u16()?, hash: from.u64()?, reached: Reached::decode(from.u64()?) })
     }
@@ -291,16 +237,7 @@ pub enum Reached {
 
 impl Reached {
     /// Not the number of a message: those count up from 1.
-    const THERE: u64 = 1 << 63;
-
-    /// A node's number has 16 bits.
-    fn encode(self) -> u64 {
-        match self {
-            Self::Here(message) => message,
-            Self::There(Origin { node, message }) => Self::THERE | (node & 0xffff) << 32 | u64::from(message),
-            Self::All => u64::MAX,
-        }
-    }
+    pub(crate) const THERE: u64 = 1 << 63;
 
     fn decode(number: u64) -> Self {
         match number {
@@ -341,18 +278,6 @@ impl Heard {
 
     pub(crate) fn note_origin(&mut self, origin: u32) {
         remember(&mut self.origins, origin);
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(20 + (self.numbers.len() + self.taken.len()) * 8 + self.origins.len() * 4);
-        out.u64(self.boot);
-        out.u32(self.numbers.len() as u32);
-        self.numbers.iter().for_each(|number| out.u64(*number));
-        out.u32(self.origins.len() as u32);
-        self.origins.iter().for_each(|origin| out.u32(*origin));
-        out.u32(self.taken.len() as u32);
-        self.taken.iter().for_each(|tag| out.u64(*tag));
-        out
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
@@ -398,24 +323,6 @@ pub struct SessionState {
 }
 
 impl SessionState {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(128 + self.queue.len() * 24);
-        self.record.encode(&mut out);
-        out.u64(self.next_seq);
-        out.u32(self.subscriptions.len() as u32);
-        for (filter, options) in &self.subscriptions {
-            out.bytes(filter.as_bytes());
-            out.bytes(options);
-        }
-        out.u32(self.queue.len() as u32);
-        self.queue.iter().for_each(|owed| owed.encode(&mut out));
-        out.u32(self.inbound.len() as u32);
-        for inbound in &self.inbound {
-            inbound.encode(&mut out);
-        }
-        out
-    }
-
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let from = &mut Take::new(bytes);
         let record = SessionRecord::decode(from)?;
@@ -431,12 +338,7 @@ impl SessionState {
         Ok(Self { record, subscriptions, queue, inbound, next_seq, in_base: true, touched: false })
     }
 
-    /// Bytes of [`encode`](Self::encode), rather too many.
-    pub(crate) fn size(&self) -> u64 {
-        self.size_of_facts() + (self.queue.len() * 32 + self.inbound.len() * 18) as u64
-    }
-
-    /// The same, of what does not change with each message.
+    /// An upper limit on the encoded bytes of what does not change with each message.
     pub(crate) fn size_of_facts(&self) -> u64 {
         let subscriptions = self.subscriptions.iter().map(|(filter, options)| size_of_subscription(filter, options));
         self.record.size() + subscriptions.sum::<u64>()
@@ -451,12 +353,6 @@ impl SessionState {
 
     pub(crate) fn waiting_at_qos_2(&mut self) -> impl Iterator<Item = &mut Owed> {
         self.queue.iter_mut().filter(|owed| owed.stage == Stage::Queued && owed.qos == 2)
-    }
-
-    /// The earlier messages with the Packet Identifier of position `seq`. An identifier recurs once a round.
-    pub(crate) fn sharing_packet_id(&self, seq: Seq) -> impl Iterator<Item = &Owed> {
-        let rounds = self.queue.front().map_or(0, |front| (seq - front.seq) / PACKET_IDS);
-        (1..=rounds).filter_map(move |round| self.queue.get(self.position(seq - round * PACKET_IDS)?))
     }
 
     /// Where the message with this place in the queue stands.

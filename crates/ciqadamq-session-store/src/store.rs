@@ -1,26 +1,22 @@
 //! The store as its users see it. No call here waits for the disk: what has to be waited for is a [`Commit`].
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::base::Base;
 use crate::command::Command;
-use crate::core::{Core, now};
+use crate::core::Core;
 use crate::journal::{Journal, Segments};
 use crate::records::{
     Heard, Inbound, MessageId, Millis, Owed, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord, SessionState, Stage,
 };
 use crate::state::{Key, Place};
 use crate::{OpenError, Refusal, StoreConfig, open, writer};
-
-/// How often [`Store::beat`] is called, at least.
-pub const BEAT_EVERY: Duration = Duration::from_secs(15);
 
 /// A session that is to get a message.
 #[derive(Debug, Clone)]
@@ -143,16 +139,9 @@ impl Store {
     /// Opens or makes the store, and reads it. Blocks.
     pub fn open(config: StoreConfig) -> Result<Self, OpenError> {
         config.check()?;
-        let inner = Arc::new(open::open(config)?);
+        let inner = Arc::new(open::for_writing::open(config)?);
         let threads = if inner.disk.is_some() { writer::start(&inner)? } else { Vec::new() };
         Ok(Self { inner, threads: Mutex::new(threads) })
-    }
-
-    /// Opens the store without its writer, so no change reaches the disk.
-    pub(crate) fn open_for_reading(config: StoreConfig) -> Result<Self, OpenError> {
-        let store = Self { inner: Arc::new(open::open(config)?), threads: Mutex::default() };
-        store.close();
-        Ok(store)
     }
 
     /// As [`open`](Self::open); a damaged store is moved aside and a new one made. The second value then says where it is
@@ -160,7 +149,7 @@ impl Store {
     pub fn open_or_set_aside(config: StoreConfig) -> Result<(Self, Option<(PathBuf, String)>), OpenError> {
         match Self::open(config.clone()) {
             Err(OpenError::Corrupt { path, reason }) => {
-                let aside = aside(&path);
+                let aside = open::aside(&path);
                 std::fs::rename(&path, &aside).map_err(|source| OpenError::Io { path: path.clone(), source })?;
                 Ok((Self::open(config)?, Some((aside, reason))))
             }
@@ -499,10 +488,6 @@ impl Store {
         self.read(Key::Message(id))
     }
 
-    pub(crate) fn expires_at(&self, id: MessageId) -> Option<Millis> {
-        self.inner.core.lock().state.messages.get(&id).map(|stored| stored.expires_at)
-    }
-
     fn read(&self, key: Key) -> Option<Vec<u8>> {
         let disk = self.inner.disk.as_ref()?;
         let mut waited = false;
@@ -578,7 +563,7 @@ impl Store {
         topics
     }
 
-    /// Notes that the store is alive; to be called every [`BEAT_EVERY`]. The age of a session that was online when the process died counts from
+    /// Notes that the store is alive; to be called every [`BEAT_EVERY`](crate::BEAT_EVERY). The age of a session that was online when the process died counts from
     /// the first time that this was not done.
     pub fn beat(&self) {
         let mut core = self.inner.core.lock();
@@ -695,10 +680,4 @@ fn by_packet_id(session: &SessionState, packet_id: u16) -> Option<Seq> {
         seq += PACKET_IDS;
     }
     None
-}
-
-pub(crate) fn aside(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".corrupt-{}", now() / 1000));
-    path.with_file_name(name)
 }

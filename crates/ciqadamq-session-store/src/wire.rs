@@ -9,6 +9,7 @@
 pub struct Malformed(pub &'static str);
 
 /// Appends values to a buffer.
+#[cfg_attr(not(feature = "compat"), expect(dead_code, reason = "only a writer needs every type"))]
 pub(crate) trait Put {
     fn u8(&mut self, value: u8);
     fn u16(&mut self, value: u16);

@@ -11,7 +11,7 @@ use rmqtt::types::{Publish, QoS, Reason};
 
 use super::keeper::{SessionKeeper, secs};
 use crate::PACKET_IDS;
-use crate::core::now;
+use crate::clock::now;
 
 pub(super) async fn add(keeper: &Arc<SessionKeeper>) {
     use Type::*;

@@ -12,7 +12,7 @@ use rmqtt::shared::Shared;
 use rmqtt::types::{ClientId, From, Id, Publish, SubRelation};
 
 use super::Deps;
-use crate::core::now;
+use crate::clock::now;
 use crate::{Millis, Owner, Recipient, SessionNo, SessionRecord};
 
 /// The running plugin.

@@ -19,7 +19,7 @@ use super::metrics::StoreMetrics;
 use super::retained::Retained;
 use super::shared::Keeping;
 use super::{SessionKeeper, hooks};
-use crate::core::now;
+use crate::clock::now;
 use crate::{BEAT_EVERY, Owner, Store};
 
 /// The arguments of [`register`].

@@ -13,8 +13,8 @@ use rmqtt::types::{ConnectInfo, DisconnectInfo, From, Id, Publish, QoS, SessionS
 use tracing::warn;
 
 use super::SessionKeeper;
-use crate::codec::decode_subscription;
-use crate::core::now;
+use crate::clock::now;
+use crate::subscription::decode_subscription;
 use crate::{Owed, Owner, SessionNo, SessionRecord, SessionState, Stage};
 
 /// Decides whether an owner may keep its session. An error fails the restore and leaves the session in the store.

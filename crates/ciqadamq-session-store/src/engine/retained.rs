@@ -16,7 +16,7 @@ use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use tracing::warn;
 
-use crate::core::now;
+use crate::clock::now;
 use crate::{Millis, Store};
 
 #[derive(Clone)]

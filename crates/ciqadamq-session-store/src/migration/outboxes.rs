@@ -10,13 +10,13 @@ use rmqtt::types::{Publish, SubRelation, Subscribe};
 use tracing::error;
 
 use super::{Emit, OldStore};
-use crate::{Leaving, MessageId, SessionRecord};
+use crate::{Leaving, MessageId, SessionRecord, SessionState};
 
 const OUTBOX: &str = "\0outbox/";
 
 impl OldStore {
     pub(super) fn receipts(&self, emit: &mut Emit<'_>) -> anyhow::Result<()> {
-        self.store.heard().into_iter().try_for_each(|(node, heard)| {
+        self.store.heard().try_for_each(|(node, heard)| {
             let letters = heard.numbers.iter().map(|number| Receipt::Letter(node, heard.boot, *number));
             let origins = heard.origins.iter().map(|number| Receipt::Origin(node, *number));
             let sessions = heard.taken.iter().map(|tag| Receipt::Session(node, *tag));
@@ -25,10 +25,10 @@ impl OldStore {
     }
 
     pub(super) fn hand_overs(&self, emit: &mut Emit<'_>) -> anyhow::Result<()> {
-        for record in self.store.sessions().into_iter().filter_map(|no| self.store.record(no)) {
+        for SessionState { record, .. } in self.store.sessions() {
             if let SessionRecord { client_id, leaving: Some(Leaving { to, tag }), .. } = record {
-                let receipt = Receipt::Session(self.node, tag);
-                emit(Import::HandedOver { client_id: client_id.into(), target: to, receipt })?;
+                let receipt = Receipt::Session(self.node, *tag);
+                emit(Import::HandedOver { client_id: client_id.as_str().into(), target: *to, receipt })?;
             }
         }
         Ok(())
@@ -36,10 +36,11 @@ impl OldStore {
 
     pub(super) fn letters(&self, emit: &mut Emit<'_>) -> anyhow::Result<()> {
         let mut letters = Vec::new();
-        for (no, name) in self.store.sessions_named(OUTBOX) {
-            let mut parts = name[OUTBOX.len()..].split('/').map(str::parse::<u64>);
+        for outbox in self.store.sessions() {
+            let Some(name) = outbox.record.client_id.strip_prefix(OUTBOX) else { continue };
+            let mut parts = name.split('/').map(str::parse::<u64>);
             let (Some(Ok(target)), Some(Ok(boot))) = (parts.next(), parts.next()) else { continue };
-            for owed in self.store.session(no).into_iter().flat_map(|outbox| outbox.queue) {
+            for owed in &outbox.queue {
                 let number = owed.subscription_ids.iter().flatten().fold(0, |high, low| high << 32 | u64::from(*low));
                 letters.push((target, Receipt::Letter(self.node, boot, number), owed.message));
             }

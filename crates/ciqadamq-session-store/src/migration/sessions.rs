@@ -11,8 +11,8 @@ use rmqtt::types::{ConnectInfo, Id};
 use tracing::error;
 
 use super::{Emit, OldStore};
-use crate::codec::decode_subscription;
-use crate::core::now;
+use crate::clock::now;
+use crate::subscription::decode_subscription;
 use crate::{MessageId, SessionRecord, SessionState, Stage};
 
 /// No version had more stored messages in flight for one session.
@@ -24,7 +24,7 @@ type Emitted = HashMap<MessageId, Vec<u32>>;
 impl OldStore {
     pub(super) fn clients(&self, emit: &mut Emit<'_>) -> anyhow::Result<()> {
         let (mut decoder, mut emitted) = (Decoder::default(), Emitted::new());
-        for saved in self.store.sessions().into_iter().filter_map(|no| self.store.session(no)) {
+        for saved in self.store.sessions() {
             let record = &saved.record;
             let has_ended = !record.will_pending && record.expires_at().is_some_and(|at| at <= now());
             // An arriving session is incomplete, and its previous node still has all of it.
@@ -42,7 +42,7 @@ impl OldStore {
                     entry.insert(ids);
                 }
             }
-            emit(Import::Session(session(&saved, &info, &emitted)?))?;
+            emit(Import::Session(session(saved, &info, &emitted)?))?;
             if info.clean_start() {
                 emit(Import::CleanStart(record.client_id.as_str().into()))?;
             }

@@ -7,7 +7,7 @@ use rmqtt::types::{Id, QoS};
 
 use super::*;
 use crate::command::Command;
-use crate::{Inbound, Leaving, Origin, Owed, Reached, SessionRecord};
+use crate::{Inbound, Leaving, Origin, Owed, Reached, SessionRecord, Store, StoreConfig};
 
 /// The steps of node 1 with one online session, read first from the log and then from a checkpoint.
 fn steps(leaving: Option<Leaving>, commands: Vec<Command<'_>>) -> [Vec<Import>; 2] {

@@ -1,5 +1,6 @@
 //! Starts that were cut short.
 
+use super::for_writing::open;
 use super::*;
 
 /// A first start up to its n-th step.

@@ -1,0 +1,77 @@
+//! The parts of the state that only a running [`Store`](crate::Store) needs.
+
+use super::{Key, State, Stored};
+use crate::records::{HEARD_MAX, MessageId, Owed, PACKET_IDS, Seq, SessionNo, SessionState};
+
+impl State {
+    /// Reserves the next position whose Packet Identifier no queued message has.
+    ///
+    /// `None` if the session has ended, or all identifiers are taken.
+    pub(crate) fn reserve_seq(&mut self, no: SessionNo) -> Option<Seq> {
+        let session = self.sessions.get_mut(&no)?;
+        if session.queue.len() as u64 >= PACKET_IDS {
+            return None;
+        }
+        let next = session.next_seq;
+        let is_free = |seq: &Seq| session.sharing_packet_id(*seq).next().is_none();
+        let seq = (next..next + PACKET_IDS).find(is_free)?;
+        session.next_seq = seq + 1;
+        Some(seq)
+    }
+
+    /// Makes a topic's Retained Message again what it was.
+    pub(crate) fn put_back(&mut self, topic: &str, before: Option<Stored>) {
+        let after = self.retained.remove(topic);
+        self.bytes -= after.map_or(0, |stored| u64::from(stored.len));
+        if let Some(stored) = before {
+            self.bytes += u64::from(stored.len);
+            self.retained.insert(topic.to_owned(), stored);
+        }
+        self.touched.insert(Key::Retained(topic.to_owned()));
+    }
+
+    /// Bytes of sled that all of it takes, about.
+    pub(crate) fn size(&self) -> u64 {
+        self.bytes + self.owed * 32 + self.session_bytes
+    }
+
+    /// Bytes of sled that what differs from it takes, rather too many.
+    pub(crate) fn size_of_touched(&self) -> u64 {
+        let size = |key: &Key| match key {
+            Key::Session(no) => self.sessions.get(no).map_or(0, SessionState::size),
+            Key::Message(id) => self.messages.get(id).map_or(0, |stored| u64::from(stored.len)),
+            Key::Retained(topic) => {
+                self.retained.get(topic).map_or(0, |stored| topic.len() as u64 + u64::from(stored.len))
+            }
+            Key::Heard(_) => HEARD_MAX as u64 * 20,
+        };
+        self.touched.iter().map(|key| 64 + size(key)).sum()
+    }
+
+    /// The full number of a message of which the low half is known; right for the last four thousand million.
+    pub(crate) fn message_of(&self, ticket: u32) -> MessageId {
+        let newest = self.next_message.saturating_sub(1);
+        newest.saturating_sub(u64::from((newest as u32).wrapping_sub(ticket)))
+    }
+
+    /// Gives the memory back that a great many messages have taken, once they are gone.
+    pub(crate) fn shrink(&mut self) {
+        const LARGE: usize = 1 << 16;
+        if self.messages.capacity() > LARGE && self.messages.len() < self.messages.capacity() / 8 {
+            self.messages.shrink_to_fit();
+        }
+    }
+}
+
+impl SessionState {
+    /// The earlier messages with the Packet Identifier of position `seq`. An identifier recurs once a round.
+    pub(crate) fn sharing_packet_id(&self, seq: Seq) -> impl Iterator<Item = &Owed> {
+        let rounds = self.queue.front().map_or(0, |front| (seq - front.seq) / PACKET_IDS);
+        (1..=rounds).filter_map(move |round| self.queue.get(self.position(seq - round * PACKET_IDS)?))
+    }
+
+    /// Bytes of [`encode`](Self::encode), rather too many.
+    pub(crate) fn size(&self) -> u64 {
+        self.size_of_facts() + (self.queue.len() * 32 + self.inbound.len() * 18) as u64
+    }
+}
