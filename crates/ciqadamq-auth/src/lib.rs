@@ -31,4 +31,5 @@ pub use login::rabbitmq::HttpLogins;
 pub use phc::HashParams;
 pub use pool::HashPool;
 #[cfg(feature = "compat")]
-pub use stock::{Auth, AuthDeps, EnginePeer, MaySubscribe, Sessions, register, register_disabled};
+#[allow(deprecated)]
+pub use stock::{Auth, AuthDeps, Connection, EnginePeer, MaySubscribe, Sessions, register, register_disabled};

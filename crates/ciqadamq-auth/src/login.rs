@@ -470,4 +470,4 @@ fn admit(user: &User, login: &Login<'_>, revision: Revision) -> Principal {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,6 +1,7 @@
 //! The plugin on a stock rmqtt server, which runs the connections itself. It uses hooks only.
 
 mod attach;
+mod compat;
 mod hooks;
 mod sessions;
 
@@ -19,6 +20,8 @@ use tracing::warn;
 use crate::admission::plugin;
 use crate::{AdmissionDeps, AuthConfig, Authenticator, HashPool};
 
+#[allow(deprecated)]
+pub use compat::Connection;
 pub use sessions::{EnginePeer, Sessions};
 
 /// Whether a subject may have a subscription.

@@ -9,6 +9,8 @@
 //! - [`forwarder`] combines routes and links into [`ciqadamq_core::Forwarding`].
 
 mod cluster;
+#[cfg(feature = "compat")]
+mod compat;
 mod config;
 mod formation;
 mod forwarder;
@@ -31,6 +33,9 @@ mod watch;
 mod wire;
 
 pub use cluster::Cluster;
+#[cfg(feature = "compat")]
+#[allow(deprecated)]
+pub use compat::{GiveStray, in_order};
 pub use config::{ClusterConfig, RaftSettings};
 pub use member::ClusterDeps;
 pub use metrics::ClusterMetrics;

@@ -34,6 +34,8 @@ mod budget;
 mod causes;
 mod cluster;
 mod command;
+#[cfg(feature = "compat")]
+mod compat;
 mod directory;
 mod excerpt;
 mod forwarding;
@@ -74,6 +76,9 @@ pub use budget::LogBudget;
 pub use causes::with_causes;
 pub use cluster::{ClusterPart, ClusterParts, MembersError, RaftPeer, RaftRole, RaftView};
 pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
+#[cfg(feature = "compat")]
+#[allow(deprecated)]
+pub use compat::*;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
 pub use excerpt::excerpt;
 pub use forwarding::{Forwarding, FrameHandler};

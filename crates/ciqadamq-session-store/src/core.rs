@@ -10,6 +10,7 @@ use crate::Refusal;
 use crate::clock::now;
 use crate::command::Command;
 use crate::journal::{FRAME_ALIGN, FRAME_HEAD};
+use crate::records::Origin;
 use crate::state::{Place, State, Stored};
 use crate::wire::{Put, Take};
 
@@ -128,13 +129,20 @@ impl Core {
         let mut from = Take::new(frame.bytes.get(FRAME_HEAD + 8..).unwrap_or_default());
         // Our own bytes of a moment ago.
         while let Ok(command) = Command::decode(&mut from) {
-            if let Command::Publish { recipients, inbound, .. } = command {
-                for (no, owed) in recipients {
-                    self.state.apply(Command::Done { no, seq: owed.seq }, 0);
+            match command {
+                Command::Publish { recipients, inbound, .. } => {
+                    for (no, owed) in recipients {
+                        self.state.apply(Command::Done { no, seq: owed.seq }, 0);
+                    }
+                    if let Some((no, inbound)) = inbound {
+                        self.state.apply(Command::Released { no, packet_id: inbound.packet_id }, 0);
+                    }
                 }
-                if let Some((no, inbound)) = inbound {
-                    self.state.apply(Command::Released { no, packet_id: inbound.packet_id }, 0);
+                Command::Origin(origin) => self.state.forget_origin(origin),
+                Command::Heard { node, origin: Some(message), .. } => {
+                    self.state.forget_origin(Origin { node, message });
                 }
+                _ => {}
             }
         }
         for (topic, before) in frame.replaced.iter().rev() {

@@ -10,6 +10,8 @@ mod clock;
 #[cfg(feature = "compat")]
 pub mod codec;
 mod command;
+#[cfg(feature = "compat")]
+mod compat;
 mod config;
 #[cfg(feature = "compat")]
 mod core;
@@ -32,6 +34,9 @@ mod wire;
 #[cfg(feature = "compat")]
 mod writer;
 
+#[cfg(feature = "compat")]
+#[allow(deprecated)]
+pub use compat::{Arrived, Notes, Shelves};
 pub use config::{Durability, StoreConfig};
 pub use error::OpenError;
 #[cfg(feature = "compat")]

@@ -1,5 +1,6 @@
 //! The store as its users see it. No call here waits for the disk: what has to be waited for is a [`Commit`].
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +14,7 @@ use crate::command::Command;
 use crate::core::Core;
 use crate::journal::{Journal, Segments};
 use crate::records::{
-    Heard, Inbound, MessageId, Millis, Owed, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord, SessionState, Stage,
+    Inbound, MessageId, Millis, Owed, PACKET_IDS, Reached, Seq, SessionNo, SessionRecord, SessionState, Stage,
 };
 use crate::state::{Key, Place};
 use crate::{OpenError, Refusal, StoreConfig, open, writer};
@@ -307,20 +308,36 @@ impl Store {
         inbound: Option<(SessionNo, Inbound)>,
     ) -> Result<(MessageId, Commit), Refusal> {
         let mut core = self.inner.core.lock();
+        let id = self.push_message(&mut core, message, expires_at, recipients, inbound, [])?;
+        let answer = core.wait();
+        self.notify(core);
+        Ok((id, Commit(answer)))
+    }
+
+    /// Adds `receipts` and then the message to the frame, unless the message is refused.
+    pub(crate) fn push_message(
+        &self,
+        core: &mut Core,
+        message: &[u8],
+        expires_at: Millis,
+        recipients: &[Recipient],
+        inbound: Option<(SessionNo, Inbound)>,
+        receipts: impl IntoIterator<Item = Command<'static>>,
+    ) -> Result<MessageId, Refusal> {
         // What nobody is owed takes no room: all there is to note is that it was sent.
         let message: &[u8] = if recipients.is_empty() {
-            self.check_writable(&core)?;
+            self.check_writable(core)?;
             &[]
         } else {
-            self.check(&core, message)?;
+            self.check(core, message)?;
             message
         };
         let id = core.state.next_message;
         let mut owed: Vec<(SessionNo, Owed)> = Vec::with_capacity(recipients.len());
         for recipient in recipients {
             let no = recipient.session;
-            let Some(seq) = core.state.reserve_seq(no) else {
-                self.count_unkept(&core, no);
+            let Some(seq) = core.state.reserve_seq(no, &HashSet::new()) else {
+                self.count_unkept(core, no);
                 continue;
             };
             let (qos, retain) = (recipient.qos, recipient.retain);
@@ -329,19 +346,13 @@ impl Store {
         }
         let inbound = inbound.map(|(no, inbound)| (no, Inbound { reached: Reached::Here(id), ..inbound }));
         count(&self.inner.tally.stored, (!owed.is_empty()).into());
+        receipts.into_iter().for_each(|receipt| core.push(receipt));
         core.push(Command::Publish { id, expires_at, recipients: owed, inbound, message });
-        let answer = core.wait();
-        self.notify(core);
-        Ok((id, Commit(answer)))
-    }
-
-    /// What each node has sent.
-    pub(crate) fn heard(&self) -> std::collections::BTreeMap<u64, Heard> {
-        self.inner.core.lock().state.heard.clone()
+        Ok(id)
     }
 
     /// Whether a message is taken now.
-    fn check(&self, core: &Core, message: &[u8]) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, core: &Core, message: &[u8]) -> Result<(), Refusal> {
         self.check_writable(core)?;
         self.taken_unless(core.short.clone().or_else(|| self.full(core, message.len() as u64)))
     }
@@ -358,7 +369,7 @@ impl Store {
     }
 
     /// There is no place for a message in the queue of a session, unless that has just ended.
-    fn count_unkept(&self, core: &Core, no: SessionNo) {
+    pub(crate) fn count_unkept(&self, core: &Core, no: SessionNo) {
         count(&self.inner.tally.unkept, core.state.sessions.contains_key(&no).into());
     }
 

@@ -45,6 +45,8 @@ fn start(dir: &Path, addr: SocketAddr) -> (Runtime, Arc<Store>, Restored) {
         let listener = Builder::new().laddr(addr).reuseaddr(Some(true)).bind().unwrap().tcp().unwrap();
         let server = MqttServer::new(scx).listener(listener).build();
         let restored = keeper.restore(Arc::new(|_, id| Ok(id.client_id != "revoked"))).await.unwrap();
+        tokio::spawn(keeper.clone().settle_strays(Arc::new(|_, _| Ok(true))));
+        assert!(Arc::ptr_eq(&keeper.outbox(), &keeper.outbox()));
         tokio::spawn(server.run());
         restored
     });

@@ -17,7 +17,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 #[cfg(feature = "compat")]
 pub use finder::{Connection, Finder};
 #[cfg(feature = "compat")]
-pub use state::{peer, room};
+#[allow(deprecated)]
+pub use state::{has_hung_up, peer, room};
 
 /// A duplicate of each socket that is `wanted`.
 ///

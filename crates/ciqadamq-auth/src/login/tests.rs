@@ -36,7 +36,7 @@ impl UserDirectory for OneUser {
     }
 }
 
-const CHEAP: phc::HashParams = phc::HashParams { m_cost: 64, t_cost: 1, p_cost: 1 };
+pub(crate) const CHEAP: phc::HashParams = phc::HashParams { m_cost: 64, t_cost: 1, p_cost: 1 };
 
 fn alice(password: &str) -> User {
     User {
@@ -49,6 +49,12 @@ fn alice(password: &str) -> User {
         revision: Revision(3),
         valid_from: Revision(3),
     }
+}
+
+/// A directory in which `alice` has the userid `ua`.
+#[cfg(all(unix, feature = "compat"))]
+pub(crate) fn directory_of_alice(password: &str) -> Arc<dyn UserDirectory> {
+    Arc::new(OneUser { user: Mutex::new(Some(alice(password))), broken: false, executed: Mutex::default() })
 }
 
 async fn judge_of(user: Option<User>, broken: bool) -> (Judge, Arc<OneUser>) {

@@ -1,7 +1,7 @@
 //! Writes rmqtt's sessions and their messages to the store.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ciqadamq_codec::{encode_details, encode_message};
@@ -23,11 +23,13 @@ pub struct SessionKeeper {
     pub(super) deps: Deps,
     /// The latest connection of each stored session.
     pub(super) sessions: RwLock<HashMap<ClientId, (Id, SessionNo)>>,
+    #[allow(deprecated)]
+    pub(super) shelves: OnceLock<Arc<crate::Shelves>>,
 }
 
 impl SessionKeeper {
     pub(super) fn new(scx: ServerContext, table: Arc<dyn Shared>, deps: Deps) -> Self {
-        Self { scx, table, deps, sessions: RwLock::default() }
+        Self { scx, table, deps, sessions: RwLock::default(), shelves: OnceLock::new() }
     }
 
     /// Writes all pending changes and closes the store. Blocks.

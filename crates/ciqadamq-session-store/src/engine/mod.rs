@@ -4,6 +4,7 @@
 //! Hooks record the progress of deliveries. A queued message carries the low half of its number in `delay_interval`,
 //! which rmqtt does not use after routing. The README lists the limits.
 
+mod compat;
 mod entry;
 mod hooks;
 mod keeper;

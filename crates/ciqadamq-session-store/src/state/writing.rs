@@ -1,22 +1,46 @@
 //! The parts of the state that only a running [`Store`](crate::Store) needs.
 
+use std::collections::HashSet;
+
 use super::{Key, State, Stored};
-use crate::records::{HEARD_MAX, MessageId, Owed, PACKET_IDS, Seq, SessionNo, SessionState};
+use crate::records::{HEARD_MAX, MessageId, Origin, Owed, PACKET_IDS, Seq, SessionNo, SessionState, packet_id};
 
 impl State {
-    /// Reserves the next position whose Packet Identifier no queued message has.
+    /// Reserves the next position whose Packet Identifier no queued message has, and is not `promised`.
     ///
     /// `None` if the session has ended, or all identifiers are taken.
-    pub(crate) fn reserve_seq(&mut self, no: SessionNo) -> Option<Seq> {
+    pub(crate) fn reserve_seq(&mut self, no: SessionNo, promised: &HashSet<u16>) -> Option<Seq> {
         let session = self.sessions.get_mut(&no)?;
         if session.queue.len() as u64 >= PACKET_IDS {
             return None;
         }
         let next = session.next_seq;
-        let is_free = |seq: &Seq| session.sharing_packet_id(*seq).next().is_none();
+        let is_free =
+            |seq: &Seq| session.sharing_packet_id(*seq).next().is_none() && !promised.contains(&packet_id(*seq));
         let seq = (next..next + PACKET_IDS).find(is_free)?;
         session.next_seq = seq + 1;
         Some(seq)
+    }
+
+    /// Reserves the next position with this Packet Identifier. `None` if the identifier is in use or out of range.
+    pub(crate) fn reserve_seq_of(&mut self, no: SessionNo, wanted: u16) -> Option<Seq> {
+        let session = self.sessions.get_mut(&no)?;
+        let offset = u64::from(wanted).checked_sub(1).filter(|offset| *offset < PACKET_IDS)?;
+        let in_this_round = session.next_seq - session.next_seq % PACKET_IDS + offset;
+        let seq = if in_this_round < session.next_seq { in_this_round + PACKET_IDS } else { in_this_round };
+        if session.sharing_packet_id(seq).next().is_some() {
+            return None;
+        }
+        session.next_seq = seq + 1;
+        Some(seq)
+    }
+
+    /// Takes back the receipt for a message that could not be stored, so that its sender may repeat it.
+    pub(crate) fn forget_origin(&mut self, Origin { node, message }: Origin) {
+        if let Some(heard) = self.heard.get_mut(&node) {
+            heard.origins.retain(|known| *known != message);
+            self.touched.insert(Key::Heard(node));
+        }
     }
 
     /// Makes a topic's Retained Message again what it was.

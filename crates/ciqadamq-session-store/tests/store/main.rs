@@ -8,3 +8,4 @@ mod model;
 mod queues;
 mod starts;
 mod support;
+mod version_2_0;
