@@ -1,4 +1,4 @@
-//! Whether the product and its tests are built from the same dependencies.
+//! Whether the broker is built without `compat`, and otherwise from the same dependencies as its tests.
 //!
 //! Cargo joins the features that all packages of a build ask of a dependency. If a test asks for one more, `cargo xtask run` and
 //! `cargo xtask test` compile that dependency, and all that stands on it, once each: ten minutes and more with the engine.
@@ -8,42 +8,111 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 
-use crate::cargo::cargo;
+use crate::cargo::{cargo, execute};
+
+/// The feature of our crates that holds the code which only released APIs need.
+const COMPAT: &str = "compat";
+
+/// Name and version, with all features that are on.
+type Dependencies = BTreeMap<String, BTreeSet<String>>;
 
 /// Compares the dependencies of the broker alone with those of everything.
 pub fn check() -> anyhow::Result<()> {
     let product = dependencies(&["--package", "ciqadamq", "--edges", "normal,build"])?;
     let all = dependencies(&["--workspace", "--edges", "normal,build,dev"])?;
+    let retired = with_compat(&product);
+    if !retired.is_empty() {
+        bail!(
+            "the broker links the `{COMPAT}` code of {}; depend on these crates with `default-features = false`",
+            retired.join(", ")
+        );
+    }
+    let problems = only_for_tests(&product, &all)?;
+    if !problems.is_empty() {
+        bail!("only tests and tools ask for\n  {}\nlet the product ask for them too, or nobody", problems.join("\n  "));
+    }
+    eprintln!(
+        "features: the broker's {} dependencies have no `{COMPAT}`, and otherwise match those of its tests",
+        product.len()
+    );
+    Ok(())
+}
+
+/// Runs clippy on the broker's own build. A build of the workspace turns `compat` on, and so cannot show what is missing
+/// or unused without it. Third-party crates are not compiled again if [`check`] passes.
+pub fn lint_broker() -> anyhow::Result<()> {
+    execute(&mut cargo(&["clippy", "--package", "ciqadamq", "--locked", "--", "-D", "warnings"])?)
+}
+
+fn is_ours(dependency: &str) -> bool {
+    dependency.starts_with("ciqadamq")
+}
+
+fn with_compat(product: &Dependencies) -> Vec<&str> {
+    let ours = product.iter().filter(|(dependency, _)| is_ours(dependency));
+    let retired = ours.filter(|(dependency, features)| dependency.contains(COMPAT) || features.contains(COMPAT));
+    retired.map(|(dependency, _)| dependency.as_str()).collect()
+}
+
+/// The features that `all` has and `product` lacks, one line for each dependency.
+fn only_for_tests(product: &Dependencies, all: &Dependencies) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
-    for (dependency, features) in &product {
+    for (dependency, features) in product {
         let of_all =
             all.get(dependency).with_context(|| format!("{dependency} is in the product and not in everything"))?;
-        let more: Vec<_> = of_all.difference(features).map(String::as_str).collect();
+        let is_expected = |feature: &&str| is_ours(dependency) && [COMPAT, "default"].contains(feature);
+        let more: Vec<_> = of_all.difference(features).map(String::as_str).filter(|it| !is_expected(it)).collect();
         if !more.is_empty() {
             problems.push(format!("{dependency}: {}", more.join(", ")));
         }
     }
-    if problems.is_empty() {
-        eprintln!("features: {} dependencies are the same for the product alone and with its tests", product.len());
-        return Ok(());
-    }
-    bail!("only tests and tools ask for\n  {}\nlet the product ask for them too, or nobody", problems.join("\n  "))
+    Ok(problems)
 }
 
-/// Name and version with all features that are on.
-fn dependencies(of: &[&str]) -> anyhow::Result<BTreeMap<String, BTreeSet<String>>> {
+fn dependencies(of: &[&str]) -> anyhow::Result<Dependencies> {
     let mut command = cargo(&["tree", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}|{f}"])?;
     let output = command.args(of).stderr(Stdio::inherit()).output().context("cargo tree cannot be started")?;
     if !output.status.success() {
         bail!("cargo tree failed: {}", output.status);
     }
     let text = String::from_utf8(output.stdout).context("cargo tree gave something that is no text")?;
-    let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    Ok(parse(&text))
+}
+
+fn parse(text: &str) -> Dependencies {
+    let mut found = Dependencies::new();
     for (package, features) in text.lines().filter_map(|line| line.split_once('|')) {
         // What follows name and version says where it is from, or that it is a macro.
         let package: Vec<_> = package.split(' ').take(2).collect();
         let features = features.trim_end_matches(" (*)").split(',').filter(|feature| !feature.is_empty());
         found.entry(package.join(" ")).or_default().extend(features.map(Into::into));
     }
-    Ok(found)
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compat_is_found_as_a_feature_or_a_crate_of_ours() {
+        let tree = parse(
+            "ciqadamq-auth v2.2.0 (/a)|compat,default\n\
+             ciqadamq-compat v2.2.0 (/b)|\n\
+             ciqadamq-core v2.2.0 (/compat/c)|\n\
+             tokio-util v0.7.0|compat",
+        );
+        assert_eq!(with_compat(&tree), ["ciqadamq-auth v2.2.0", "ciqadamq-compat v2.2.0"]);
+    }
+
+    #[test]
+    fn tests_may_add_only_our_own_compat_feature() {
+        let product = parse("ciqadamq-auth v2.2.0|\nciqadamq-secrets v2.2.0|\ntokio-util v0.7.0|codec");
+        let all =
+            parse("ciqadamq-auth v2.2.0|compat,default\nciqadamq-secrets v2.2.0|vault\ntokio-util v0.7.0|codec,compat");
+        assert_eq!(
+            only_for_tests(&product, &all).unwrap(),
+            ["ciqadamq-secrets v2.2.0: vault", "tokio-util v0.7.0: compat"]
+        );
+    }
 }

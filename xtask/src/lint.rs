@@ -11,9 +11,10 @@ type Check = fn() -> anyhow::Result<()>;
 
 /// Runs every check, whatever the others say, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
-    let checks: [(&str, Check); 7] = [
+    let checks: [(&str, Check); 8] = [
         ("formatting", formatting),
         ("clippy", clippy),
+        ("clippy without compat", features::lint_broker),
         ("console", console),
         ("documentation", documentation),
         ("licences", licences::check),
