@@ -3,6 +3,7 @@
 //! A file per task. All of them go through [`cargo`], which brings the protobuf compiler along, so that a machine with
 //! a Rust toolchain, a C/C++ compiler and make can build everything.
 
+mod api;
 mod cargo;
 mod ci;
 mod cluster;
@@ -46,6 +47,8 @@ enum Task {
     Fuzz(fuzz::Args),
     /// Formatting, clippy, documentation, licences
     Lint,
+    /// Check that the Rust API of the last release still compiles
+    Api(api::Args),
     /// Start a cluster on this machine, and say how to try it
     ClusterUp(cluster::Up),
     /// End it; its data stays
@@ -103,6 +106,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Dist(args) => dist::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),
+        Task::Api(args) => api::run(&args),
         Task::ClusterUp(args) => cluster::up(&args),
         Task::ClusterDown => cluster::down(),
         Task::ClusterStatus => cluster::status(),

@@ -117,6 +117,15 @@ pub const CARGO_DEB: Tool = Tool {
     install: |dir| cargo_install(dir, "cargo-deb@3.8.0"),
 };
 
+/// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
+pub const SEMVER_CHECKS: Tool = Tool {
+    variable: "CIQADAMQ_SEMVER_CHECKS",
+    program: Some("cargo-semver-checks"),
+    path: "bin/cargo-semver-checks",
+    works: |checks| is_there(Command::new(checks).arg("--version")),
+    install: |dir| cargo_install(dir, "cargo-semver-checks@0.51.0"),
+};
+
 impl Tool {
     /// Returns the path of a working copy. Installs nothing if the tool's variable is set.
     pub fn provide(&self) -> anyhow::Result<PathBuf> {

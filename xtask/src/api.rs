@@ -1,0 +1,203 @@
+//! `cargo xtask api`: compares the Rust API of every crate with a release, as a minor version.
+//!
+//! Left to itself, cargo-semver-checks compiles the engine twice for each crate. This task instead runs rustdoc once on
+//! each side's workspace, over the dependencies that clippy has already checked, and hands the JSON files to the tool.
+
+use std::env;
+use std::fs;
+use std::path::{self, Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail, ensure};
+use toml_edit::{DocumentMut, value};
+
+use crate::cargo::{cargo, execute, root, target_directory};
+use crate::tools;
+
+/// The commit of the last release, 2.1.0.
+const RELEASE: &str = "1762b51";
+
+/// The version of a crate whose API is internal.
+const INTERNAL: &str = "0.0.0";
+
+/// cargo-semver-checks needs the private and hidden items too.
+const RUSTDOC_FLAGS: &str =
+    "-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow";
+
+/// What to compare.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The commit to compare with
+    #[arg(long, default_value = RELEASE)]
+    baseline: String,
+    /// Where the descriptions of baselines are kept [default: target/xtask/api]
+    #[arg(long)]
+    cache: Option<PathBuf>,
+    /// Only these crates, such as ciqadamq-core
+    crates: Vec<String>,
+}
+
+/// Checks every crate of the baseline, and reports at the end.
+pub fn run(args: &Args) -> anyhow::Result<()> {
+    let checker = tools::SEMVER_CHECKS.provide()?;
+    let work = target_directory()?.join("xtask/api");
+    let commit = output(git().args(["rev-parse", "--verify", &format!("{}^{{commit}}", args.baseline)]))?;
+    let cache = path::absolute(args.cache.as_ref().unwrap_or(&work))?;
+    let baseline = describe_baseline(&commit, &cache, &work)?;
+    let released = released_crates(&baseline)?;
+    if let Some(unknown) = args.crates.iter().find(|name| !released.contains(name)) {
+        bail!("{} has no released crate named {unknown}", args.baseline);
+    }
+    let current = describe(root(), &work, &["--locked"])?;
+    let names = if args.crates.is_empty() { &released } else { &args.crates };
+    let mut failed = Vec::new();
+    for name in names {
+        let compared = compare(&checker, name, &baseline, &current);
+        // Only a change since the last release tells which version a crate must have.
+        let versioned = if args.baseline == RELEASE { check_version(name) } else { Ok(()) };
+        for error in [compared, versioned].into_iter().filter_map(Result::err) {
+            eprintln!("{name}: {error:#}");
+            failed.push(name.as_str());
+        }
+    }
+    failed.dedup();
+    ensure!(failed.is_empty(), "api failed: {}", failed.join(", "));
+    eprintln!("api: {} crates are compatible with {}", names.len(), args.baseline);
+    Ok(())
+}
+
+fn compare(checker: &Path, name: &str, baseline: &Path, current: &Path) -> anyhow::Result<()> {
+    let current = current.join(json_name(name));
+    ensure!(current.exists(), "the crate was released and no longer exists");
+    let mut command = Command::new(checker);
+    command.args(["semver-checks", "--release-type", "minor"]);
+    command.arg("--baseline-rustdoc").arg(baseline.join(format!("{name}.json")));
+    execute(command.arg("--current-rustdoc").arg(current))
+}
+
+/// A crate carries the version of the release that last changed its source.
+fn check_version(name: &str) -> anyhow::Result<()> {
+    let changed = output(git().args(["diff", "--name-only", RELEASE, "--", &format!("crates/{name}/src")]))?;
+    let product = version(&root().join("bin"))?;
+    let own = version(&root().join("crates").join(name))?;
+    ensure!(changed.is_empty() || own == product, "its source has changed; set its version to {product}");
+    Ok(())
+}
+
+/// Returns a directory with `CRATE.json` for each released crate of `commit`.
+fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<PathBuf> {
+    // The JSON format changes with the toolchain.
+    let toolchain = output(Command::new(rustdoc()).arg("--version").current_dir(root()))?;
+    let toolchain = toolchain.split(' ').nth(1).context("rustdoc names no version")?;
+    let cached = cache.join(format!("{commit}-{toolchain}"));
+    if cached.exists() {
+        return Ok(cached);
+    }
+    let source = work.join("source");
+    let archive = work.join("source.tar");
+    recreate(&source)?;
+    execute(git().args(["archive", commit, "--output"]).arg(&archive))?;
+    execute(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    let mut released = Vec::new();
+    for entry in fs::read_dir(source.join("crates"))? {
+        let entry = entry?;
+        if version(&entry.path())? != INTERNAL {
+            released.push(entry.file_name().to_string_lossy().into_owned());
+        }
+        mark(&entry.path(), commit)?;
+    }
+    for package in ["bin", "tests", "xtask"] {
+        mark(&source.join(package), commit)?;
+    }
+    // The new versions change the lock file, but only in our own crates.
+    let described = describe(&source, work, &[])?;
+    let incomplete = cache.join("incomplete");
+    recreate(&incomplete)?;
+    for name in released {
+        fs::copy(described.join(json_name(&name)), incomplete.join(format!("{name}.json")))
+            .with_context(|| format!("rustdoc did not describe {name}"))?;
+    }
+    fs::rename(&incomplete, &cached).with_context(|| cached.display().to_string())?;
+    Ok(cached)
+}
+
+/// Adds the commit to a package's version. Both sides share a build directory, in which cargo would otherwise take a
+/// package of one side for the same version of the other.
+fn mark(package: &Path, commit: &str) -> anyhow::Result<()> {
+    let mut marked = manifest(package)?;
+    marked["package"]["version"] = value(format!("{}+{commit}", version(package)?));
+    fs::write(package.join("Cargo.toml"), marked.to_string()).with_context(|| package.display().to_string())
+}
+
+/// Runs rustdoc on the libraries of a workspace, and returns the directory of the JSON files.
+fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Result<PathBuf> {
+    let target = work.join("rustdoc");
+    // No file of the other side, or of an earlier run, may be left.
+    recreate(&target)?;
+    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps"])?;
+    doc.args(cargo_args).arg("--target-dir").arg(&target).current_dir(workspace);
+    doc.env("CARGO_BUILD_BUILD_DIR", target_directory()?);
+    doc.env("RUSTDOC", unstable_rustdoc(work)?).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    execute(&mut doc)?;
+    Ok(target.join("doc"))
+}
+
+/// Writes a script that lets a stable rustdoc emit JSON. Cargo itself must not see `RUSTC_BOOTSTRAP`: build scripts
+/// watch that variable, and every dependency would be compiled again.
+fn unstable_rustdoc(work: &Path) -> anyhow::Result<PathBuf> {
+    let script = work.join("unstable-rustdoc");
+    let text = format!("#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec '{}' \"$@\"\n", rustdoc());
+    fs::write(&script, text).with_context(|| script.display().to_string())?;
+    output(Command::new("chmod").arg("+x").arg(&script))?;
+    Ok(script)
+}
+
+fn rustdoc() -> String {
+    env::var("RUSTDOC").unwrap_or_else(|_| "rustdoc".into())
+}
+
+fn released_crates(baseline: &Path) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(baseline)? {
+        names.extend(entry?.file_name().to_string_lossy().strip_suffix(".json").map(String::from));
+    }
+    ensure!(!names.is_empty(), "{} is empty; delete it", baseline.display());
+    names.sort();
+    Ok(names)
+}
+
+fn json_name(package: &str) -> String {
+    format!("{}.json", package.replace('-', "_"))
+}
+
+fn manifest(package: &Path) -> anyhow::Result<DocumentMut> {
+    let path = package.join("Cargo.toml");
+    let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    text.parse().with_context(|| path.display().to_string())
+}
+
+fn version(package: &Path) -> anyhow::Result<String> {
+    let manifest = manifest(package)?;
+    let version = manifest.get("package").and_then(|package| package.get("version")?.as_str());
+    Ok(version.with_context(|| format!("{} has no version of its own", package.display()))?.into())
+}
+
+fn recreate(dir: &Path) -> anyhow::Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
+    }
+    fs::create_dir_all(dir).with_context(|| dir.display().to_string())
+}
+
+fn git() -> Command {
+    let mut git = Command::new("git");
+    git.current_dir(root());
+    git
+}
+
+/// The trimmed output of a command that must succeed.
+fn output(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("{command:?} cannot be started"))?;
+    ensure!(output.status.success(), "{command:?} failed: {}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+}
