@@ -37,3 +37,7 @@ pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::pinned::pinned_tls_config;
 pub use tls::shared::{ClientTls, Duplex, ServerTls};
 pub use tls::{TlsError, tls_config};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -11,3 +11,7 @@ mod book;
 mod client;
 
 pub use client::{HttpPeers, PeersConfig, PeersError};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -48,3 +48,7 @@ pub use records::{
 };
 #[cfg(feature = "compat")]
 pub use store::{Commit, Recipient, Status, Store};
+
+#[cfg(all(doctest, feature = "compat"))]
+#[doc = include_str!("../README.md")]
+struct Readme;

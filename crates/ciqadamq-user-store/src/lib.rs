@@ -49,3 +49,7 @@ pub use plugin::{NAME, register, register_metrics};
 pub use raft::{RaftConfig, ReplicatedUsers, StartError, Timing};
 pub use snapshot::Snapshot;
 pub use store::{Counters, UserStore};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
