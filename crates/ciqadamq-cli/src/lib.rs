@@ -7,6 +7,8 @@ mod args;
 mod check_config;
 mod manual;
 mod print;
+#[cfg(test)]
+mod reference;
 mod remote;
 mod secrets_check;
 

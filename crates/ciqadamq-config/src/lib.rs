@@ -27,6 +27,10 @@ pub fn load_values(overrides: &Overrides) -> Result<Loaded, Problems> {
     values::load_values(overrides, &official::names())
 }
 
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/writing-a-plugin.md")]
+struct WritingAPlugin;
+
 /// The problems that only the users of a setting can find.
 fn inspect(config: &Config) -> Vec<(&'static str, String)> {
     let mut found = official::check(config);
