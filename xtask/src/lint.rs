@@ -51,15 +51,19 @@ fn clippy() -> anyhow::Result<()> {
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
 
-/// The console's types, lints and formatting.
+/// The types, lints and formatting of the console and of the API reference page.
 fn console() -> anyhow::Result<()> {
     if locate("npm").is_none() {
         eprintln!("console: skipped: npm is not installed");
         return Ok(());
     }
-    let (bin, source) = (tools::CONSOLE_LINTERS.provide()?, root().join("crates/ciqadamq-rest/console"));
-    let typed = execute(Command::new(bin.join("tsc")).current_dir(&source));
-    typed.and(execute(Command::new(bin.join("biome")).args(["ci", "--error-on-warnings"]).current_dir(&source)))
+    let bin = tools::CONSOLE_LINTERS.provide()?;
+    let check = |dir: &str| {
+        let source = root().join("crates/ciqadamq-rest").join(dir);
+        let typed = execute(Command::new(bin.join("tsc")).current_dir(&source));
+        typed.and(execute(Command::new(bin.join("biome")).args(["ci", "--error-on-warnings"]).current_dir(&source)))
+    };
+    check("console").and(check("src/docs"))
 }
 
 fn documentation() -> anyhow::Result<()> {
