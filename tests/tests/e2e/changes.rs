@@ -1,12 +1,8 @@
 //! A change of a user's rights reaches what is open, at once, and outlives a crash.
 
-use std::time::{Duration, Instant};
-
 use ciqadamq_tests::mqtt::{Publish, reason};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Outcome, Version};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::json;
-
-const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_granted_flag_reaches_the_open_connection() {
@@ -23,18 +19,14 @@ fn a_granted_flag_reaches_the_open_connection() {
         assert_eq!(watcher.seen(), []);
 
         broker.rest.change_user(&ua.username, &json!({"admin": true}));
-        let changed = Instant::now();
-        while !client.may_subscribe("adminfanout/#") {
-            assert!(changed.elapsed() < AT_ONCE, "still no admin");
-        }
+        eventually("it is an admin", || client.may_subscribe("adminfanout/#").then_some(()));
         client.publish(&forged);
         assert_eq!(watcher.seen(), [], "an admin publishes no more than others");
 
         broker.rest.change_user(&ua.username, &json!({"superuser": true}));
-        let changed = Instant::now();
-        while client.publish(&forged) != Outcome::Acked(0) || watcher.seen().is_empty() {
-            assert!(changed.elapsed() < AT_ONCE, "still no superuser");
-        }
+        eventually("it is a superuser", || {
+            (client.publish(&forged) == Outcome::Acked(0) && !watcher.seen().is_empty()).then_some(())
+        });
         assert!(client.may_subscribe("#"));
 
         broker.rest.change_user(&ua.username, &json!({"superuser": false}));

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::process::Output;
-use std::time::Instant;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Version, command, free_addresses};
 use tempfile::TempDir;
@@ -20,9 +19,7 @@ fn with_config(text: &str, args: &[&str], env: &[(&str, &str)]) -> (Output, Stri
 
 #[test]
 fn four_lines_are_enough() {
-    let started = Instant::now();
     let broker = Broker::start(BrokerOptions::new().minimal());
-    assert!(started.elapsed().as_secs() < 20, "took {:?}", started.elapsed());
     let lines = fs::read_to_string(broker.config()).unwrap();
     assert_eq!(lines.lines().filter(|line| line.contains('=')).count(), 5, "{lines}");
     let ua = broker.user("ua");

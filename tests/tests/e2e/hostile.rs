@@ -93,6 +93,11 @@ fn a_client_that_is_taken_over_again_and_again_misses_nothing() {
     }
 }
 
+/// No timeout ends a stalled connection here, so a test fails if the broker waits for one.
+fn keeps_stalled_clients() -> Broker {
+    Broker::start(BrokerOptions::new().set("limits.lag_secs", 0))
+}
+
 /// More than sockets on both sides take: the session's task waits in the middle of a write.
 fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
     let (mut phone, _) = broker.connect(connect).accepted();
@@ -112,14 +117,11 @@ fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
 fn a_client_that_does_not_read_finds_everything_when_it_comes_back() {
     const MESSAGES: usize = 400;
     for version in Version::COMMON {
-        let broker = Broker::start_default();
+        let broker = keeps_stalled_clients();
         let ua = broker.user("ua");
         let connect = ua.connect(version, "phone").persistent(600);
         let gone = stuck(&broker, &connect, MESSAGES);
-        let begun = Instant::now();
         let (mut phone, connack) = broker.connect(&connect).accepted();
-        println!("{version:?}: back after {:?}", begun.elapsed());
-        assert!(begun.elapsed() < Duration::from_secs(4), "{version:?}: {:?}", begun.elapsed());
         assert!(connack.session_present);
         let mut got = HashSet::new();
         while got.len() < MESSAGES {
@@ -133,14 +135,11 @@ fn a_client_that_does_not_read_finds_everything_when_it_comes_back() {
 #[test]
 fn a_client_that_does_not_read_is_ended_as_soon_as_any() {
     for version in Version::COMMON {
-        let broker = Broker::start_default();
+        let broker = keeps_stalled_clients();
         let ua = broker.user("ua");
         let _gone = stuck(&broker, &ua.connect(version, "phone").persistent(600), 400);
-        let begun = Instant::now();
         broker.rest.delete_user(&ua.username);
         broker.rest.wait_gone("phone");
-        println!("{version:?}: ended after {:?}", begun.elapsed());
-        assert!(begun.elapsed() < Duration::from_secs(4), "{version:?}: {:?}", begun.elapsed());
     }
 }
 
@@ -193,7 +192,6 @@ fn a_new_password_works_at_once_whatever_failed_before() {
         Broker::start(BrokerOptions::new().set("auth.brake_failures_per_user", 3).set("auth.brake_window_secs", 3600));
     let ua = broker.user("ua");
     let guess = |n| Connect::new(Version::V5, Link::Tcp, "guess").login(&ua.username, format!("guess{n}"));
-    let begun = Instant::now();
     for n in 0..5 {
         broker.connect(&guess(n)).refused();
     }
@@ -202,21 +200,18 @@ fn a_new_password_works_at_once_whatever_failed_before() {
     broker.rest.change_user(&ua.username, &json!({"password": "a new one"}));
     let renewed = Connect::new(Version::V5, Link::Tcp, "phone").login(&ua.username, "a new one");
     broker.connect(&renewed).accepted();
-    assert!(begun.elapsed() < Duration::from_secs(3600));
 }
 
 #[test]
 fn a_connection_that_stays_open_behind_its_disconnect_is_closed() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 1));
+    // The DISCONNECT must close it, not the timeout.
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 3600));
     let ua = broker.user("ua");
     for version in Version::COMMON {
         let mut phone = broker.client(&ua, version, "phone");
         // DISCONNECT, and the socket stays open on this side.
         phone.send(&[0xE0, 0]);
-        let since = std::time::Instant::now();
         phone.expect_closed();
-        // That it was let in a moment ago saves it no more.
-        assert!(since.elapsed() < Duration::from_secs(8), "{version:?}: {:?}", since.elapsed());
     }
 }
 

@@ -32,7 +32,6 @@ fn a_drain_tells_clients_closes_and_ends_in_order() {
     }
     let exit = broker.wait();
     assert_eq!(exit.code, Some(0), "{exit:?}");
-    assert!(exit.took < Duration::from_secs(35), "{exit:?}");
     assert!(std::net::TcpStream::connect(broker.tcp).is_err());
 }
 

@@ -209,20 +209,21 @@ fn who_publishes_too_fast_is_slowed_down_and_loses_nothing() {
         flooder.send(&packets);
         // Somebody else is not slowed down.
         calm.publish_ok("updates", "calm", 1);
-        let calm_after = begun.elapsed();
         let mut got = Vec::new();
+        let mut calm_has_overtaken = false;
         while got.len() < COUNT as usize {
             let message = watcher.client().message();
             if message.topic == "chatsync" {
                 got.push(message.text());
             }
+            calm_has_overtaken |= message.topic == "updates";
         }
         let took = begun.elapsed();
         assert_eq!(got, (1..=COUNT).map(|n| n.to_string()).collect::<Vec<_>>());
         // Two seconds' worth may come at once.
         let least = Duration::from_secs(((COUNT - 2 * RATE) / RATE).into()).mul_f64(0.9);
         assert!(took >= least, "{COUNT} messages in {took:?}");
-        assert!(calm_after < least, "the calm one waited {calm_after:?}");
+        assert!(calm_has_overtaken, "the other client waited for the throttled one");
         for n in 1..=COUNT {
             assert!(matches!(flooder.finish_publish(1, n as u16), Outcome::Acked(0 | 0x10)));
         }

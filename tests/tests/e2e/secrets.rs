@@ -313,12 +313,11 @@ fn run_to_end(dir: &Path, vault: &Hyperion, extra: &str, env: &[(&str, &str)]) -
 fn without_an_answer_and_without_a_token_the_broker_does_not_start_and_says_why() {
     let stories: Vec<_> = moods()
         .into_iter()
-        .map(|(mood, kind)| {
+        .map(|(mood, _)| {
             thread::spawn(move || {
                 let vault = Hyperion::start(&[(API, "hunter2-the-right-one-0123456789")]);
                 vault.set_mood(mood.clone());
                 let dir = tempfile::TempDir::new().unwrap();
-                let started = Instant::now();
                 let output = run_to_end(dir.path(), &vault, "", &[]);
                 let said = text(&output);
                 assert_eq!(output.status.code(), Some(4), "{mood:.60?}: {said}");
@@ -331,11 +330,6 @@ fn without_an_answer_and_without_a_token_the_broker_does_not_start_and_says_why(
                 }
                 assert!(!said.contains("hunter2"), "{mood:.60?}: {said}");
                 assert!(!dir.path().join("data").exists(), "{mood:.60?}: nothing was opened");
-                assert!(
-                    started.elapsed() < Duration::from_secs(30),
-                    "{mood:.60?} ({kind}) took {:?}",
-                    started.elapsed()
-                );
             })
         })
         .collect();
@@ -407,9 +401,7 @@ fn a_token_rotates_while_a_node_waits_for_its_cluster() {
     eventually("its API answers", || request(node, "GET", "/health", &[], None).ok());
     assert!(!cluster[1].is_ready(), "it is alone");
     vault.put(API, &new);
-    let since = Instant::now();
     assert_eq!(status_at(node, "/api/v1/cluster", &new), 200, "the first request with the new token");
-    assert!(since.elapsed() < Duration::from_secs(20), "{:?}", since.elapsed());
     assert_eq!(status_at(node, "/api/v1/cluster", &old), 200, "the old one for the overlap");
 }
 

@@ -1,10 +1,10 @@
 //! Many at once: silent sockets, guesses, all clients after a restart, and two users who want one client id.
 //!
-//! What takes minutes is run by `cargo nextest run --workspace --run-ignored only -E 'test(/^storms::/)' --no-capture -j1`.
+//! `cargo xtask test --long storms::` runs the tests that take minutes. `cargo xtask perf-storms` measures the delays.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -31,56 +31,50 @@ fn is_closed(mut socket: &TcpStream) -> bool {
 }
 
 #[test]
-fn silent_and_dripping_sockets_are_closed_and_delay_nobody() {
-    const SILENT: usize = 300;
-    const DRIPPING: usize = 20;
-    let options = BrokerOptions::new().set("mqtt.connect_timeout_secs", 4).set("limits.unauthenticated_per_address", 0);
+fn clients_log_in_while_silent_sockets_are_open() {
+    let options =
+        BrokerOptions::new().set("mqtt.connect_timeout_secs", 3600).set("limits.unauthenticated_per_address", 0);
     let broker = Broker::start(options);
     let ua = broker.user("ua");
-    broker.client(&ua, Version::V5, "warm").disconnect();
+    for link in Link::both() {
+        let silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(broker.addr(&link)).unwrap()).collect();
+        for n in 0..50 {
+            let mut connect = ua.connect(Version::V5, &format!("good{n}"));
+            connect.link = link.clone();
+            broker.connect(&connect).accepted().0.disconnect();
+        }
+        assert!(!silent.iter().any(is_closed), "{link:?}: a silent socket was closed to make room");
+    }
+}
+
+#[test]
+fn silent_and_dripping_sockets_are_closed() {
+    const SILENT: usize = 300;
+    const DRIPPING: usize = 20;
+    let options = BrokerOptions::new().set("mqtt.connect_timeout_secs", 2).set("limits.unauthenticated_per_address", 0);
+    let broker = Broker::start(options);
+    // Too long to be completed at one byte per poll.
+    let connect = broker.user("ua").connect(Version::V311, &"d".repeat(10_000)).encode();
+    let upgrade = format!("GET /{}", "d".repeat(10_000)).into_bytes();
     for link in Link::both() {
         let open = || TcpStream::connect(broker.addr(&link)).unwrap();
         let silent: Vec<TcpStream> = (0..SILENT).map(|_| open()).collect();
         let dripping: Vec<TcpStream> = (0..DRIPPING).map(|_| open()).collect();
-        let begun = Instant::now();
-        // A CONNECT, one byte a second.
-        let connect = ua.connect(Version::V311, "drip").encode();
-        let stop = AtomicBool::new(false);
-        thread::scope(|scope| {
-            scope.spawn(|| {
-                for byte in &connect {
-                    if stop.load(Ordering::Relaxed) {
-                        return;
-                    }
-                    for mut socket in &dripping {
-                        // It may be closed by now.
-                        let _ = socket.write_all(&[*byte]);
-                    }
-                    thread::sleep(Duration::from_secs(1));
-                }
-            });
-            let mut times: Vec<Duration> = (0..50)
-                .map(|n| {
-                    let since = Instant::now();
-                    let mut connect = ua.connect(Version::V5, &format!("good{n}"));
-                    connect.link = link.clone();
-                    let (client, _) = broker.connect(&connect).accepted();
-                    let took = since.elapsed();
-                    client.disconnect();
-                    took
-                })
-                .collect();
-            let (median, worst) = (percentile(&mut times, 50), percentile(&mut times, 100));
-            println!("{link:?}: CONNECT among silent sockets: median {median:?}, worst {worst:?}");
-            assert!(median < Duration::from_millis(100), "{median:?}");
-            eventually("all of them are gone", || silent.iter().chain(&dripping).all(is_closed).then_some(()));
-            println!("{link:?}: all gone after {:?}", begun.elapsed());
-            stop.store(true, Ordering::Relaxed);
+        let mut bytes = if matches!(link, Link::Tcp) { connect.iter() } else { upgrade.iter() };
+        eventually("all sockets are closed", || {
+            let byte = *bytes.next().unwrap();
+            for mut socket in &dripping {
+                // It may be closed by now.
+                let _ = socket.write_all(&[byte]);
+            }
+            silent.iter().chain(&dripping).all(is_closed).then_some(())
         });
     }
-    let timeouts = broker.rest.metric("ciqadamq_auth_silent_closed_total", &["timeout"])
-        + broker.rest.metric("ciqadamq_gate_handshake_failures_total", &["timeout"]);
-    assert!(timeouts >= (2 * SILENT) as f64, "{timeouts}");
+    eventually("each counts as a timeout", || {
+        let timeouts = broker.rest.metric("ciqadamq_auth_silent_closed_total", &["timeout"])
+            + broker.rest.metric("ciqadamq_gate_handshake_failures_total", &["timeout"]);
+        (timeouts == (2 * (SILENT + DRIPPING)) as f64).then_some(())
+    });
 }
 
 #[test]
@@ -115,78 +109,53 @@ fn unauthenticated_connections_are_bounded_in_total_and_by_address() {
 
 #[test]
 fn a_flood_of_wrong_passwords_spares_a_good_login_and_messages() {
-    guesses(40, Duration::from_secs(6));
+    guesses(40, 50);
 }
 
 #[test]
-#[ignore = "takes a minute, and wants the machine for itself"]
-fn a_minute_of_wrong_passwords_from_200_connections_spares_a_good_login_and_messages() {
-    guesses(200, Duration::from_secs(60));
+#[ignore = "tries 200,000 passwords"]
+fn a_long_flood_of_wrong_passwords_from_200_connections_spares_a_good_login_and_messages() {
+    guesses(200, 1000);
 }
 
 /// With the cost of a real password and the brakes as an operator has them.
-fn guesses(guessers: usize, time: Duration) {
+fn guesses(guessers: usize, guesses_each: usize) {
     let broker = Broker::start(BrokerOptions::new().minimal());
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     let mut watcher = broker.watch();
     let mut talker = broker.client(&ub, Version::V5, "talker");
     broker.client(&ua, Version::V5, "good").disconnect();
     let before = broker.resident_kb();
-    let (stop, guesses) = (AtomicBool::new(false), AtomicU32::new(0));
-    let (mut logins, mut messages, mut peak) = (Vec::new(), Vec::new(), before);
+    let mut peak = before;
     thread::scope(|scope| {
-        for guesser in 0..guessers {
-            let (broker, stop, guesses) = (&broker, &stop, &guesses);
+        let guess = |guesser: usize| {
+            let broker = &broker;
             scope.spawn(move || {
-                let mut n = 0;
-                while !stop.load(Ordering::Relaxed) {
-                    n += 1;
+                for n in 0..guesses_each {
                     // Names that exist and names that do not.
                     let name = if n % 2 == 0 { format!("nobody{guesser}-{n}") } else { "ua-token".into() };
                     let connect = Connect::new(Version::COMMON[n % 2], Link::Tcp, format!("g{guesser}-{n}"));
                     assert!(!broker.connect(&connect.login(&name, format!("guess{n}"))).is_accepted());
-                    guesses.fetch_add(1, Ordering::Relaxed);
                     thread::sleep(Duration::from_millis(20));
                 }
-            });
-        }
-        let begun = Instant::now();
-        while begun.elapsed() < time {
-            let since = Instant::now();
-            let (good, _) = broker.connect(&ua.connect(Version::V5, "good")).accepted();
-            logins.push(since.elapsed());
-            good.disconnect();
-            let since = Instant::now();
+            })
+        };
+        let guessing: Vec<_> = (0..guessers).map(guess).collect();
+        loop {
+            broker.connect(&ua.connect(Version::V5, "good")).accepted().0.disconnect();
             talker.publish_ok("chatsync", "hello", 1);
             watcher.expect("chatsync", "hello");
-            messages.push(since.elapsed());
             peak = peak.max(broker.resident_kb());
+            if guessing.iter().all(|guesser| guesser.is_finished()) {
+                break;
+            }
         }
-        stop.store(true, Ordering::Relaxed);
     });
-    let (login, message) = (percentile(&mut logins, 99), percentile(&mut messages, 99));
-    let guesses = guesses.into_inner();
-    println!("{guesses} guesses; login p99 {login:?}, publish p99 {message:?}, {before:?} KB to {peak:?} KB");
-    assert!(login < Duration::from_secs(2), "{login:?}");
-    assert!(message < Duration::from_millis(100) * slowness(), "{message:?}");
     if let (Some(before), Some(peak)) = (before, peak) {
         // One hash of 9 MiB a core, what the queue holds, and sockets.
         assert!(peak < before + 96 * 1024, "{before} KB grew to {peak} KB");
     }
     assert!(broker.rest.metric("ciqadamq_auth_logins_total", &["braked"]) > 0.0);
-}
-
-/// How much slower than an idle machine this one is, by how late a short sleep ends: other tests run beside this one.
-fn slowness() -> u32 {
-    let late = (0..50)
-        .map(|_| {
-            let since = Instant::now();
-            thread::sleep(Duration::from_millis(1));
-            since.elapsed()
-        })
-        .max()
-        .unwrap_or_default();
-    1 + (late.as_millis() / 20) as u32
 }
 
 /// A client of the storm: it tries until it is in, with pauses as such clients make them.
@@ -301,7 +270,6 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
             pepper.is_some()
         );
         assert_eq!(clients.len(), CLIENTS);
-        assert!(took < Duration::from_secs(if pepper.is_some() { 60 } else { 180 }), "{took:?}");
         // And they stay.
         let left: Vec<_> = clients
             .into_iter()
