@@ -31,6 +31,19 @@ fn a_sweep_delivers_everything_and_draws_it() {
 }
 
 #[test]
+fn every_storm_scenario_is_measured() {
+    let dir = tempfile::tempdir().unwrap();
+    measure("perf-storms", &["--secs", "0", "--silent", "5", "--guessers", "2"], dir.path());
+    let rows = rows(&dir.path().join("perf-storms.csv"));
+    let scenarios: Vec<_> = rows.iter().map(|row| cell(row, "scenario")).collect();
+    assert_eq!(scenarios, ["calm", "silent", "guesses", "stalled"]);
+    for row in &rows {
+        assert!(cell(row, "login_p50_ms").parse::<f64>().unwrap() > 0.0, "{row:?}");
+        assert!(cell(row, "message_p50_ms").parse::<f64>().unwrap() > 0.0, "{row:?}");
+    }
+}
+
+#[test]
 fn persistent_websocket_subscribers_receive_every_message() {
     let dir = tempfile::tempdir().unwrap();
     // The payload is larger than the WebSocket read buffer.
