@@ -7,28 +7,35 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::thread::{self, JoinHandle};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
 use crate::cargo::{is_there, target_directory};
 use crate::{fuzz, test};
 
-/// Once all is built the tests run, which wait most of the time; the other checks take what they leave of the processors. A failure
-/// of one does not hide the others.
+/// Builds the tests and runs them. They wait most of the time, so lint and the remaining builds use the idle processors.
+/// The fuzzers run last, because their time limits need a processor. A failed step does not hide the others.
 pub fn run() -> anyhow::Result<()> {
     // Asked for before the build, which may put a new file in its place: the name of a file that has gone is of no use.
     let program = env::current_exe().context("this program has no name")?;
-    let tests = test::Built::new(false)?;
-    let seconds = fuzz::SHORT.to_string();
-    let others = beside(program, vec![vec!["lint".into()], vec!["fuzz".into(), "--seconds".into(), seconds]])?;
-    let tested = tests.run(&test::Args::default());
-    let checked = others.join().unwrap_or_else(|_| bail!("a check has panicked"));
-    tested.and(checked)
+    let tests = test::Built::all(false)?;
+    let background = beside(program, &[&["lint"], &["fuzz", "--build-only"]])?;
+    let steps = [
+        ("tests", tests.run()),
+        ("benchmark and documentation tests", test::run_perf_and_doc_tests()),
+        ("lint and fuzz build", background.join().unwrap_or_else(|_| bail!("a check has panicked"))),
+        ("fuzz", fuzz::run(&fuzz::Args::short())),
+    ];
+    let failures: Vec<_> =
+        steps.into_iter().filter_map(|(name, outcome)| Some(format!("{name}: {:#}", outcome.err()?))).collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 /// Runs other tasks one after the other, at the lowest priority. Each says what it did when it has ended.
-fn beside(program: PathBuf, tasks: Vec<Vec<String>>) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
+fn beside(program: PathBuf, tasks: &'static [&[&str]]) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
     let logs = target_directory()?.join("xtask");
-    let one = move |task: &[String]| {
+    fs::create_dir_all(&logs).with_context(|| logs.display().to_string())?;
+    let one = move |task: &[&str]| {
         let path = logs.join(format!("{}.log", task[0]));
         let log = File::create(&path).with_context(|| path.display().to_string())?;
         let mut command = Command::new(&program);

@@ -28,6 +28,9 @@ pub struct Args {
     /// Build only the tarball
     #[arg(long)]
     no_deb: bool,
+    /// Compress faster and less
+    #[arg(long)]
+    fast: bool,
     /// Write the packages here [default: target/dist]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -58,9 +61,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     fill(&stage.join("tree"), &binary, &documents)?;
     let out = path::absolute(args.out.clone().unwrap_or_else(|| root().join("target/dist")))?;
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
-    tarball(&stage, version, &out)?;
+    tarball(&stage, version, &out, args.fast)?;
     if !args.no_deb {
-        deb(&stage, version, &out)?;
+        deb(&stage, version, &out, args.fast)?;
     }
     fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())
 }
@@ -77,18 +80,19 @@ fn fill(tree: &Path, binary: &Path, documents: &str) -> anyhow::Result<()> {
     execute(Command::new(binary).arg("man").arg(tree.join("share/man/man1")))
 }
 
-fn tarball(stage: &Path, version: &str, out: &Path) -> anyhow::Result<()> {
+fn tarball(stage: &Path, version: &str, out: &Path, fast: bool) -> anyhow::Result<()> {
     let name = format!("ciqadamq-{version}-{ARCH}-{OS}");
     let path = out.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--mode=u+rw,go=rX", &format!("--transform=s/^tree/{name}/")]);
-    execute(tar.arg("-czf").arg(&path).arg("tree").current_dir(stage))?;
+    tar.arg(if fast { "--use-compress-program=gzip -1" } else { "--gzip" });
+    execute(tar.arg("-cf").arg(&path).arg("tree").current_dir(stage))?;
     println!("{}", path.display());
     Ok(())
 }
 
 /// Adapts the files to Debian's paths and runs cargo-deb, which prints the package's path.
-fn deb(stage: &Path, version: &str, out: &Path) -> anyhow::Result<()> {
+fn deb(stage: &Path, version: &str, out: &Path, fast: bool) -> anyhow::Result<()> {
     let unit = fs::read_to_string(stage.join("tree/lib/systemd/system/ciqadamq.service"))?;
     write(&stage.join("debian/ciqadamq.service"), &unit.replace("/usr/local/bin/", "/usr/bin/"))?;
     let zsh = stage.join("tree/share/zsh");
@@ -96,6 +100,8 @@ fn deb(stage: &Path, version: &str, out: &Path) -> anyhow::Result<()> {
 
     let mut deb = Command::new(tools::CARGO_DEB.provide()?);
     deb.args(["--package", "ciqadamq", "--no-build", "--no-strip", "--locked"]);
+    // Our copy of cargo-deb is not optimised, so the system's xz compresses.
+    deb.arg("--compress-system").args(fast.then_some("--fast"));
     // In Debian's ordering, `~` marks a pre-release.
     deb.arg("--deb-version").arg(format!("{}-1", version.replace('-', "~")));
     execute(deb.arg("--output").arg(out).current_dir(root()))

@@ -33,11 +33,17 @@ pub struct Args {
     /// Add the inputs that reached something new to the corpus
     #[arg(long)]
     keep: bool,
+    /// Build the targets and run none
+    #[arg(long)]
+    build_only: bool,
 }
 
-/// Seconds in which the corpus of a target and what is near it are tried: whether it builds, and agrees with what it is held against
-/// today.
-pub const SHORT: u32 = 10;
+impl Args {
+    /// Long enough for each target to try its corpus and the inputs near it.
+    pub fn short() -> Self {
+        Self { target: None, seconds: 10, keep: false, build_only: false }
+    }
+}
 
 /// Every target runs, whatever the others find.
 pub fn run(args: &Args) -> anyhow::Result<()> {
@@ -62,6 +68,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         build.args(["--bin", target]);
     }
     execute(&mut build)?;
+    if args.build_only {
+        return Ok(());
+    }
     let mut failed = Vec::new();
     for target in wanted {
         eprintln!("fuzzing {target} for {} s", args.seconds);

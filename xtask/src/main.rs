@@ -21,6 +21,7 @@ mod quick_start;
 mod rabbitmq;
 mod requirements;
 mod run;
+mod targets;
 mod test;
 mod tools;
 
@@ -39,7 +40,7 @@ struct Cli {
 enum Task {
     /// Build and start the broker, and say what to do next; data goes to ./data
     Run(run::Args),
-    /// Install the test tools, build everything and run the tests
+    /// Build and run the tests, and install the tools that they need
     Test(test::Args),
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
@@ -80,6 +81,9 @@ enum Task {
     /// How long clients wait to get in and to subscribe, on a cluster, and what idle nodes cost
     #[command(disable_help_flag = true)]
     PerfConnects(perf::Args),
+    /// How long logins and messages take beside silent sockets, password guesses and a stalled subscriber
+    #[command(disable_help_flag = true)]
+    PerfStorms(perf::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     #[command(disable_help_flag = true)]
     PerfSoak(perf::Args),
@@ -121,6 +125,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),
         Task::PerfConnects(args) => perf::run("perf-connects", &args),
+        Task::PerfStorms(args) => perf::run("perf-storms", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),
         Task::Flamegraph(args) => perf::run("flamegraph", &args),
     }

@@ -39,7 +39,11 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_"]),
     (Requirement::Programs(&["openssl"]), &["tls_files::"]),
-    (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps"]), &["both_packages_"]),
+    (Requirement::Programs(&["chromium"]), &["console::chromium_"]),
+    (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_"]),
+    (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
+    (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
+    (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
         Requirement::Probe(mount),
@@ -73,9 +77,6 @@ pub const KAFKA_TESTS: &str = "official_plugins::kafka::";
 const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::KAFKA_CLIENT), &[KAFKA_TESTS]),
     (Requirement::Programs(&["cmake"]), &[KAFKA_TESTS]),
-    (Requirement::Programs(&["chromium"]), &["console::chromium_"]),
-    (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_"]),
-    (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Probe(procfs), &["listings::page_cost_"]),
 ];
 
@@ -96,8 +97,20 @@ pub struct Setup {
 impl Setup {
     /// Installs the tools and probes the rest. With `CIQADAMQ_REQUIRE_CLIENTS=1`, a missing requirement is an error.
     pub fn prepare(long: bool) -> anyhow::Result<Self> {
+        Self::prepare_where(long, |_| true)
+    }
+
+    /// The same, but only for the tests with these names.
+    pub fn prepare_for(long: bool, names: &[String]) -> anyhow::Result<Self> {
+        Self::prepare_where(long, |pattern| names.iter().any(|name| name.contains(pattern)))
+    }
+
+    fn prepare_where(long: bool, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
         let mut setup = Self::default();
         for (requirement, tests) in REQUIREMENTS.iter().chain(if long { LONG_REQUIREMENTS } else { &[] }) {
+            if !tests.iter().any(|pattern| is_wanted(pattern)) {
+                continue;
+            }
             let result = match requirement {
                 Requirement::Tool(tool) => tool.provide().map(|path| setup.env.push((tool.variable, path))),
                 Requirement::Programs(names) => names.iter().try_for_each(|name| program(name).map(drop)),

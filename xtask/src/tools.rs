@@ -105,16 +105,16 @@ pub const INFERNO: Tool = Tool {
     program: Some("inferno-flamegraph"),
     path: "bin/inferno-flamegraph",
     works: |inferno| is_there(Command::new(inferno).arg("--help")),
-    install: |dir| cargo_install(dir, "inferno@0.12.8"),
+    install: |dir| cargo_install(dir, &["inferno@0.12.8"]),
 };
 
-/// cargo-deb, which builds the Debian package.
+/// cargo-deb, which builds the Debian package. Optimising it would take longer than all its runs.
 pub const CARGO_DEB: Tool = Tool {
     variable: "CIQADAMQ_CARGO_DEB",
     program: Some("cargo-deb"),
     path: "bin/cargo-deb",
     works: |deb| is_there(Command::new(deb).arg("--version")),
-    install: |dir| cargo_install(dir, "cargo-deb@3.8.0"),
+    install: |dir| cargo_install(dir, &["cargo-deb@3.8.0", "--debug", "--config", "profile.dev.debug=false"]),
 };
 
 /// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
@@ -123,7 +123,7 @@ pub const SEMVER_CHECKS: Tool = Tool {
     program: Some("cargo-semver-checks"),
     path: "bin/cargo-semver-checks",
     works: |checks| is_there(Command::new(checks).arg("--version")),
-    install: |dir| cargo_install(dir, "cargo-semver-checks@0.51.0"),
+    install: |dir| cargo_install(dir, &["cargo-semver-checks@0.51.0"]),
 };
 
 impl Tool {
@@ -147,8 +147,8 @@ impl Tool {
     }
 }
 
-fn cargo_install(dir: &Path, package: &str) -> anyhow::Result<()> {
-    execute(cargo(&["install", "--locked", package, "--root"])?.arg(dir))
+fn cargo_install(dir: &Path, args: &[&str]) -> anyhow::Result<()> {
+    execute(cargo(&["install", "--locked", "--root"])?.arg(dir).args(args))
 }
 
 fn npm_install(dir: &Path, packages: &[&str]) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 const CHECKS: &str = r#"
 strip -o broker "$BROKER"
-"$XTASK" dist --binary broker --out .
+"$XTASK" dist --binary broker --fast --out .
 mkdir -p usr/local
 tar -xzf ciqadamq-*.tar.gz -C usr/local --strip-components=1
 dpkg-deb --extract ciqadamq_*.deb .
@@ -23,9 +23,8 @@ dpkg-deb --info ciqadamq_*.deb conffiles | grep /etc/ciqadamq/ciqadamq.toml
 "#;
 
 #[test]
-#[ignore = "installs cargo-deb and compresses the broker twice"]
 fn both_packages_hold_a_working_installation() -> anyhow::Result<()> {
-    let broker = std::env::var_os("CIQADAMQ_BIN").context("set CIQADAMQ_BIN, or run `cargo xtask test --long`")?;
+    let broker = std::env::var_os("CIQADAMQ_BIN").context("set CIQADAMQ_BIN, or run `cargo xtask test`")?;
     let dir = tempfile::tempdir()?;
     let mut shell = Command::new("sh");
     shell.args(["-euxc", CHECKS]).env("BROKER", broker).env("XTASK", env!("CARGO_BIN_EXE_xtask"));

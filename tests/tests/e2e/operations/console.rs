@@ -22,7 +22,6 @@ fn every_file_of_the_console_is_embedded() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
 fn chromium_operates_three_nodes() {
     let read_token = random_token();
     let cluster = Cluster::start(3, |_| BrokerOptions::new().env("API_READ_TOKEN", &read_token));
@@ -42,7 +41,6 @@ fn chromium_operates_three_nodes() {
 }
 
 #[test]
-#[ignore = "needs Schemathesis"]
 fn schemathesis_finds_no_server_error() {
     let broker = Broker::start_default();
     let mut run = env::var_os("CIQADAMQ_SCHEMATHESIS").map_or_else(|| find("schemathesis"), Command::new);
