@@ -2,18 +2,22 @@
 
 mod attach;
 mod delivery;
+mod identity;
 mod import;
 mod lifecycle;
 mod publish;
 mod restore;
 mod subscribe;
+mod unreadable;
 
 use std::collections::BTreeSet;
 
 use crate::state::{Data, Index, Member};
+use crate::versioned::History;
 use crate::{
-    Blob, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EndReason, Entry, Handle, Limits, Millis,
-    Notice, PayloadId, Process, Record, Refusal, Reply, Request, Session, ShareId, State,
+    Applied, Blob, Change, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EncodingError, EndReason,
+    Entry, Handle, Identities, Limits, Millis, Notice, PayloadId, Process, RaftGroupId, Record, Refusal, Reply,
+    Request, Session, ShareId, State, VersionedEntry,
 };
 
 type Outcome = Result<Reply, Refusal>;
@@ -31,33 +35,75 @@ impl State {
         if log_index <= self.data.applied {
             return Effects::default();
         }
+        let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
+        for record in &entry.records {
+            apply.change(|apply| apply.record(record, Identities::default()));
+        }
+        apply.finish().effects
+    }
+
+    /// The same for an encoded entry of any version. It also updates [`Self::digest`].
+    pub fn apply_encoded(
+        &mut self,
+        log_index: u64,
+        group: RaftGroupId,
+        bytes: &[u8],
+    ) -> Result<Applied, EncodingError> {
+        if log_index <= self.data.applied {
+            return Ok(Applied::default());
+        }
+        let entry = VersionedEntry::decode(group, bytes)?;
+        if entry.version > self.version() {
+            // Replicas may have diverged under version 1, so the digest starts from the whole state.
+            let digest = crc32fast::hash(&self.encode(group)?).into();
+            self.data.history = Some(History { digest, time: entry.time });
+        }
+        let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
+        for change in &entry.changes {
+            apply.change(|apply| match change {
+                Change::Record(record, identities) => apply.record(record, *identities),
+                Change::DropUnreadable(payloads) => apply.drop_unreadable(payloads),
+            });
+        }
+        let applied = apply.finish();
+        if let Some(history) = &mut self.data.history {
+            history.absorb([log_index, crc32fast::hash(bytes).into()]);
+            // These reveal a replica that got another result from the same entries.
+            history.absorb([self.data.last_id, self.data.sessions.len() as u64, self.index.payloads.usage.bytes]);
+        }
+        Ok(applied)
+    }
+
+    fn begin(&mut self, log_index: u64, leader: Process, time: Millis, limits: Limits) -> Apply<'_> {
+        let mut now = time.min(Millis::MAX - 1);
+        if let Some(history) = &mut self.data.history {
+            now = now.max(history.time);
+            history.time = now;
+        }
         self.data.applied = log_index;
-        let mut apply = Apply {
+        let out = Output {
+            origin: leader,
+            effects: Effects::default(),
+            woken: BTreeSet::new(),
+            unused: Vec::new(),
+            mismatches: Vec::new(),
+        };
+        Apply {
             data: &mut self.data,
             index: &mut self.index,
-            now: entry.time.min(Millis::MAX - 1),
-            limits: entry.limits,
+            leader,
+            now,
+            limits,
             changed_shares: BTreeSet::new(),
-            out: Output { origin: entry.leader, effects: Effects::default(), woken: BTreeSet::new(), unused: vec![] },
-        };
-        for record in &entry.records {
-            apply.out.origin = entry.leader;
-            apply.record(record);
-            while let Some(share) = apply.changed_shares.pop_first() {
-                apply.dispatch(share);
-            }
-            let released = apply.out.unused.drain(..).filter(|id| apply.index.payloads.release(*id));
-            apply.out.effects.released.extend(released);
+            out,
         }
-        let Output { mut effects, woken, .. } = apply.out;
-        effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
-        effects
     }
 }
 
 struct Apply<'a> {
     data: &'a mut Data,
     index: &'a mut Index,
+    leader: Process,
     now: Millis,
     limits: Limits,
     /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
@@ -72,10 +118,28 @@ struct Output {
     woken: BTreeSet<(Process, ConnectionId)>,
     /// Payload references that end with the current record.
     unused: Vec<PayloadId>,
+    mismatches: Vec<Process>,
 }
 
 impl Apply<'_> {
-    fn record(&mut self, record: &Record) {
+    /// Applies one change, and completes the work that it leaves.
+    fn change(&mut self, change: impl FnOnce(&mut Self)) {
+        self.out.origin = self.leader;
+        change(self);
+        while let Some(share) = self.changed_shares.pop_first() {
+            self.dispatch(share);
+        }
+        let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));
+        self.out.effects.released.extend(released);
+    }
+
+    fn finish(self) -> Applied {
+        let Output { mut effects, woken, mismatches, .. } = self.out;
+        effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
+        Applied { effects, mismatches }
+    }
+
+    fn record(&mut self, record: &Record, identities: Identities) {
         match *record {
             Record::Join { process, replaces } => {
                 let current = self.data.members.get(&process.node).map(|member| member.boot);
@@ -94,7 +158,8 @@ impl Apply<'_> {
                 if let Some(member) = self.data.member_mut(process).filter(|member| sequence == member.sequence + 1) {
                     (member.sequence, member.seen) = (sequence, self.now);
                     self.out.origin = process;
-                    let outcome = self.command(sequence, command);
+                    let checked = self.check_identities(command, identities);
+                    let outcome = checked.and_then(|()| self.command(sequence, command));
                     self.out.tell(Effect::Reply(sequence, outcome));
                 }
             }

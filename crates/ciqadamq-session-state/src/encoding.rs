@@ -8,9 +8,9 @@ use thiserror::Error;
 
 use crate::routes::Subscriber;
 use crate::state::{Data, Index, Timer};
-use crate::{Entry, Options, RaftGroupId, Record, State};
+use crate::{Change, Entry, Identity, LATEST_VERSION, Options, RaftGroupId, Record, State, VersionedEntry};
 
-/// Must rise with every change to the formats or to the result of applying an entry.
+/// The format of [`Entry`] and [`Record`]. See [`LATEST_VERSION`] for the current one.
 pub const FORMAT_VERSION: u16 = 1;
 
 type Tag = [u8; 4];
@@ -22,7 +22,7 @@ const SNAPSHOT: Tag = *b"CQSS";
 #[derive(Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum EncodingError {
-    #[error("session data has format version {0}, but this build reads version {FORMAT_VERSION}")]
+    #[error("session data has format version {0}, but this build reads up to version {LATEST_VERSION}")]
     Version(u16),
     #[error("session data belongs to raft group {}", .0.0)]
     Group(RaftGroupId),
@@ -35,24 +35,24 @@ pub enum EncodingError {
 impl Entry {
     /// Encodes the entry for the log.
     pub fn encode(&self, group: RaftGroupId) -> Result<Vec<u8>, EncodingError> {
-        encode(ENTRY, group, self)
+        encode(ENTRY, FORMAT_VERSION, group, self)
     }
 
     /// Decodes an entry of this group.
     pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
-        decode(ENTRY, group, bytes)
+        decode_first_version(ENTRY, group, bytes)
     }
 }
 
 impl Record {
     /// Encodes records for the way to the leader.
     pub fn encode_all(group: RaftGroupId, records: &[Self]) -> Result<Vec<u8>, EncodingError> {
-        encode(RECORDS, group, records)
+        encode(RECORDS, FORMAT_VERSION, group, records)
     }
 
     /// Decodes records for this group.
     pub fn decode_all(group: RaftGroupId, bytes: &[u8]) -> Result<Vec<Self>, EncodingError> {
-        decode(RECORDS, group, bytes)
+        decode_first_version(RECORDS, group, bytes)
     }
 
     /// The bytes that the record adds to an entry.
@@ -62,36 +62,108 @@ impl Record {
     }
 }
 
-impl State {
-    /// Encodes a snapshot at [`State::applied`], without the [`State::payloads`]. Equal states give equal bytes.
+impl VersionedEntry {
+    /// Encodes the entry for the log, in its version.
     pub fn encode(&self, group: RaftGroupId) -> Result<Vec<u8>, EncodingError> {
-        encode(SNAPSHOT, group, &self.data)
+        let Self { version, leader, time, limits, changes } = self;
+        match *version {
+            FORMAT_VERSION => encode(ENTRY, *version, group, (leader, time, limits, records(changes)?)),
+            LATEST_VERSION => encode(ENTRY, *version, group, (leader, time, limits, changes)),
+            unknown => Err(EncodingError::Version(unknown)),
+        }
+    }
+
+    /// Decodes an entry of this group.
+    pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
+        let (version, body) = split(ENTRY, group, bytes)?;
+        if version == FORMAT_VERSION {
+            let Entry { leader, time, limits, records } = decode(body)?;
+            return Ok(Self { version, leader, time, limits, changes: records.into_iter().map(Into::into).collect() });
+        }
+        let (leader, time, limits, changes) = decode(body)?;
+        Ok(Self { version, leader, time, limits, changes })
+    }
+
+    /// The version of an encoded entry.
+    pub fn version_of(group: RaftGroupId, bytes: &[u8]) -> Result<u16, EncodingError> {
+        split(ENTRY, group, bytes).map(|(version, _)| version)
+    }
+}
+
+impl Change {
+    /// Encodes changes in this version, for the way to the leader.
+    pub fn encode_all(group: RaftGroupId, version: u16, changes: &[Self]) -> Result<Vec<u8>, EncodingError> {
+        match version {
+            FORMAT_VERSION => encode(RECORDS, version, group, records(changes)?),
+            LATEST_VERSION => encode(RECORDS, version, group, changes),
+            unknown => Err(EncodingError::Version(unknown)),
+        }
+    }
+
+    /// Decodes changes of any version for this group.
+    pub fn decode_all(group: RaftGroupId, bytes: &[u8]) -> Result<Vec<Self>, EncodingError> {
+        match split(RECORDS, group, bytes)? {
+            (FORMAT_VERSION, body) => Ok(decode::<Vec<Record>>(body)?.into_iter().map(Into::into).collect()),
+            (_, body) => decode(body),
+        }
+    }
+}
+
+impl State {
+    /// Encodes a snapshot at [`State::applied`], in the version in force and without the [`State::payloads`].
+    /// Equal states give equal bytes.
+    pub fn encode(&self, group: RaftGroupId) -> Result<Vec<u8>, EncodingError> {
+        match &self.data.history {
+            None => encode(SNAPSHOT, self.version(), group, &self.data),
+            Some(history) => encode(SNAPSHOT, self.version(), group, (&self.data, history)),
+        }
     }
 
     /// Decodes a snapshot of this group. Call [`crate::Node::installed`] if it replaces a running replica.
     pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
-        let mut data = decode(SNAPSHOT, group, bytes)?;
+        let mut data = match split(SNAPSHOT, group, bytes)? {
+            (FORMAT_VERSION, body) => decode(body)?,
+            (_, body) => decode(body).map(|(data, history)| Data { history: Some(history), ..data })?,
+        };
         let index = rebuild(&mut data).ok_or(EncodingError::Damaged("a shared subscription has no group"))?;
         Ok(Self { data, index })
     }
 }
 
-fn encode(tag: Tag, group: RaftGroupId, body: impl Serialize) -> Result<Vec<u8>, EncodingError> {
-    Ok(postcard::to_stdvec(&(tag, FORMAT_VERSION, group, body))?)
+/// The changes as version 1 has them.
+fn records(changes: &[Change]) -> Result<Vec<&Record>, EncodingError> {
+    let records: Option<_> = changes.iter().map(Change::record).collect();
+    records.ok_or(EncodingError::Damaged("version 1 cannot express a change"))
 }
 
-fn decode<T: DeserializeOwned>(tag: Tag, group: RaftGroupId, bytes: &[u8]) -> Result<T, EncodingError> {
+fn encode(tag: Tag, version: u16, group: RaftGroupId, body: impl Serialize) -> Result<Vec<u8>, EncodingError> {
+    Ok(postcard::to_stdvec(&(tag, version, group, body))?)
+}
+
+/// Checks the header, and returns the version and the body.
+fn split(tag: Tag, group: RaftGroupId, bytes: &[u8]) -> Result<(u16, &[u8]), EncodingError> {
     let bytes = bytes.strip_prefix(&tag).ok_or(EncodingError::Damaged("wrong tag"))?;
-    let ((version, found), bytes) = postcard::take_from_bytes::<(u16, RaftGroupId)>(bytes)?;
-    if version != FORMAT_VERSION {
+    let ((version, found), body) = postcard::take_from_bytes::<(u16, RaftGroupId)>(bytes)?;
+    if !(FORMAT_VERSION..=LATEST_VERSION).contains(&version) {
         return Err(EncodingError::Version(version));
     }
     if found != group {
         return Err(EncodingError::Group(found));
     }
-    match postcard::take_from_bytes(bytes)? {
-        (body, []) => Ok(body),
+    Ok((version, body))
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, EncodingError> {
+    match postcard::take_from_bytes(body)? {
+        (value, []) => Ok(value),
         _ => Err(EncodingError::Damaged("trailing bytes")),
+    }
+}
+
+fn decode_first_version<T: DeserializeOwned>(tag: Tag, group: RaftGroupId, bytes: &[u8]) -> Result<T, EncodingError> {
+    match split(tag, group, bytes)? {
+        (FORMAT_VERSION, body) => decode(body),
+        (later, _) => Err(EncodingError::Version(later)),
     }
 }
 
@@ -104,6 +176,9 @@ fn rebuild(data: &mut Data) -> Option<Index> {
         share.backlog.items().iter().for_each(|delivery| index.payloads.hold(delivery.payload, delivery.size));
     }
     for session in data.sessions.values_mut() {
+        if let Some(link) = &mut session.link {
+            link.identity = Identity::new(&session.client_id, &session.owner);
+        }
         index.add_session(session);
         for subscription in session.subscriptions.clone() {
             if subscription.key.share.is_some() {

@@ -6,6 +6,7 @@ mod backup;
 mod command;
 mod effect;
 mod encoding;
+mod identity;
 mod import;
 mod listing;
 mod node;
@@ -16,6 +17,7 @@ mod routes;
 mod session;
 mod state;
 mod types;
+mod versioned;
 
 pub use backup::{BackupId, Restore, RestoreProgress, Saved, SavedSession};
 pub use command::{
@@ -23,6 +25,7 @@ pub use command::{
 };
 pub use effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
 pub use encoding::{EncodingError, FORMAT_VERSION};
+pub use identity::{Identities, Identity};
 pub use import::{Addressee, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter, Receipt, Stage};
 pub use node::{Event, Node, NodeConfig, Outbound, ProposeError};
 pub use payloads::Usage;
@@ -35,3 +38,4 @@ pub use types::{
     Blob, ConnectionId, Epoch, Handle, Millis, NodeId, Options, Owner, PayloadId, Process, QoS, RaftGroupId,
     RetainHandling, SessionId, ShareId, Subscription, SubscriptionKey,
 };
+pub use versioned::{Applied, Change, LATEST_VERSION, VersionedEntry};

@@ -11,8 +11,8 @@ pub use self::outbound::Outbound;
 use self::outbound::Progress;
 use self::proposer::{Proposer, Purpose};
 use crate::{
-    Attach, CloseReason, Command, ConnectionId, Detach, DueWill, Effect, Epoch, Handle, Notice, Process, Record,
-    Refusal, Reply, Request, State,
+    Attach, Change, CloseReason, Command, ConnectionId, Detach, DueWill, Effect, Epoch, Handle, Identities, Identity,
+    Notice, Process, Record, Refusal, Reply, Request, State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -78,9 +78,16 @@ pub struct Node {
 #[derive(Debug)]
 struct Connection {
     handle: Handle,
+    identity: Identity,
     is_present: bool,
     is_accepted: bool,
     progress: Progress,
+}
+
+impl Connection {
+    fn session(&self) -> (Handle, Identity) {
+        (self.handle, self.identity)
+    }
 }
 
 impl Node {
@@ -103,11 +110,17 @@ impl Node {
 
     /// Asks for a session. `Accepted`, `Refused` or `Close` follows, unless the driver detaches first.
     pub fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError> {
+        self.attach_checked(attach, None)
+    }
+
+    /// The same with the identity of the session that [`Attach::claim`] was decided against.
+    pub fn attach_checked(&mut self, attach: Attach, holder: Option<Identity>) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
         // A takeover would make the old connection's acknowledgements stale.
         self.flush_all();
-        let purpose = Purpose::Attach(attach.client_id.clone());
-        let id = ConnectionId(self.proposer.push(Command::Attach(Box::new(attach)), purpose));
+        let purpose = Purpose::Attach(attach.client_id.clone(), Identity::new(&attach.client_id, &attach.owner));
+        let identities = Identities { session: holder, addressee: None };
+        let id = ConnectionId(self.proposer.push(Command::Attach(Box::new(attach)), identities, purpose));
         self.attaching.insert(id);
         Ok(id)
     }
@@ -118,27 +131,43 @@ impl Node {
         self.flush(id);
         if let Some(connection) = self.connections.remove(&id) {
             detach.publish_will &= connection.is_accepted;
-            self.proposer.push_request(connection.handle, Request::Detach(detach, connection.progress.unsent));
+            self.proposer.push_request(connection.session(), Request::Detach(detach, connection.progress.unsent));
         }
     }
 
     /// Proposes a client's request, and returns its sequence number.
     pub fn request(&mut self, id: ConnectionId, request: Request) -> Result<u64, ProposeError> {
+        self.request_checked(id, request, None)
+    }
+
+    /// The same with the identity of the message's [`crate::Audience::Direct`].
+    pub fn request_checked(
+        &mut self,
+        id: ConnectionId,
+        request: Request,
+        addressee: Option<Identity>,
+    ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
-        let handle = connection.ok_or(ProposeError::NotAttached)?.handle;
+        let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
         self.check_room()?;
-        Ok(self.proposer.push(Command::Session(handle, request), Purpose::Request(id)))
+        let identities = Identities { session: Some(identity), addressee };
+        Ok(self.proposer.push(Command::Session(handle, request), identities, Purpose::Request(id)))
     }
 
     /// Proposes a command that belongs to no connection, and returns its sequence number.
     pub fn propose(&mut self, command: Command) -> Result<u64, ProposeError> {
+        self.propose_checked(command, Identities::default())
+    }
+
+    /// The same with the identities of the sessions that the command names by number.
+    pub fn propose_checked(&mut self, command: Command, identities: Identities) -> Result<u64, ProposeError> {
         self.check_room()?;
         let mut purpose = Purpose::Command;
         if let Command::PublishWill { epoch, .. } = command {
             self.proposed_wills.insert(epoch);
             purpose = Purpose::Will(epoch);
         }
-        Ok(self.proposer.push(command, purpose))
+        Ok(self.proposer.push(command, identities, purpose))
     }
 
     /// Detaches a connection, and publishes the Will that becomes due by that. The driver has run its hooks already.
@@ -149,12 +178,14 @@ impl Node {
         detach: Detach,
         message: Option<Box<crate::Message>>,
     ) {
-        let session = self.connections.get(&id).and_then(|connection| state.data.current(connection.handle));
+        let handle = self.connections.get(&id).map(|connection| connection.handle);
+        let session = handle.and_then(|handle| state.data.attached(handle, (self.process, id)));
         self.detach(id, detach);
         if let Some(session) = session {
             let (client_id, epoch) = (session.client_id.clone(), session.attach_epoch);
             self.proposed_wills.insert(epoch);
-            self.proposer.push(Command::PublishWill { client_id, epoch, message }, Purpose::Will(epoch));
+            let command = Command::PublishWill { client_id, epoch, message };
+            self.proposer.push(command, Identities::default(), Purpose::Will(epoch));
         }
     }
 
@@ -178,6 +209,11 @@ impl Node {
     /// The next records for the leader: up to `bytes_max`, or a single larger one. They may be lost, repeated or
     /// reordered on the way. Call this after other calls, and periodically for retries, with a monotonic clock.
     pub fn poll_records(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Record> {
+        self.poll_changes(state, now_millis, bytes_max).iter().filter_map(Change::record).cloned().collect()
+    }
+
+    /// The same with the identities of the sessions that the records name.
+    pub fn poll_changes(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Change> {
         self.flush_all();
         self.proposer.poll(state, now_millis, bytes_max)
     }
@@ -213,15 +249,16 @@ impl Node {
     pub fn installed(&mut self, state: &State) -> Vec<Event> {
         let mut events = Vec::new();
         self.connections.retain(|id, connection| {
-            let is_current = state.data.current(connection.handle).is_some();
+            let is_current = state.data.attached(connection.handle, (self.process, *id)).is_some();
             events.extend((!is_current).then_some(Event::Close(*id, CloseReason::Snapshot)));
             is_current
         });
+        self.proposer.check_registration(state);
         let applied = state.data.member(self.process).map_or(0, |member| member.sequence);
         while let Some((sequence, purpose)) = self.proposer.pop(applied) {
             let mut outcome = Err(Refusal::Unknown);
             match &purpose {
-                Purpose::Attach(client_id) => {
+                Purpose::Attach(client_id, _) => {
                     let own = Some((self.process, ConnectionId(sequence)));
                     if let Some(session) = state.session(client_id).filter(|session| session.connection() == own) {
                         // A session takes its identifier from its first epoch.
@@ -244,18 +281,37 @@ impl Node {
         events
     }
 
+    /// Catches up with a replica that need not continue the history of the old one. Closes all connections.
+    pub fn replaced(&mut self, state: &State) -> Vec<Event> {
+        let closed = std::mem::take(&mut self.connections);
+        let mut events: Vec<_> = closed.into_keys().map(|id| Event::Close(id, CloseReason::Snapshot)).collect();
+        self.proposer.forget_positions();
+        events.extend(self.installed(state));
+        for session in state.sessions() {
+            let is_abandoned = session
+                .connection()
+                .is_some_and(|(process, id)| process == self.process && !self.connections.contains_key(&id));
+            if is_abandoned {
+                let detach = Request::Detach(Detach { publish_will: true, ..Detach::default() }, u64::MAX);
+                self.proposer.push_request((session.handle(), session.identity()), detach);
+            }
+        }
+        events
+    }
+
     fn check_room(&self) -> Result<(), ProposeError> {
         if self.has_room() { Ok(()) } else { Err(ProposeError::Full) }
     }
 
     fn complete(&mut self, sequence: u64, purpose: Purpose, outcome: Result<Reply, Refusal>, events: &mut Vec<Event>) {
         match purpose {
-            Purpose::Attach(_) => {
+            Purpose::Attach(_, identity) => {
                 let id = ConnectionId(sequence);
                 let is_wanted = self.attaching.remove(&id);
                 if let Ok(Reply::Attached { handle, is_present }) = outcome {
                     let progress = Progress::default();
-                    self.connections.insert(id, Connection { handle, is_present, is_accepted: false, progress });
+                    let connection = Connection { handle, identity, is_present, is_accepted: false, progress };
+                    self.connections.insert(id, connection);
                 }
                 if !is_wanted {
                     self.detach(id, Detach::default());
@@ -276,7 +332,7 @@ impl Node {
     fn wake(&mut self, state: &State, id: ConnectionId, events: &mut Vec<Event>) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if !connection.is_accepted {
-            let Some(session) = state.data.current(connection.handle) else { return };
+            let Some(session) = state.data.attached(connection.handle, (self.process, id)) else { return };
             if state.data.wills.contains_key(&session.client_id) {
                 // The Will must precede this connection's messages. The process that was asked first may be paused.
                 self.due_wills.insert(session.client_id.clone());
@@ -293,7 +349,7 @@ impl Node {
     fn rejoin_if_down(&mut self, state: &State) {
         if !self.is_rejoining && state.data.member(self.process).is_some_and(|member| member.is_down) {
             self.is_rejoining = true;
-            self.proposer.push(Command::Rejoin, Purpose::Rejoin);
+            self.proposer.push(Command::Rejoin, Identities::default(), Purpose::Rejoin);
         }
     }
 }

@@ -224,6 +224,17 @@ impl Window {
         }
     }
 
+    /// Leaves only the PUBREL of a QoS 2 exchange to be sent, and returns the content that `empty` has replaced.
+    pub(crate) fn skip_to_release(&mut self, position: u64, empty: PayloadId) -> Option<PayloadId> {
+        let index = self.index(position)?;
+        let slot = &mut self.slots[index];
+        let replacement = Delivery { payload: empty, size: 0, extra: None, ..slot.delivery };
+        let replaced = std::mem::replace(&mut slot.delivery, replacement);
+        slot.is_received = true;
+        self.bytes -= u64::from(replaced.size);
+        Some(replaced.payload)
+    }
+
     pub(crate) fn settle(&mut self, position: u64) -> Option<Delivery> {
         let Slot { delivery, .. } = self.slots.remove(self.index(position)?)?;
         self.bytes -= u64::from(delivery.size);

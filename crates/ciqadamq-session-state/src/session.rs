@@ -9,8 +9,8 @@ use crate::queue::{Backlog, Slot, Window};
 use crate::routes::Subscriber;
 use crate::types::after;
 use crate::{
-    Blob, ConnectionId, Delivery, Epoch, Handle, Millis, Options, Owner, PayloadId, Process, QoS, SessionId, ShareId,
-    Subscription, SubscriptionKey,
+    Blob, ConnectionId, Delivery, Epoch, Handle, Identity, Millis, Options, Owner, PayloadId, Process, QoS, SessionId,
+    ShareId, Subscription, SubscriptionKey,
 };
 
 /// The holder of a Client Identifier.
@@ -55,6 +55,11 @@ impl Session {
     /// A handle for requests that do not come from the session's connection.
     pub fn handle(&self) -> Handle {
         Handle { session: self.id, epoch: self.epoch }
+    }
+
+    /// The identity that goes with [`Self::handle`].
+    pub fn identity(&self) -> Identity {
+        self.link.as_ref().map_or_else(|| Identity::new(&self.client_id, &self.owner), |link| link.identity)
     }
 
     /// The connection, if the session is online.
@@ -123,6 +128,9 @@ pub(crate) struct Link {
     pub(crate) start: u64,
     /// Shared QoS 2 messages before this position belong to the session.
     pub(crate) bound: u64,
+    /// Kept here because each request of the connection is checked against it.
+    #[serde(skip)]
+    pub(crate) identity: Identity,
 }
 
 impl Link {

@@ -10,9 +10,10 @@ use crate::import::Migration;
 use crate::payloads::Payloads;
 use crate::routes::{Routes, Subscriber};
 use crate::session::Share;
+use crate::versioned::History;
 use crate::{
-    DueWill, Handle, ImportPhase, Millis, NodeId, PayloadId, Process, Recipient, RestoreProgress, Retained, Route,
-    Session, SessionId, ShareId, SubscriptionKey, Usage, listing, retained,
+    ConnectionId, DueWill, Handle, ImportPhase, Millis, NodeId, PayloadId, Process, Recipient, RestoreProgress,
+    Retained, Route, Session, SessionId, ShareId, SubscriptionKey, Usage, listing, retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -41,6 +42,9 @@ pub(crate) struct Data {
     pub(crate) revocations: BTreeMap<Box<str>, (Revision, Millis)>,
     pub(crate) migration: Migration,
     pub(crate) restore: Option<RestoreProgress>,
+    /// `None` under version 1. A snapshot of version 2 has it after the other fields.
+    #[serde(skip)]
+    pub(crate) history: Option<History>,
 }
 
 /// Derived from [`Data`], and rebuilt when a snapshot is decoded.
@@ -81,6 +85,21 @@ impl State {
     /// The log index of the last applied entry, or 0.
     pub fn applied(&self) -> u64 {
         self.data.applied
+    }
+
+    /// The cluster version in force.
+    pub fn version(&self) -> u16 {
+        if self.data.history.is_some() { 2 } else { 1 }
+    }
+
+    /// A digest that is equal on all replicas that have applied the same entries. `None` under version 1.
+    pub fn digest(&self) -> Option<u64> {
+        self.data.history.map(|history| history.digest)
+    }
+
+    /// The log time of the last applied entry. `None` under version 1.
+    pub fn time(&self) -> Option<Millis> {
+        self.data.history.map(|history| history.time)
     }
 
     /// The session that holds a Client Identifier.
@@ -215,9 +234,10 @@ impl Data {
         self.last_id
     }
 
-    /// The session, unless the handle is stale.
-    pub(crate) fn current(&self, handle: Handle) -> Option<&Session> {
-        self.sessions.get(&handle.session).map(|session| &**session).filter(|session| session.epoch == handle.epoch)
+    /// The session of a connection. A handle alone is not enough: it may come from a replica that has been replaced.
+    pub(crate) fn attached(&self, handle: Handle, connection: (Process, ConnectionId)) -> Option<&Session> {
+        let session = self.sessions.get(&handle.session)?;
+        (session.epoch == handle.epoch && session.connection() == Some(connection)).then_some(session)
     }
 
     pub(crate) fn member(&self, process: Process) -> Option<&Member> {

@@ -2,7 +2,9 @@
 
 use super::{Apply, Outcome};
 use crate::session::Link;
-use crate::{Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Owner, Refusal, Reply, Session, SessionId};
+use crate::{
+    Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Identity, Owner, Refusal, Reply, Session, SessionId,
+};
 
 impl Apply<'_> {
     pub(super) fn attach(&mut self, connection: ConnectionId, attach: &Attach) -> Outcome {
@@ -35,7 +37,9 @@ impl Apply<'_> {
         (session.owner, session.details) = (attach.owner.clone(), attach.details.clone());
         (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
         let (start, window, window_bytes) = (session.window.end(), attach.window, attach.window_bytes);
-        session.link = Some(Box::new(Link { process, connection, window, window_bytes, start, bound: start }));
+        let identity = Identity::new(&attach.client_id, &attach.owner);
+        session.link =
+            Some(Box::new(Link { process, connection, window, window_bytes, start, bound: start, identity }));
         for id in &session.shares {
             if let Some(share) = self.data.shares.get_mut(id) {
                 share.online.insert(session.id);

@@ -51,7 +51,8 @@ impl Node {
     /// Call it after [`Event::Ready`](super::Event::Ready), and when the socket or the quota has room again.
     pub fn poll_send(&mut self, state: &State, id: ConnectionId, has_quota: bool) -> Option<Outbound> {
         let connection = self.connections.get_mut(&id).filter(|connection| connection.is_accepted)?;
-        let (session, progress) = (state.data.current(connection.handle)?, &mut connection.progress);
+        let session = state.data.attached(connection.handle, (self.process, id))?;
+        let progress = &mut connection.progress;
         let (window, link) = (&session.window, session.link.as_ref()?);
         while let Some(slot) = progress.releases.first().map(|position| window.get(*position))
             && slot.is_none_or(|slot| slot.is_received)
@@ -77,7 +78,7 @@ impl Node {
         if link.must_bind(slot) {
             if progress.binding <= slot.position {
                 progress.binding = window.end();
-                self.proposer.push_request(connection.handle, Request::Bind(window.end()));
+                self.proposer.push_request(connection.session(), Request::Bind(window.end()));
             }
             return None;
         }
@@ -92,7 +93,7 @@ impl Node {
     /// The oldest message that the connection has yet to send, in its window or behind it.
     pub fn next_payload(&self, state: &State, id: ConnectionId) -> Option<PayloadId> {
         let connection = self.connections.get(&id)?;
-        let session = state.data.current(connection.handle)?;
+        let session = state.data.attached(connection.handle, (self.process, id))?;
         let in_window = session.window.first_from(connection.progress.unsent).map(|slot| &slot.delivery);
         Some(in_window.or(session.backlog.items().front())?.payload)
     }
@@ -102,13 +103,14 @@ impl Node {
     /// Call it when the client could take more. A stalled client thus keeps a small window, and its messages stay in
     /// the backlog, where overflow and expiry can reach them.
     pub fn widen(&mut self, state: &State, id: ConnectionId, max: NonZeroU16) {
-        let Some(Connection { handle, progress, .. }) = self.connections.get_mut(&id) else { return };
-        let Some(Session { link: Some(link), window, .. }) = state.data.current(*handle) else { return };
+        let Some(Connection { handle, identity, progress, .. }) = self.connections.get_mut(&id) else { return };
+        let session = state.data.attached(*handle, (self.process, id));
+        let Some(Session { link: Some(link), window, .. }) = session else { return };
         let is_used_up =
             window.slots().len() >= link.window.get().into() && window.first_from(progress.unsent).is_none();
         let wider = link.window.saturating_mul(WIDENING).min(max);
         if is_used_up && wider > link.window && progress.widening.replace(wider) != Some(wider) {
-            self.proposer.push_request(*handle, Request::Widen(wider));
+            self.proposer.push_request((*handle, *identity), Request::Widen(wider));
         }
     }
 
@@ -131,7 +133,8 @@ impl Node {
         ack: Ack,
     ) -> Option<Delivery> {
         let connection = self.connections.get_mut(&id).filter(|connection| connection.is_accepted)?;
-        let (session, progress) = (state.data.current(connection.handle)?, &mut connection.progress);
+        let session = state.data.attached(connection.handle, (self.process, id))?;
+        let progress = &mut connection.progress;
         let unsent = progress.unsent.max(session.link.as_ref()?.start);
         let slot = session.window.find(packet_id).filter(|slot| slot.delivery.qos == qos && slot.position < unsent)?;
         progress.acks.entry(slot.position).and_modify(|known| *known = ack.max(*known)).or_insert(ack);
@@ -157,7 +160,7 @@ impl Node {
             && let Some(connection) = self.connections.get_mut(&id)
         {
             let acks = std::mem::take(&mut connection.progress.acks).into_iter().collect();
-            self.proposer.push_request(connection.handle, Request::Acknowledge(acks));
+            self.proposer.push_request(connection.session(), Request::Acknowledge(acks));
         }
     }
 }

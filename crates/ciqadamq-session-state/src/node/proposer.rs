@@ -2,12 +2,17 @@
 
 use std::collections::VecDeque;
 
-use crate::{Command, ConnectionId, Epoch, Handle, NodeConfig, Process, Record, Request, State};
+use crate::{
+    Change, Command, ConnectionId, Epoch, Handle, Identities, Identity, NodeConfig, Process, Record, Request, State,
+};
+
+/// The most sequence numbers that one batch uses up; see [`Proposer::fill_gap`].
+const GAP_STEP: usize = 10_000;
 
 /// Decides what happens with the result of a proposal.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    Attach(Box<str>),
+    Attach(Box<str>, Identity),
     Request(ConnectionId),
     Command,
     Will(Epoch),
@@ -18,6 +23,7 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 struct Pending {
     record: Record,
+    identities: Identities,
     bytes: usize,
     purpose: Purpose,
 }
@@ -33,6 +39,8 @@ pub(super) struct Proposer {
     /// The number of pending proposals that are on their way.
     sent: usize,
     sent_join: Option<Record>,
+    /// The end of the gap that the proposals on their way fill.
+    sent_gap: u64,
     has_joined: bool,
     retry_at: Option<u64>,
 }
@@ -40,7 +48,18 @@ pub(super) struct Proposer {
 impl Proposer {
     pub(super) fn new(process: Process, config: NodeConfig) -> Self {
         let (applied, pending, bytes, sent) = Default::default();
-        Self { process, config, applied, pending, bytes, sent, sent_join: None, has_joined: false, retry_at: None }
+        Self {
+            process,
+            config,
+            applied,
+            pending,
+            bytes,
+            sent,
+            sent_join: None,
+            sent_gap: 0,
+            has_joined: false,
+            retry_at: None,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -56,18 +75,37 @@ impl Proposer {
         self.bytes / 2 < self.config.pending_bytes_max
     }
 
-    pub(super) fn push(&mut self, command: Command, purpose: Purpose) -> u64 {
+    pub(super) fn push(&mut self, command: Command, identities: Identities, purpose: Purpose) -> u64 {
         let sequence = self.applied + self.pending.len() as u64 + 1;
         let record = Record::Proposal { process: self.process, sequence, command };
         let bytes = record.encoded_len();
         self.bytes += bytes;
-        self.pending.push_back(Pending { record, bytes, purpose });
+        self.pending.push_back(Pending { record, identities, bytes, purpose });
         sequence
     }
 
     /// Proposes a request whose result nobody waits for.
-    pub(super) fn push_request(&mut self, handle: Handle, request: Request) {
-        self.push(Command::Session(handle, request), Purpose::Internal);
+    pub(super) fn push_request(&mut self, (handle, identity): (Handle, Identity), request: Request) {
+        let identities = Identities { session: Some(identity), addressee: None };
+        self.push(Command::Session(handle, request), identities, Purpose::Internal);
+    }
+
+    /// Withdraws what pending requests say about window positions, which may hold other messages in a new replica.
+    pub(super) fn forget_positions(&mut self) {
+        for pending in &mut self.pending {
+            let Record::Proposal { command, .. } = &mut pending.record else { continue };
+            match command {
+                Command::Session(_, Request::Acknowledge(_) | Request::Bind(_)) => *command = Command::Beat,
+                Command::Session(_, Request::Detach(_, unsent)) => *unsent = u64::MAX,
+                _ => {}
+            }
+        }
+        self.rewind();
+    }
+
+    /// Registers the process again if the new replica has never heard of it.
+    pub(super) fn check_registration(&mut self, state: &State) {
+        self.has_joined &= state.data.member(self.process).is_some();
     }
 
     /// Removes the oldest proposal if its sequence number is at most `applied`.
@@ -81,9 +119,10 @@ impl Proposer {
 
     pub(super) fn rewind(&mut self) {
         (self.sent, self.sent_join, self.retry_at) = (0, None, None);
+        self.sent_gap = 0;
     }
 
-    pub(super) fn poll(&mut self, state: &State, now: u64, bytes_max: usize) -> Vec<Record> {
+    pub(super) fn poll(&mut self, state: &State, now: u64, bytes_max: usize) -> Vec<Change> {
         if !self.has_joined && state.data.member(self.process).is_some() {
             self.has_joined = true;
             self.rewind();
@@ -92,25 +131,39 @@ impl Proposer {
             self.rewind();
         }
         let (mut records, mut bytes) = (Vec::new(), 0);
-        if self.has_joined {
+        let in_log = state.data.member(self.process).map_or(self.applied, |member| member.sequence);
+        if in_log < self.applied {
+            records = self.fill_gap(in_log);
+        } else if self.has_joined {
             for next in self.pending.range(self.sent..) {
                 bytes += next.bytes;
                 if bytes > bytes_max && !records.is_empty() {
                     break;
                 }
-                records.push(next.record.clone());
+                records.push(Change::Record(next.record.clone(), next.identities));
             }
             self.sent += records.len();
         } else {
             let replaces = state.data.members.get(&self.process.node).map(|member| member.boot);
             let join = Record::Join { process: self.process, replaces };
             if self.sent_join.as_ref() != Some(&join) {
-                records.push(self.sent_join.insert(join).clone());
+                records.push(self.sent_join.insert(join).clone().into());
             }
         }
-        if self.sent > 0 || !self.has_joined {
+        if self.sent > 0 || !self.has_joined || in_log < self.applied {
             self.retry_at.get_or_insert(now.saturating_add(self.config.retry_millis));
         }
         records
+    }
+
+    /// Uses up the sequence numbers after `in_log`. This process saw them applied in a history that the cluster has lost.
+    fn fill_gap(&mut self, in_log: u64) -> Vec<Change> {
+        if self.sent_gap > in_log {
+            return Vec::new();
+        }
+        let beat = |sequence| Record::Proposal { process: self.process, sequence, command: Command::Beat }.into();
+        let beats: Vec<Change> = (in_log + 1..=self.applied).take(GAP_STEP).map(beat).collect();
+        self.sent_gap = in_log + beats.len() as u64;
+        beats
     }
 }

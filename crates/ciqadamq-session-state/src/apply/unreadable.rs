@@ -1,0 +1,62 @@
+//! Removes every reference to content that cannot be read.
+
+use std::collections::BTreeSet;
+
+use super::Apply;
+use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId};
+
+impl Apply<'_> {
+    /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
+    pub(super) fn drop_unreadable(&mut self, payloads: &[PayloadId]) {
+        let lost: BTreeSet<PayloadId> = payloads.iter().copied().collect();
+        let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
+
+        let affected = self.data.sessions.values().filter(|session| {
+            session.in_flight().any(|(_, delivery)| is_lost(delivery))
+                || session.backlog.items().iter().any(is_lost)
+                || session.will.is_some_and(|(payload, _)| lost.contains(&payload))
+        });
+        for id in affected.map(|session| session.id).collect::<Vec<_>>() {
+            self.drop_from_session(id, &lost);
+        }
+        for (id, share) in &mut self.data.shares {
+            let dropped = share.backlog.extract(is_lost);
+            self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
+            self.changed_shares.insert(*id);
+        }
+        let retained = self.data.retained.iter().filter(|(_, retained)| is_lost(&retained.delivery));
+        for topic in retained.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {
+            self.clear_retained(&topic);
+        }
+        let wills = self.data.wills.iter().filter(|(_, will)| lost.contains(&will.payload));
+        for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
+            self.clear_will(&client_id);
+        }
+    }
+
+    fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
+        let will = session.will.take_if(|(payload, _)| lost.contains(payload));
+        let queued = session.backlog.extract(is_lost);
+        let sent = session.window.extract(|slot| is_lost(&slot.delivery) && slot.delivery.qos != QoS::ExactlyOnce);
+        self.out.unused.extend(will.map(|(payload, _)| payload));
+        self.out.unused.extend(queued.iter().map(|delivery| delivery.payload));
+        self.out.unused.extend(sent.iter().map(|slot| slot.delivery.payload));
+
+        // The client may hold the Packet Identifier of a QoS 2 message, so that exchange still needs its PUBREL.
+        let exchanges = session.window.slots().iter().filter(|slot| is_lost(&slot.delivery));
+        let exchanges: Vec<u64> = exchanges.map(|slot| slot.position).collect();
+        for &position in &exchanges {
+            let empty = self.store(&Blob::default(), 0);
+            let window = self.data.sessions.get_mut(&id).map(|session| &mut session.window);
+            self.out.unused.extend(window.and_then(|window| window.skip_to_release(position, empty)));
+        }
+        if !exchanges.is_empty() {
+            // A connection sends such a PUBREL only when it resumes the session.
+            self.close(id, CloseReason::Snapshot);
+        }
+        self.refill(id);
+        self.check_deadlines(id);
+    }
+}

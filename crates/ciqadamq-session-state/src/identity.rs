@@ -1,0 +1,37 @@
+//! Identifies a session independently of its number.
+//!
+//! One counter numbers all sessions, so the numbers of two replicas differ after a single differing entry. A command
+//! therefore carries the identity of each session that it names by number, and a replica refuses it if the two disagree.
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::Owner;
+
+/// A hash of a Client Identifier and the person who holds it: the userid, or the user name if there is none.
+///
+/// The hash is cryptographic, because clients choose their Client Identifiers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity([u8; 8]);
+
+impl Identity {
+    /// The identity of the session that `owner` holds under this Client Identifier.
+    pub fn new(client_id: &str, owner: &Owner) -> Self {
+        let hash = Sha256::new()
+            .chain_update((client_id.len() as u64).to_le_bytes())
+            .chain_update(client_id)
+            .chain_update([u8::from(owner.userid.is_some())])
+            .chain_update(owner.userid.as_deref().unwrap_or(&owner.username))
+            .finalize();
+        Self(std::array::from_fn(|at| hash[at]))
+    }
+}
+
+/// The sessions that a proposal is meant for. A field that is `None` is not checked.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identities {
+    /// The session behind the handle of [`crate::Command::Session`], or behind [`crate::Attach::claim`].
+    pub session: Option<Identity>,
+    /// The session in [`crate::Audience::Direct`].
+    pub addressee: Option<Identity>,
+}

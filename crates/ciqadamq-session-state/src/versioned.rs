@@ -1,0 +1,87 @@
+//! Log entries of any cluster version. The order of fields and variants is part of the format.
+//!
+//! The first entry of a version puts that version in force. From its index on, every entry applies under the new rules,
+//! including one that was encoded in an older version.
+//!
+//! | version | adds |
+//! | --- | --- |
+//! | 1 | The format of [`crate::Entry`] and [`crate::Record`]. |
+//! | 2 | Checked [`Identities`], a digest of the applied entries, time that never goes back, and [`Change::DropUnreadable`]. |
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Effects, Identities, Limits, Millis, PayloadId, Process, Record};
+
+/// The highest cluster version that this build knows.
+pub const LATEST_VERSION: u16 = 2;
+
+/// One log entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VersionedEntry {
+    /// The format that it is encoded in.
+    pub version: u16,
+    /// Receives the effects of the changes that no process has proposed.
+    pub leader: Process,
+    /// The log time.
+    pub time: Millis,
+    /// The leader's configuration.
+    pub limits: Limits,
+    /// Applied in order.
+    pub changes: Vec<Change>,
+}
+
+/// One change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Change {
+    /// A record of version 1, and the sessions that it is meant for. Version 1 encodes only the record.
+    Record(Record, Identities),
+    /// Removes the messages and Wills with this content, of which no readable copy exists. Needs version 2.
+    DropUnreadable(Vec<PayloadId>),
+}
+
+impl Change {
+    /// The record, if version 1 has this change.
+    pub fn record(&self) -> Option<&Record> {
+        match self {
+            Self::Record(record, _) => Some(record),
+            Self::DropUnreadable(_) => None,
+        }
+    }
+}
+
+impl From<Record> for Change {
+    fn from(record: Record) -> Self {
+        Self::Record(record, Identities::default())
+    }
+}
+
+/// The result of applying an entry.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
+pub struct Applied {
+    /// For the driver.
+    pub effects: Effects,
+    /// The proposers of commands that were refused because a number named another session than they meant.
+    pub mismatches: Vec<Process>,
+}
+
+/// The part of the state that exists from version 2 on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// Covers the state at the upgrade and every entry since.
+    pub(crate) digest: u64,
+    /// The highest time of those entries.
+    pub(crate) time: Millis,
+}
+
+impl History {
+    /// Adds values to the digest. Each step is reversible, so two digests that differ never become equal on equal input.
+    pub(crate) fn absorb(&mut self, values: impl IntoIterator<Item = u64>) {
+        const ODD_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+        for value in values {
+            self.digest = (self.digest ^ value).wrapping_mul(ODD_MULTIPLIER).rotate_left(29);
+        }
+    }
+}
