@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::routes::Subscriber;
 use crate::state::{Data, Index, Timer};
-use crate::{Change, Entry, Identity, LATEST_VERSION, Options, RaftGroupId, Record, State, VersionedEntry};
+use crate::{Change, Entry, LATEST_VERSION, Options, RaftGroupId, Record, SessionIdentity, State, VersionedEntry};
 
 /// The format of [`Entry`] and [`Record`]. See [`LATEST_VERSION`] for the current one.
 pub const FORMAT_VERSION: u16 = 1;
@@ -177,7 +177,7 @@ fn rebuild(data: &mut Data) -> Option<Index> {
     }
     for session in data.sessions.values_mut() {
         if let Some(link) = &mut session.link {
-            link.identity = Identity::new(&session.client_id, &session.owner);
+            link.identity = SessionIdentity::new(&session.client_id, &session.owner);
         }
         index.add_session(session);
         for subscription in session.subscriptions.clone() {

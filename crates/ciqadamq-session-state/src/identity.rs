@@ -6,15 +6,15 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::Owner;
+use crate::{Audience, Message, Owner, Session, State};
 
 /// A hash of a Client Identifier and the person who holds it: the userid, or the user name if there is none.
 ///
 /// The hash is cryptographic, because clients choose their Client Identifiers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity([u8; 8]);
+pub struct SessionIdentity([u8; 8]);
 
-impl Identity {
+impl SessionIdentity {
     /// The identity of the session that `owner` holds under this Client Identifier.
     pub fn new(client_id: &str, owner: &Owner) -> Self {
         let hash = Sha256::new()
@@ -31,7 +31,17 @@ impl Identity {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identities {
     /// The session behind the handle of [`crate::Command::Session`], or behind [`crate::Attach::claim`].
-    pub session: Option<Identity>,
+    pub session: Option<SessionIdentity>,
     /// The session in [`crate::Audience::Direct`].
-    pub addressee: Option<Identity>,
+    pub addressee: Option<SessionIdentity>,
+}
+
+impl State {
+    /// The identities for a message that was routed on this replica.
+    pub fn identities_of(&self, message: &Message) -> Identities {
+        let Audience::Direct(session, _) = message.audience else { return Identities::default() };
+        // A session that has ended gets an identity that no other has.
+        let addressee = self.session_by_id(session).map(Session::identity).unwrap_or_default();
+        Identities { session: None, addressee: Some(addressee) }
+    }
 }

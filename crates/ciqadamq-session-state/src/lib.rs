@@ -25,7 +25,7 @@ pub use command::{
 };
 pub use effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
 pub use encoding::{EncodingError, FORMAT_VERSION};
-pub use identity::{Identities, Identity};
+pub use identity::{Identities, SessionIdentity};
 pub use import::{Addressee, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter, Receipt, Stage};
 pub use node::{Event, Node, NodeConfig, Outbound, ProposeError};
 pub use payloads::Usage;

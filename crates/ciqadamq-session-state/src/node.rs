@@ -11,8 +11,8 @@ pub use self::outbound::Outbound;
 use self::outbound::Progress;
 use self::proposer::{Proposer, Purpose};
 use crate::{
-    Attach, Change, CloseReason, Command, ConnectionId, Detach, DueWill, Effect, Epoch, Handle, Identities, Identity,
-    Notice, Process, Record, Refusal, Reply, Request, State,
+    Attach, Change, CloseReason, Command, ConnectionId, Detach, DueWill, Effect, Epoch, Handle, Identities, Notice,
+    Process, Record, Refusal, Reply, Request, SessionIdentity, State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -78,14 +78,14 @@ pub struct Node {
 #[derive(Debug)]
 struct Connection {
     handle: Handle,
-    identity: Identity,
+    identity: SessionIdentity,
     is_present: bool,
     is_accepted: bool,
     progress: Progress,
 }
 
 impl Connection {
-    fn session(&self) -> (Handle, Identity) {
+    fn session(&self) -> (Handle, SessionIdentity) {
         (self.handle, self.identity)
     }
 }
@@ -108,17 +108,26 @@ impl Node {
         self.proposer.len()
     }
 
+    /// The identity of a connection's session.
+    pub fn identity(&self, id: ConnectionId) -> Option<SessionIdentity> {
+        self.connections.get(&id).map(|connection| connection.identity)
+    }
+
     /// Asks for a session. `Accepted`, `Refused` or `Close` follows, unless the driver detaches first.
     pub fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError> {
         self.attach_checked(attach, None)
     }
 
     /// The same with the identity of the session that [`Attach::claim`] was decided against.
-    pub fn attach_checked(&mut self, attach: Attach, holder: Option<Identity>) -> Result<ConnectionId, ProposeError> {
+    pub fn attach_checked(
+        &mut self,
+        attach: Attach,
+        holder: Option<SessionIdentity>,
+    ) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
         // A takeover would make the old connection's acknowledgements stale.
         self.flush_all();
-        let purpose = Purpose::Attach(attach.client_id.clone(), Identity::new(&attach.client_id, &attach.owner));
+        let purpose = Purpose::Attach(attach.client_id.clone(), SessionIdentity::new(&attach.client_id, &attach.owner));
         let identities = Identities { session: holder, addressee: None };
         let id = ConnectionId(self.proposer.push(Command::Attach(Box::new(attach)), identities, purpose));
         self.attaching.insert(id);
@@ -145,7 +154,7 @@ impl Node {
         &mut self,
         id: ConnectionId,
         request: Request,
-        addressee: Option<Identity>,
+        addressee: Option<SessionIdentity>,
     ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
@@ -184,8 +193,8 @@ impl Node {
         if let Some(session) = session {
             let (client_id, epoch) = (session.client_id.clone(), session.attach_epoch);
             self.proposed_wills.insert(epoch);
-            let command = Command::PublishWill { client_id, epoch, message };
-            self.proposer.push(command, Identities::default(), Purpose::Will(epoch));
+            let identities = message.as_deref().map(|message| state.identities_of(message)).unwrap_or_default();
+            self.proposer.push(Command::PublishWill { client_id, epoch, message }, identities, Purpose::Will(epoch));
         }
     }
 

@@ -9,8 +9,8 @@ use crate::queue::{Backlog, Slot, Window};
 use crate::routes::Subscriber;
 use crate::types::after;
 use crate::{
-    Blob, ConnectionId, Delivery, Epoch, Handle, Identity, Millis, Options, Owner, PayloadId, Process, QoS, SessionId,
-    ShareId, Subscription, SubscriptionKey,
+    Blob, ConnectionId, Delivery, Epoch, Handle, Millis, Options, Owner, PayloadId, Process, QoS, SessionId,
+    SessionIdentity, ShareId, Subscription, SubscriptionKey,
 };
 
 /// The holder of a Client Identifier.
@@ -58,8 +58,8 @@ impl Session {
     }
 
     /// The identity that goes with [`Self::handle`].
-    pub fn identity(&self) -> Identity {
-        self.link.as_ref().map_or_else(|| Identity::new(&self.client_id, &self.owner), |link| link.identity)
+    pub fn identity(&self) -> SessionIdentity {
+        self.link.as_ref().map_or_else(|| SessionIdentity::new(&self.client_id, &self.owner), |link| link.identity)
     }
 
     /// The connection, if the session is online.
@@ -130,7 +130,7 @@ pub(crate) struct Link {
     pub(crate) bound: u64,
     /// Kept here because each request of the connection is checked against it.
     #[serde(skip)]
-    pub(crate) identity: Identity,
+    pub(crate) identity: SessionIdentity,
 }
 
 impl Link {

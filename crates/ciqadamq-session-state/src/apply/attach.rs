@@ -3,7 +3,8 @@
 use super::{Apply, Outcome};
 use crate::session::Link;
 use crate::{
-    Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Identity, Owner, Refusal, Reply, Session, SessionId,
+    Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Owner, Refusal, Reply, Session, SessionId,
+    SessionIdentity,
 };
 
 impl Apply<'_> {
@@ -37,7 +38,7 @@ impl Apply<'_> {
         (session.owner, session.details) = (attach.owner.clone(), attach.details.clone());
         (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
         let (start, window, window_bytes) = (session.window.end(), attach.window, attach.window_bytes);
-        let identity = Identity::new(&attach.client_id, &attach.owner);
+        let identity = SessionIdentity::new(&attach.client_id, &attach.owner);
         session.link =
             Some(Box::new(Link { process, connection, window, window_bytes, start, bound: start, identity }));
         for id in &session.shares {

@@ -1,7 +1,7 @@
 //! Refuses a command whose numbers name other sessions here than on the proposer's replica.
 
 use super::Apply;
-use crate::{Audience, Command, Identities, Identity, Message, Refusal, Request, Session};
+use crate::{Audience, Command, Identities, Message, Refusal, Request, Session, SessionIdentity};
 
 impl Apply<'_> {
     pub(super) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
@@ -39,6 +39,6 @@ impl Apply<'_> {
     }
 }
 
-fn differs<'a>(meant: Option<Identity>, found: impl FnOnce() -> Option<&'a Session>) -> bool {
+fn differs<'a>(meant: Option<SessionIdentity>, found: impl FnOnce() -> Option<&'a Session>) -> bool {
     meant.is_some_and(|meant| found().is_some_and(|session| session.identity() != meant))
 }

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::{
-    Change, Command, ConnectionId, Epoch, Handle, Identities, Identity, NodeConfig, Process, Record, Request, State,
+    Change, Command, ConnectionId, Epoch, Handle, Identities, NodeConfig, Process, Record, Request, SessionIdentity,
+    State,
 };
 
 /// The most sequence numbers that one batch uses up; see [`Proposer::fill_gap`].
@@ -12,7 +13,7 @@ const GAP_STEP: usize = 10_000;
 /// Decides what happens with the result of a proposal.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    Attach(Box<str>, Identity),
+    Attach(Box<str>, SessionIdentity),
     Request(ConnectionId),
     Command,
     Will(Epoch),
@@ -85,7 +86,7 @@ impl Proposer {
     }
 
     /// Proposes a request whose result nobody waits for.
-    pub(super) fn push_request(&mut self, (handle, identity): (Handle, Identity), request: Request) {
+    pub(super) fn push_request(&mut self, (handle, identity): (Handle, SessionIdentity), request: Request) {
         let identities = Identities { session: Some(identity), addressee: None };
         self.push(Command::Session(handle, request), identities, Purpose::Internal);
     }
