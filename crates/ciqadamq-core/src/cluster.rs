@@ -77,6 +77,23 @@ pub struct RaftPeer {
     pub lag: Option<u64>,
 }
 
+/// The version of a replicated log's format.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterVersion {
+    /// The version in force.
+    pub current: u16,
+    /// The nodes that do not accept the next version or do not respond. Empty at the latest version.
+    pub waiting_for: Vec<NodeId>,
+}
+
+impl ClusterVersion {
+    /// See the fields.
+    pub fn new(current: u16, waiting_for: Vec<NodeId>) -> Self {
+        Self { current, waiting_for }
+    }
+}
+
 /// Why the members were not changed, or perhaps were.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MembersError {
@@ -96,6 +113,11 @@ pub trait ClusterPart: Send + Sync {
 
     /// The size of its log and snapshot on this node's disk, if it reports one.
     fn log_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// The version of its log, if that can change while the cluster runs.
+    fn cluster_version(&self) -> Option<ClusterVersion> {
         None
     }
 

@@ -74,7 +74,7 @@ pub use access::{
 pub use admission::{Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
 pub use budget::LogBudget;
 pub use causes::with_causes;
-pub use cluster::{ClusterPart, ClusterParts, MembersError, RaftPeer, RaftRole, RaftView};
+pub use cluster::{ClusterPart, ClusterParts, ClusterVersion, MembersError, RaftPeer, RaftRole, RaftView};
 pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
 #[cfg(feature = "compat")]
 #[allow(deprecated)]

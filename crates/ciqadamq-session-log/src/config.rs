@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use ciqadamq_core::{ClusterPart, InternalServices, NodeId, Peers, UserDirectory};
-use ciqadamq_session_state::Limits;
+use ciqadamq_session_state::{LATEST_VERSION, Limits, Millis};
+
+use crate::clock::millis;
 
 /// Where an entry is when it is applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -60,6 +62,28 @@ impl LogConfig {
             idle_after: Duration::from_secs(3),
             disk_hook: None,
         }
+    }
+}
+
+/// Reads Unix time in milliseconds.
+pub type WallClock = Arc<dyn Fn() -> Millis + Send + Sync>;
+
+/// Further settings, for [`crate::SessionLog::open_with`].
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct LogOptions {
+    /// The cluster stays at this version or below while this node is a member. It does not undo an upgrade.
+    pub version_max: u16,
+    /// This node is the only member of its cluster, so a damaged store cannot be replaced by another node's copy.
+    pub is_only_member: bool,
+    /// The system's clock, except in tests.
+    pub wall_clock: WallClock,
+}
+
+impl Default for LogOptions {
+    fn default() -> Self {
+        let wall_clock = Arc::new(|| millis(UNIX_EPOCH.elapsed().unwrap_or_default()));
+        Self { version_max: LATEST_VERSION, is_only_member: false, wall_clock }
     }
 }
 

@@ -11,7 +11,7 @@ use thiserror::Error;
 pub enum OpenError {
     #[error("session store: {0}")]
     Config(&'static str),
-    #[error("session store {path:?}: {error}; check its owner, its permissions and the disk")]
+    #[error("session store {path:?}: {error}; {}", advice(.error))]
     Io { path: PathBuf, error: io::Error },
     #[error("session store {path:?}: it is open in another process; stop that process, or use another directory")]
     Locked { path: PathBuf },
@@ -29,6 +29,16 @@ impl OpenError {
             }
             _ => Self::Io { path, error },
         }
+    }
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    if is_damage(error) {
+        "nothing was changed; run `ciqadamq store check` to see what is left, and then either `ciqadamq store salvage` \
+         to keep that, or `ciqadamq store discard` to start without sessions and messages, after which \
+         `ciqadamq restore` can load a backup"
+    } else {
+        "check its owner, its permissions and the disk"
     }
 }
 

@@ -6,10 +6,14 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use openraft::LogIdOptionExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::types::LogId;
 
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 /// When another node may rely on the end of a lease. The margin allows for clocks that run at different rates.
@@ -22,16 +26,17 @@ pub enum Availability {
     Leased,
     /// The node has no lease, but expects one soon.
     Waiting,
-    /// The node cannot reach a leader that has a quorum.
+    /// The node cannot reach a leader that has a quorum, or cannot keep up with it.
     NoQuorum,
-    /// The node cannot follow the log: it has a disk fault, was removed or is closed.
+    /// The node cannot follow the log: it has a disk fault, has diverged, was removed or is closed.
     Excluded,
 }
 
 pub(crate) struct Lease {
     origin: Instant,
-    /// Microseconds since `origin`.
+    /// Microseconds since `origin`, like the next field.
     until: AtomicU64,
+    suspended_until: AtomicU64,
     grants: Mutex<Grants>,
     /// Whether the state has this process, and has not marked it down.
     pub(crate) is_live: AtomicBool,
@@ -43,15 +48,26 @@ pub(crate) struct Lease {
 
 #[derive(Default)]
 struct Grants {
-    applied: Option<u64>,
-    /// The index to apply, and the end of the lease that this earns.
-    pending: VecDeque<(u64, u64)>,
+    applied: Option<LogId>,
+    /// The entry to apply, and the end of the lease that this earns. An index alone would not do, because a replica that
+    /// has diverged may have passed it.
+    pending: VecDeque<(LogId, u64)>,
+    /// The index that ends the suspension.
+    suspended_for: u64,
 }
 
 impl Lease {
     pub(crate) fn new() -> Self {
-        let (until, grants, is_live, is_excluded, has_no_quorum, changed) = Default::default();
-        Self { origin: Instant::now(), until, grants, is_live, is_excluded, has_no_quorum, changed }
+        Self {
+            origin: Instant::now(),
+            until: AtomicU64::new(0),
+            suspended_until: AtomicU64::new(0),
+            grants: Mutex::default(),
+            is_live: AtomicBool::new(false),
+            is_excluded: AtomicBool::new(false),
+            has_no_quorum: AtomicBool::new(false),
+            changed: Notify::new(),
+        }
     }
 
     pub(crate) fn availability(&self) -> Availability {
@@ -72,21 +88,41 @@ impl Lease {
 
     /// Whether the replica has everything that was committed more than [`LEASE`] ago.
     pub(crate) fn is_current(&self) -> bool {
-        self.until.load(SeqCst) > self.micros(Instant::now())
+        let now = self.micros(Instant::now());
+        self.until.load(SeqCst) > now && self.suspended_until.load(SeqCst) <= now
     }
 
-    /// Records that no entry after `index` was committed before `start`.
-    pub(crate) fn grant(&self, index: u64, start: Instant) {
+    /// The last entry that the replica has applied.
+    pub(crate) fn applied(&self) -> Option<LogId> {
+        self.grants.lock().applied
+    }
+
+    /// Records that no entry after `last` was committed before `start`.
+    pub(crate) fn grant(&self, last: LogId, start: Instant) {
         let (mut grants, now, until) = (self.grants.lock(), self.micros(Instant::now()), self.micros(start + LEASE));
         grants.pending.retain(|(_, until)| *until > now);
         if grants.pending.back().is_none_or(|last| until > last.1) {
-            grants.pending.push_back((index, until));
+            grants.pending.push_back((last, until));
         }
         self.extend(&mut grants);
     }
 
+    /// Gives up the lease until the replica has applied this committed index. A later lease includes that anyway.
+    pub(crate) fn suspend(&self, index: u64) {
+        let mut grants = self.grants.lock();
+        grants.suspended_for = grants.suspended_for.max(index);
+        self.suspended_until.store(self.micros(Instant::now() + LEASE_OVER), SeqCst);
+        self.extend(&mut grants);
+    }
+
+    pub(crate) fn exclude(&self) {
+        if !self.is_excluded.swap(true, SeqCst) {
+            self.changed.notify_waiters();
+        }
+    }
+
     /// Records the replica's progress.
-    pub(crate) fn advance(&self, applied: Option<u64>, is_live: bool) {
+    pub(crate) fn advance(&self, applied: Option<LogId>, is_live: bool) {
         let (mut grants, before) = (self.grants.lock(), (self.is_current(), self.is_live.swap(is_live, SeqCst)));
         if applied < grants.applied {
             grants.pending.clear();
@@ -99,9 +135,12 @@ impl Lease {
         }
     }
 
-    fn extend(&self, Grants { applied, pending }: &mut Grants) {
-        while let Some((_, until)) = pending.pop_front_if(|(index, _)| Some(*index) <= *applied) {
+    fn extend(&self, Grants { applied, pending, suspended_for }: &mut Grants) {
+        while let Some((_, until)) = pending.pop_front_if(|(last, _)| Some(*last) <= *applied) {
             self.until.fetch_max(until, SeqCst);
+        }
+        if applied.index() >= Some(*suspended_for) {
+            self.suspended_until.store(0, SeqCst);
         }
     }
 

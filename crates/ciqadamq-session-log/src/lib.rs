@@ -2,20 +2,29 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod clock;
 mod config;
+mod digests;
 mod error;
 mod group;
+pub mod inspect;
 mod lease;
 mod log;
+mod metrics;
 mod protocol;
 mod replica;
+mod runtime;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulation;
+mod stopwatch;
 mod store;
 mod types;
 
 pub use backup::Commits;
-pub use config::{ClusterDeps, DiskHook, Durability, LogConfig};
+pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, WallClock};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
-pub use replica::{Batch, Driver};
+pub use replica::{Batch, Changes, Driver};
 pub use store::Payload;

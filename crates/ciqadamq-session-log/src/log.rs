@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_consensus::RaftGauges;
-use ciqadamq_core::{ClusterPart, Health, MembersError, NodeId, RaftView};
-use ciqadamq_session_state::{PayloadId, Process, State};
+use ciqadamq_core::{ClusterPart, ClusterVersion, Health, MembersError, NodeId, RaftView};
+use ciqadamq_session_state::{Millis, PayloadId, Process, State};
 use parking_lot::{Mutex, RwLockReadGuard};
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::group::Group;
-use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, OpenError, Payload};
+use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload};
 
 /// Longer than it takes to detect the loss of the quorum.
 const SETTLE_WITHIN: Duration = Duration::from_secs(7);
@@ -40,15 +40,22 @@ pub struct SessionLog {
 impl SessionLog {
     /// Locks the directory, verifies all files and loads the checkpoint. Blocks for the disk.
     ///
-    /// A damaged store is renamed to `NAME.corrupt-TIME`, reported as `session-store-damage` and replaced by an empty one.
+    /// In a cluster, a store with a damaged log or checkpoint is renamed to `NAME.corrupt-TIME`, reported as
+    /// `session-store-damage` and replaced by an empty one. On a single node it is an error; see [`crate::inspect`].
     pub fn open(config: LogConfig, health: Arc<Health>) -> Result<Arc<Self>, OpenError> {
+        Self::open_with(config, LogOptions::default(), health)
+    }
+
+    /// The same with further settings.
+    pub fn open_with(config: LogConfig, options: LogOptions, health: Arc<Health>) -> Result<Arc<Self>, OpenError> {
         if config.checkpoint_bytes < 65_536 {
             return Err(OpenError::Config("checkpoint_bytes must be at least 65536"));
         }
         if config.flush_every.is_zero() {
             return Err(OpenError::Config("flush_every is 0; use durability fsync"));
         }
-        let group = Group::open(config.clone(), health).map_err(|error| OpenError::new(&config.path, error))?;
+        let group =
+            Group::open(config.clone(), options, health).map_err(|error| OpenError::new(&config.path, error))?;
         Ok(Arc::new(Self { group: Arc::new(group), tasks: Mutex::default() }))
     }
 
@@ -114,6 +121,31 @@ impl SessionLog {
         self.group.replica.payloads.read().get(id)
     }
 
+    /// Rises whenever a snapshot replaces the state. A [`PayloadId`] may then name other content.
+    pub fn generation(&self) -> u64 {
+        self.group.replica.generation.load(SeqCst)
+    }
+
+    /// The log time: Unix time in milliseconds that no single wall clock can change. Use it for all expiry.
+    pub fn now(&self) -> Millis {
+        self.group.now()
+    }
+
+    /// How far this node's wall clock is ahead of [`Self::now`], in milliseconds.
+    pub fn clock_skew(&self) -> Millis {
+        self.group.clock.skew()
+    }
+
+    /// Whether no other node has the payloads. The log then drops the messages whose payload cannot be read.
+    pub fn has_only_copy(&self) -> bool {
+        self.group.has_only_copy()
+    }
+
+    /// Counts and logs that a node has named a session with another identity than it has here.
+    pub fn report_mismatch(&self, node: NodeId) {
+        self.group.replica.report_mismatch(node);
+    }
+
     /// Asks for a call to [`Driver::poll_records`].
     pub fn wake(&self) {
         self.group.replica.poll.notify_one();
@@ -126,13 +158,7 @@ impl SessionLog {
 
     /// Whether this node can serve clients now. Takes no lock. A single node is `Leased` until it is closed.
     pub fn availability(&self) -> Availability {
-        if self.group.is_closed.load(SeqCst) {
-            Availability::Excluded
-        } else if self.config().is_clustered {
-            self.group.replica.lease.availability()
-        } else {
-            Availability::Leased
-        }
+        self.group.availability()
     }
 
     /// Waits while the availability is `Waiting`, for at most 7 s. A node that is still catching up then returns `Waiting`.
@@ -168,9 +194,15 @@ impl SessionLog {
         }
     }
 
-    /// Registers the gauges `ciqadamq_sessions_raft_*`.
+    /// Registers `ciqadamq_sessions_raft_*` and the metrics that show a faulty node.
     pub fn register_metrics(self: &Arc<Self>, registry: &Registry) -> prometheus::Result<()> {
+        crate::metrics::register(&self.group, registry)?;
         registry.register(Box::new(RaftGauges::new("sessions", self.clone())?))
+    }
+
+    /// Prepares a stop: this node leads no more, and passes the leadership on if it has it. Takes at most 5 s.
+    pub async fn hand_over(&self) {
+        self.group.retire().await;
     }
 
     /// Stops the tasks, syncs the log, unlocks the directory and drops the driver. Pending proposals are not waited for.
@@ -196,6 +228,10 @@ impl ClusterPart for SessionLog {
 
     fn log_bytes(&self) -> Option<u64> {
         Some(self.status().disk_bytes)
+    }
+
+    fn cluster_version(&self) -> Option<ClusterVersion> {
+        Some(ClusterVersion::new(self.group.replica.version(), self.group.upgrade_obstacles()))
     }
 
     async fn add_member(&self, _: NodeId, _: &str) -> Result<(), MembersError> {

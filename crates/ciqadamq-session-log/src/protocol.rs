@@ -1,20 +1,25 @@
 //! The calls of the service `sessions`. The order of fields and variants is part of the format.
+//!
+//! A new call goes at the end of its enum. An older node refuses it, and the caller does without.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ciqadamq_consensus::wire::{self, Members, Position};
-use ciqadamq_consensus::{Incarnation, Request, Transport, encode};
+use ciqadamq_consensus::{Incarnation, Membership, Request, Transport, encode, is_quorum};
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError};
-use ciqadamq_session_state::{Blob, PayloadId, Process};
+use ciqadamq_session_state::{Blob, Millis, PayloadId, Process};
 use serde::{Deserialize, Serialize};
 
+use crate::digests::Digest;
+use crate::runtime::{blocking, random};
 use crate::store::checkpoint::Coverage;
-use crate::types::{Data, Lineage, Vote};
+use crate::types::{Data, Lineage, Vote, transfer_time};
 
 /// A larger call is sent in parts.
 const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
-/// The slowest rate for which a call's time limit allows.
-const BYTES_PER_SEC_MIN: usize = 2 << 20;
+/// A node that takes this long for an entry has a slow disk.
+pub(crate) const SLOW: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -26,6 +31,8 @@ pub(crate) enum Call {
     Reach(Process, u64),
     /// A call that a store of another lineage refuses.
     Member(Lineage, MemberCall),
+    /// A probe that also asks for the node's [`Report`].
+    Report { lease_for: Option<Process> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,6 +47,8 @@ pub(crate) enum MemberCall {
     Snapshot(u64, SnapshotStep),
     /// Tells a follower that it lacks entries that it has acknowledged.
     Reverted,
+    /// Asks a follower to take over as the leader.
+    Campaign,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,6 +66,7 @@ pub(crate) enum Reply {
     Append(wire::Appended),
     Vote(wire::GiveVote),
     Index(Option<u64>),
+    Report(Status, Report),
 }
 
 /// A node's description of itself. It serves as heartbeat, lease grant and pre-vote.
@@ -74,6 +84,51 @@ pub(crate) struct Status {
     /// It has no leader, and would vote.
     pub(crate) wants_election: bool,
     pub(crate) leading: Option<Leading>,
+    /// `None` from a node of version 2.1.0.
+    #[serde(skip)]
+    pub(crate) report: Option<Report>,
+}
+
+/// The figures by which the other nodes notice that this one is faulty.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The highest cluster version that it accepts.
+    pub(crate) version_max: u16,
+    pub(crate) wall: Millis,
+    /// Its log time.
+    pub(crate) time: Option<Millis>,
+    pub(crate) digest: Option<Digest>,
+    /// The highest index at which each other node had the same digest.
+    pub(crate) agreed: BTreeMap<NodeId, u64>,
+    pub(crate) may_have_forgotten: bool,
+    /// It is stopping, or its store is damaged or behind.
+    pub(crate) is_unable_to_lead: bool,
+    /// How long it takes to write or apply an entry.
+    pub(crate) delay: Duration,
+    /// The nodes that it can call and that can call it.
+    pub(crate) reaches: BTreeSet<NodeId>,
+}
+
+/// A node without a [`Report`] is assumed to be healthy.
+impl Status {
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.may_have_forgotten)
+    }
+
+    pub(crate) fn reaches_quorum(&self, members: &Membership) -> bool {
+        let reaches = |node| self.report.as_ref().is_none_or(|report| report.reaches.contains(&node));
+        is_quorum(members, |node, _| node == self.node || reaches(node))
+    }
+
+    pub(crate) fn is_able_to_lead(&self, members: &Membership) -> bool {
+        let is_unable = self.report.as_ref().is_some_and(|report| report.is_unable_to_lead);
+        !is_unable && self.reaches_quorum(members)
+    }
+
+    /// Whether it would also be a good leader.
+    pub(crate) fn is_fit_to_lead(&self, members: &Membership) -> bool {
+        self.is_able_to_lead(members) && self.report.as_ref().is_none_or(|report| report.delay < SLOW)
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -113,13 +168,13 @@ impl Link {
         let call = Call::Member(*lineage, call);
         // Counting fails only for a sequence of unknown length, and a call has none.
         let size: usize = postcard::serialize_with_flavor(&call, postcard::ser_flavors::Size::default()).unwrap_or(0);
-        let limit = |bytes: usize| timeout + Duration::from_secs((bytes / BYTES_PER_SEC_MIN) as u64);
+        let limit = |bytes: usize| timeout + transfer_time(bytes);
         if size <= PART_BYTES {
             return transport.call(node, incarnation, call, limit(size)).await;
         }
-        let encoded = tokio::task::spawn_blocking(move || encode(Call::VERSION, &call)).await;
+        let encoded = blocking(move || Ok(encode(Call::VERSION, &call))).await;
         let bytes = encoded.unwrap_or_else(|error| Err(error.to_string())).map_err(PeerError::Refused)?;
-        let (transfer, total, mut offset, mut reply) = (rand::random(), bytes.len() as u64, 0, Reply::Done);
+        let (transfer, total, mut offset, mut reply) = (random(), bytes.len() as u64, 0, Reply::Done);
         for part in bytes.chunks(PART_BYTES) {
             let call = Call::Part { transfer, offset, total, bytes: part.into() };
             offset += part.len() as u64;

@@ -3,14 +3,18 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
 
-use ciqadamq_session_state::{self as session_state, Effects, Process, Record, State};
-use openraft::{EntryPayload, LogIdOptionExt, StoredMembership};
+use ciqadamq_core::{LogBudget, NodeId};
+use ciqadamq_session_state::{Change, Effects, Millis, Process, Record, State};
+use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
+use prometheus::IntCounter;
 use tokio::sync::{Notify, watch};
 
+use crate::digests::{Digest, Digests};
 use crate::lease::Lease;
+use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
 use crate::store::{Payloads, Run, Store};
 use crate::types::{Applied, Entry, GROUP, weight};
@@ -27,11 +31,45 @@ pub struct Batch {
     pub needs_sync: bool,
 }
 
+/// A [`Batch`] whose records name the sessions that they are meant for.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Changes {
+    /// May be empty.
+    pub changes: Vec<Change>,
+    /// See [`Batch::needs_sync`].
+    pub needs_sync: bool,
+}
+
+impl Changes {
+    /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
+    pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
+        Self { changes, needs_sync }
+    }
+}
+
+impl From<Batch> for Changes {
+    fn from(batch: Batch) -> Self {
+        Self::new(batch.records.into_iter().map(Into::into).collect(), batch.needs_sync)
+    }
+}
+
+impl From<Changes> for Batch {
+    fn from(Changes { changes, needs_sync }: Changes) -> Self {
+        Self { records: changes.iter().filter_map(Change::record).cloned().collect(), needs_sync }
+    }
+}
+
 /// The source of proposals and the consumer of effects. Its locks come after the state's, and it must not block.
 pub trait Driver: Send + Sync {
     /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
     /// apply and every 100 ms, but only while there is a leader and no earlier batch is on its way.
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch;
+
+    /// The log calls this in place of [`Self::poll_records`]. Implement it so that replicas can check identities.
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
+        self.poll_records(state, bytes_max).into()
+    }
 
     /// The records that have not been applied may be lost, and must be polled again.
     fn retry(&self);
@@ -42,6 +80,11 @@ pub trait Driver: Send + Sync {
 
     /// A snapshot replaced the state, which is write-locked.
     fn installed(&self, state: &State);
+
+    /// The same after the whole store was replaced. The new state need not continue the history of the old one.
+    fn replaced(&self, state: &State) {
+        self.installed(state);
+    }
 }
 
 /// The locks are in lock order.
@@ -64,26 +107,42 @@ pub(crate) struct Replica {
     pub(crate) state_bytes: AtomicU64,
     pub(crate) commits: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
+    /// Rises whenever a snapshot replaces the state.
+    pub(crate) generation: AtomicU64,
+    pub(crate) digests: Mutex<Digests>,
+    pub(crate) applies: Stopwatch,
+    /// [`State::version`] and [`State::time`], readable without the lock.
+    version: AtomicU16,
+    time: AtomicI64,
+    progress: Notify,
+    mismatches: IntCounter,
+    log_budget: LogBudget,
 }
 
 impl Replica {
-    pub(crate) fn new(process: Process, image: Image) -> Self {
-        let (position, state, payloads, driver, applied, poll, is_muted) = Default::default();
-        let (garbage_bytes, state_bytes, commits, checkpoints) = Default::default();
+    pub(crate) fn new(process: Process, image: Image, mismatches: IntCounter) -> Self {
         let replica = Self {
             process,
-            position,
-            state,
-            payloads,
-            driver,
+            position: Mutex::default(),
+            state: RwLock::default(),
+            payloads: RwLock::default(),
+            driver: RwLock::default(),
             lease: Lease::new(),
-            applied,
-            poll,
-            is_muted,
-            garbage_bytes,
-            state_bytes,
-            commits,
-            checkpoints,
+            applied: watch::Sender::default(),
+            poll: Notify::new(),
+            is_muted: AtomicBool::new(false),
+            garbage_bytes: AtomicU64::new(0),
+            state_bytes: AtomicU64::new(0),
+            commits: AtomicU64::new(0),
+            checkpoints: AtomicU64::new(0),
+            generation: AtomicU64::new(0),
+            digests: Mutex::default(),
+            applies: Stopwatch::default(),
+            version: AtomicU16::new(0),
+            time: AtomicI64::new(Millis::MIN),
+            progress: Notify::new(),
+            mismatches,
+            log_budget: LogBudget::default(),
         };
         replica.install(image);
         replica
@@ -103,8 +162,7 @@ impl Replica {
                     position.last_membership = StoredMembership::new(Some(id), members)
                 }
                 EntryPayload::Normal(data) => {
-                    let entry = session_state::Entry::decode(GROUP, &data.bytes.0).map_err(io::Error::other)?;
-                    self.apply_one(id.index, &entry, store.is_durable(id.index));
+                    self.apply_one(id.index, &data.bytes.0, store.is_durable(id.index))?;
                 }
             }
             position.last_log_id = Some(id);
@@ -113,10 +171,15 @@ impl Replica {
         Ok(())
     }
 
-    fn apply_one(&self, index: u64, entry: &session_state::Entry, is_durable: bool) {
+    fn apply_one(&self, index: u64, entry: &[u8], is_durable: bool) -> io::Result<()> {
         let mut state = self.state.write();
         let sessions = state.session_count();
-        let effects = state.apply(index, entry);
+        let applied = state.apply_encoded(index, GROUP, entry).map_err(io::Error::other)?;
+        applied.mismatches.iter().for_each(|proposer| self.report_mismatch(proposer.node));
+        if self.note_history(&state) < state.version() {
+            tracing::info!(version = state.version(), index, "the session log has a new cluster version");
+        }
+        let effects = applied.effects;
         let released = effects.released.clone();
         self.payloads.write().insert(&effects.stored);
         self.commits.fetch_add(1, Relaxed);
@@ -127,6 +190,23 @@ impl Replica {
         let freed: u64 = released.into_iter().map(|id| payloads.release(id)).sum();
         let ended = sessions.saturating_sub(state.session_count()) as u64;
         self.garbage_bytes.fetch_add(freed + ended * SESSION_BYTES, Relaxed);
+        Ok(())
+    }
+
+    /// Returns the previous version.
+    fn note_history(&self, state: &State) -> u16 {
+        if let Some(value) = state.digest() {
+            self.digests.lock().push(Digest { index: state.applied(), value });
+        }
+        self.time.store(state.time().unwrap_or(Millis::MIN), Relaxed);
+        self.version.swap(state.version(), SeqCst)
+    }
+
+    pub(crate) fn report_mismatch(&self, node: NodeId) {
+        self.mismatches.inc();
+        if let Some(suppressed) = self.log_budget.spend() {
+            tracing::error!(node, suppressed, "request refused: its session number names another client on this node");
+        }
     }
 
     pub(crate) fn install(&self, mut image: Image) {
@@ -137,6 +217,9 @@ impl Replica {
         let mut state = self.state.write();
         std::mem::swap(&mut *state, &mut image.state);
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
+        self.generation.fetch_add(1, SeqCst);
+        *self.digests.lock() = Digests::default();
+        self.note_history(&state);
         if let Some(driver) = self.driver() {
             driver.installed(&state);
         }
@@ -149,7 +232,7 @@ impl Replica {
         let Some(position) = self.position.try_lock() else { return };
         self.is_muted.store(false, SeqCst);
         if let Some(driver) = self.driver() {
-            driver.installed(&self.state.write());
+            driver.replaced(&self.state.write());
         }
         self.announce(&position);
     }
@@ -185,8 +268,22 @@ impl Replica {
     }
 
     pub(crate) async fn reach(&self, index: u64) {
-        // The wait cannot fail, because `self` owns the sender.
-        drop(self.applied.subscribe().wait_for(|applied| *applied >= index).await);
+        loop {
+            let progress = self.progress.notified();
+            if *self.applied.borrow() >= index {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    pub(crate) fn version(&self) -> u16 {
+        self.version.load(SeqCst)
+    }
+
+    /// The log time of the last applied entry, or `Millis::MIN`.
+    pub(crate) fn time(&self) -> Millis {
+        self.time.load(Relaxed)
     }
 
     pub(crate) fn is_live(&self, process: Process) -> bool {
@@ -199,10 +296,11 @@ impl Replica {
 
     fn announce(&self, position: &Applied) {
         let is_muted = self.is_muted.load(SeqCst);
-        self.lease.advance(position.last_log_id.index(), !is_muted && self.is_live(self.process));
+        self.lease.advance(position.last_log_id, !is_muted && self.is_live(self.process));
         if !is_muted {
             let applied = self.state.read().applied();
             self.applied.send_replace(applied);
+            self.progress.notify_waiters();
             self.poll.notify_one();
         }
     }

@@ -1,6 +1,7 @@
 //! The group's openraft types and identifiers.
 
-use std::io::{self, Cursor};
+use std::io::Cursor;
+use std::time::Duration;
 
 use ciqadamq_consensus::Member;
 use ciqadamq_core::NodeId;
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const GROUP: RaftGroupId = RaftGroupId(1);
 /// Work on more bytes than this leaves the async threads.
 pub(crate) const INLINE_BYTES_MAX: usize = 32 << 10;
+/// The slowest rate of a disk or a link that time limits allow for.
+const BYTES_PER_MILLI_MIN: usize = 2 << 10;
 /// The approximate cost of an entry's frame, index slot and cache slot.
 const ENTRY_OVERHEAD_BYTES: usize = 192;
 
@@ -56,9 +59,7 @@ pub(crate) fn weight(entry: &Entry) -> usize {
     }
 }
 
-/// Runs disk or CPU work off the async threads. The work continues if the caller is cancelled.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+/// The time that is allowed for writing or sending this many bytes.
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / BYTES_PER_MILLI_MIN) as u64)
 }

@@ -1,18 +1,16 @@
-//! Probes: what this node has heard from the others, and what it tells them.
-//!
-//! A probe does not pass through openraft, so a slow disk or a large entry does not look like a dead node.
+//! What this node has heard from the others.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use ciqadamq_consensus::{Incarnation, Member, Membership, is_quorum};
+use ciqadamq_consensus::{Member, Membership, is_quorum};
 use ciqadamq_core::{NodeId, PeerError};
-use ciqadamq_session_state::{FORMAT_VERSION, Process};
-use openraft::{LogIdOptionExt, ServerState};
+use ciqadamq_session_state::Process;
+use tokio::time::Instant;
 
-use super::{Group, VOTE_TIMEOUT};
-use crate::lease::{LEASE, LEASE_OVER};
-use crate::protocol::{Call, Leading, Reply, Status, unexpected_reply};
+use super::divergence::Comparison;
+use super::election::Candidacy;
+use crate::protocol::Status;
 use crate::types::Vote;
 
 /// A node that is silent for this long is marked down.
@@ -30,10 +28,15 @@ pub(super) struct Contacts {
     pub(super) peers: BTreeMap<NodeId, Contact>,
     /// When this node last accepted an append or granted a vote.
     pub(super) supported: Option<Instant>,
+    /// The leader whose append this node accepted last.
+    pub(super) last_appender: Option<Vote>,
     /// This node's vote and the time since which a quorum has confirmed it as leader without a break.
     pub(super) confirmed_since: Option<(Vote, Uptime)>,
-    /// This node has been leader without a quorum for so long that it lets the others elect a new one.
-    pub(super) is_isolated: bool,
+    /// openraft regards this node as the leader.
+    pub(super) is_leader: bool,
+    /// This node has asked another to take over.
+    pub(super) has_resigned: bool,
+    pub(super) candidacy: Candidacy,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,
     /// The processes whose `NodeDown` is being written. They get no lease.
@@ -42,35 +45,77 @@ pub(super) struct Contacts {
 
 #[derive(Default)]
 pub(super) struct Contact {
-    /// The last response, and when its probe was sent.
-    pub(super) status: Option<(Status, Instant)>,
+    pub(super) response: Option<Response>,
     pub(super) responded: Uptime,
+    /// When it last probed this node.
+    pub(super) called: Option<Uptime>,
     /// Since when it has refused connections or reported a fault.
     pub(super) absent_since: Option<Uptime>,
+    /// When the last probe was sent, and when the last one that has ended was sent.
     pub(super) probed: Option<Instant>,
-    pub(super) is_probing: bool,
+    pub(super) completed: Option<Instant>,
+    pub(super) comparison: Comparison,
+}
+
+/// The response to a probe.
+pub(super) struct Response {
+    pub(super) status: Status,
+    pub(super) asked: Instant,
+    pub(super) received: Instant,
 }
 
 impl Contacts {
-    pub(super) fn record(&mut self, node: NodeId, result: Result<Status, PeerError>) {
+    /// Records the result of the probe that was sent at `asked`, unless a later probe has overtaken it.
+    pub(super) fn record(&mut self, node: NodeId, asked: Instant, result: Result<Status, PeerError>) {
         let contact = self.peers.entry(node).or_default();
-        contact.is_probing = false;
+        if contact.completed > Some(asked) {
+            return;
+        }
+        contact.completed = Some(asked);
         let absent_since = contact.absent_since.take().or(Some(self.now));
         match result {
             Ok(status) => {
+                if contact.response.as_ref().is_none_or(|last| last.status.incarnation != status.incarnation) {
+                    contact.comparison = Comparison::default();
+                }
                 contact.absent_since = absent_since.filter(|_| !status.is_active);
-                (contact.status, contact.responded) = (Some(status).zip(contact.probed), self.now);
+                contact.response = Some(Response { status, asked, received: Instant::now() });
+                contact.responded = self.now;
             }
             Err(PeerError::Unreachable(_) | PeerError::Refused(_)) => {
-                (contact.status, contact.absent_since) = (None, absent_since)
+                contact.response = None;
+                contact.absent_since = absent_since;
             }
             Err(_) => {}
         }
     }
 
+    pub(super) fn recent_response(&self, node: NodeId) -> Option<&Response> {
+        self.peers.get(&node).filter(|contact| self.now - contact.responded < LEADER_TIMEOUT)?.response.as_ref()
+    }
+
     pub(super) fn recent(&self, node: NodeId) -> Option<&Status> {
-        let contact = self.peers.get(&node).filter(|contact| self.now - contact.responded < LEADER_TIMEOUT)?;
-        contact.status.as_ref().map(|(status, _)| status)
+        self.recent_response(node).map(|response| &response.status)
+    }
+
+    /// The recent status of a node, if it has the store that the membership names.
+    pub(super) fn voter(&self, node: NodeId, members: &Membership) -> Option<&Status> {
+        let member = members.get_node(&node)?;
+        self.recent(node).filter(|status| status.incarnation == member.incarnation)
+    }
+
+    /// The nodes that this one can call and that can call it.
+    pub(super) fn reached(&self) -> BTreeSet<NodeId> {
+        let has_called = |contact: &Contact| contact.called.is_some_and(|at| self.now - at < LEADER_TIMEOUT);
+        let both_ways =
+            self.peers.iter().filter(|(node, contact)| has_called(contact) && self.recent(**node).is_some());
+        both_ways.map(|(node, _)| *node).collect()
+    }
+
+    /// Whether a leader with this status lacks a quorum of followers. It then lets the others elect a new one.
+    pub(super) fn is_isolated(&self, own: &Status, members: &Membership) -> bool {
+        let follows = |status: &Status| status.is_active && status.vote <= own.vote;
+        !is_quorum(members, |node, _| node == own.node || self.voter(node, members).is_some_and(follows))
     }
 
     /// The other node that leads this node's group.
@@ -92,7 +137,7 @@ impl Contacts {
     ) -> Option<Instant> {
         let report = |node: NodeId| match self.peers.get(&node) {
             _ if node == own.node => Some((own, now)),
-            contact => contact?.status.as_ref().map(|(status, asked)| (status, *asked)),
+            contact => contact?.response.as_ref().map(|response| (&response.status, response.asked)),
         };
         let confirmed = |node: NodeId, member: &Member| {
             let (status, asked) = report(node)?;
@@ -103,70 +148,5 @@ impl Contacts {
         let latest =
             times.filter(|time| is_quorum(members, |node, member| confirmed(node, member) >= Some(*time))).max()?;
         Some(latest.min(report(leader.node)?.1))
-    }
-}
-
-impl Group {
-    pub(super) async fn probe(&self, node: NodeId) -> Result<Status, PeerError> {
-        let call =
-            Call::Probe { state_format: FORMAT_VERSION, lease_for: self.is_active().then_some(self.replica.process) };
-        match self.transport().ok_or(PeerError::NoAddress(node))?.call(node, None, call, LEASE).await? {
-            Reply::Status(status) if status.node == node => Ok(status),
-            _ => Err(unexpected_reply()),
-        }
-    }
-
-    /// Describes this node, for a caller that may ask for a lease.
-    pub(super) fn status(&self, caller: Option<(Process, Incarnation)>) -> Status {
-        // Locked first, so that `last` includes a `NodeDown` that has left `marking_down`.
-        let mut contacts = self.contacts.lock();
-        let (store, metrics) = (self.store(), self.metrics());
-        let (identity, last) = (store.identity(), store.entries.lock().last());
-        let mut status = Status {
-            node: self.config.node,
-            incarnation: identity.incarnation,
-            lineage: identity.lineage,
-            is_suspect: identity.is_suspect,
-            vote: store.vote(),
-            last: last.map(Into::into),
-            applied: metrics.as_ref().and_then(|metrics| metrics.last_applied.index()),
-            is_active: self.is_active(),
-            wants_election: false,
-            leading: None,
-        };
-        let Some(metrics) = metrics.filter(|_| status.is_active) else { return status };
-        let (members, now) = (metrics.membership_config.membership(), contacts.now);
-        // A node that the leader cannot call gets no entries, so its requests do not count.
-        let caller = caller.filter(|(process, incarnation)| {
-            members.get_node(&process.node).is_some_and(|member| member.incarnation == *incarnation)
-                && contacts.peers.get(&process.node).is_some_and(|contact| now - contact.responded < DOWN_AFTER)
-                && !contacts.marking_down.contains(process)
-        });
-        contacts.requests.extend(caller.map(|(process, _)| (process, now)));
-        if metrics.state == ServerState::Leader && status.vote == metrics.vote.leader_id.into() && !contacts.is_isolated
-        {
-            let is_established =
-                contacts.confirmed_since.is_some() && *metrics.membership_config.log_id() <= metrics.last_applied;
-            status.leading =
-                Some(Leading { members: members.clone().into(), is_established, grants_lease: caller.is_some() });
-        } else {
-            status.wants_election =
-                contacts.leader(&status).is_none() && contacts.supported.is_none_or(|at| at.elapsed() > VOTE_TIMEOUT);
-        }
-        status
-    }
-
-    /// Selects the processes to mark down. None of them has a lease, from this leader or from an earlier one.
-    pub(super) fn select_silent(&self, mut live: Vec<Process>) -> Vec<Process> {
-        let mut contacts = self.contacts.lock();
-        let Some((_, since)) = contacts.confirmed_since else { return Vec::new() };
-        live.retain(|process| {
-            let heard = contacts.requests.get(process).copied().unwrap_or(since);
-            // A single node, or the node id that this store had as one.
-            let is_unknown = self.cluster.get().is_none_or(|cluster| cluster.peers.url(process.node).is_none());
-            is_unknown || (contacts.now - since > LEASE_OVER && contacts.now - heard > DOWN_AFTER)
-        });
-        contacts.marking_down.clone_from(&live);
-        live
     }
 }

@@ -70,7 +70,7 @@ impl Group {
 
     /// Replaces a store that failed a read, but only while enough other nodes have the data.
     pub(super) async fn discard_if_damaged(self: &Arc<Self>, wanted: &BTreeSet<NodeId>) -> bool {
-        let Some(damage) = self.store().faults.damage.get().cloned() else { return false };
+        let Some(damage) = self.store().faults.damage() else { return false };
         let survey = self.survey(wanted).await;
         let own = &survey.own;
         let is_copy = |status: &&Status| {
@@ -78,6 +78,7 @@ impl Group {
                 && status.is_active
                 && status.lineage == own.lineage
                 && status.applied >= own.applied
+                && !status.may_have_forgotten()
         };
         let needed = (wanted.len() / 2 + 1).min(wanted.len() - 1).max(1);
         let is_replaceable = survey.voters().filter(is_copy).count() >= needed;

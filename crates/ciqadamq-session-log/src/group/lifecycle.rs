@@ -12,12 +12,15 @@ use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, SnapshotPolicy};
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 
+use super::divergence::Comparison;
+use super::election::OPENRAFT_LEASE;
 use super::machine::Machine;
 use super::network::Network;
-use super::{DAMAGE, Group, TICK, VOTE_TIMEOUT, report_damage};
+use super::{DAMAGE, Group, TICK, report_damage};
 use crate::Fault;
-use crate::store::{Cause, Store, set_aside};
-use crate::types::{Entry, Lineage, LogId, Raft, blocking};
+use crate::runtime::{blocking, random};
+use crate::store::{Cause, Divergence, Store, set_aside};
+use crate::types::{Entry, Lineage, LogId, Raft};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Only a backstop: each append has its own time limit.
@@ -30,6 +33,7 @@ pub(super) type Stopped<'a> = MutexGuard<'a, ()>;
 #[derive(Clone)]
 pub(super) enum Discard {
     Damaged(String),
+    Diverged(Divergence),
     /// It belongs to another group.
     Foreign,
     /// The group has removed it and has newer data.
@@ -42,11 +46,13 @@ impl Group {
         let mut reported = None;
         loop {
             let store = self.store();
-            if let Some(damage) = store.faults.damage.get().filter(|damage| reported.as_ref() != Some(*damage)) {
+            let damage = store.faults.damage();
+            if let Some(damage) = damage.as_ref().filter(|_| damage != reported) {
                 tracing::error!(%damage, "the session store is damaged");
+                self.counters.damage.inc();
                 self.health.set(DAMAGE, Condition::Degraded(damage.clone()));
-                reported = Some(damage.clone());
             }
+            reported = damage;
             if let Err(error) = self.supervise_once().await {
                 drop(self.stop_raft().await);
                 store.faults.set(Cause::Raft, Some(Fault::from(&error)));
@@ -88,7 +94,8 @@ impl Group {
 
     /// Whether this node takes part in the group.
     pub(super) fn is_active(&self) -> bool {
-        !self.is_closed.load(SeqCst) && (!self.config.is_clustered || self.fault().is_none())
+        let is_sound = || self.fault().is_none() && self.store().faults.divergence.get().is_none();
+        !self.is_closed.load(SeqCst) && (!self.config.is_clustered || is_sound())
     }
 
     pub(super) async fn start_raft(self: &Arc<Self>, _: &Stopped<'_>) -> io::Result<()> {
@@ -101,8 +108,8 @@ impl Group {
             cluster_name: "sessions".into(),
             enable_tick: false,
             heartbeat_interval: APPEND_TIMEOUT_MAX.as_millis() as u64,
-            election_timeout_min: VOTE_TIMEOUT.as_millis() as u64 - 1,
-            election_timeout_max: VOTE_TIMEOUT.as_millis() as u64,
+            election_timeout_min: 0,
+            election_timeout_max: OPENRAFT_LEASE.as_millis() as u64,
             max_payload_entries: 4096,
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
@@ -146,7 +153,7 @@ impl Group {
     ) -> io::Result<()> {
         let (store, node) = (self.store(), self.config.node);
         blocking(move || {
-            let lineage = expected.or(Some(Lineage(rand::random())));
+            let lineage = expected.or(Some(Lineage(random())));
             if expected.is_none() {
                 store.change_identity(|identity| identity.lineage = identity.lineage.or(lineage))?;
             }
@@ -168,22 +175,36 @@ impl Group {
         let _stopped = self.stop_raft().await;
         *incoming = None;
         self.replica.is_muted.store(true, SeqCst);
-        self.replica.lease.is_excluded.store(true, SeqCst);
+        self.replica.lease.exclude();
         self.repeat(move |group| group.move_store(&reason)).await;
         self.repeat(|group| {
             let (store, image) = Store::open(&group.config)?;
             *group.store.write() = store;
             group.replica.install(image);
+            group.contacts.lock().peers.values_mut().for_each(|contact| contact.comparison = Comparison::default());
             Ok(())
         })
         .await;
     }
 
     fn move_store(&self, reason: &Discard) -> io::Result<()> {
-        let Some(disk) = &self.store().disk else { return Ok(()) };
-        disk.close();
-        let path = set_aside(&disk.path, if matches!(reason, Discard::Damaged(_)) { "corrupt" } else { "replaced" })?;
+        let store = self.store();
+        let label = match reason {
+            Discard::Damaged(_) => "corrupt",
+            Discard::Diverged(_) => "diverged",
+            Discard::Foreign | Discard::Outdated => "replaced",
+        };
+        let moved = store.disk.as_ref().map(|disk| {
+            disk.close();
+            set_aside(&disk.path, label)
+        });
+        let path = moved.transpose()?;
+        if let Discard::Diverged(divergence) = reason {
+            self.report_divergence(&store, *divergence, path.as_deref());
+        }
+        let Some(path) = path else { return Ok(()) };
         match reason {
+            Discard::Diverged(_) => {}
             Discard::Damaged(reason) => report_damage(&self.health, &path, reason),
             Discard::Foreign => tracing::warn!(?path, "the session store belongs to another cluster and was set aside"),
             Discard::Outdated => {

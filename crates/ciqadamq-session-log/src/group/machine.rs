@@ -12,8 +12,9 @@ use openraft::{AnyError, RaftSnapshotBuilder, Snapshot, StorageError, StorageIOE
 use tokio::sync::OwnedMutexGuard;
 
 use crate::replica::Replica;
+use crate::runtime::blocking;
 use crate::store::Store;
-use crate::types::{Applied, Entry, INLINE_BYTES_MAX, LogId, Types, blocking, weight};
+use crate::types::{Applied, Entry, INLINE_BYTES_MAX, LogId, Types, weight};
 
 type Result<T> = std::result::Result<T, StorageError<NodeId>>;
 
@@ -37,7 +38,9 @@ impl RaftStateMachine<Types> for Machine {
     async fn apply<I: IntoIterator<Item = Entry> + Send>(&mut self, entries: I) -> Result<Vec<()>> {
         let entries: Vec<_> = entries.into_iter().collect();
         let replies = vec![(); entries.len()];
-        if entries.iter().map(weight).sum::<usize>() <= INLINE_BYTES_MAX
+        let bytes = entries.iter().map(weight).sum();
+        let _lap = self.replica.applies.start(bytes);
+        if bytes <= INLINE_BYTES_MAX
             && let Some(mut position) = self.replica.position.try_lock()
         {
             return self.replica.apply(&mut position, &self.store, entries).map(|()| replies).map_err(failed);

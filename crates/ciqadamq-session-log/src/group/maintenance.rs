@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ciqadamq_consensus::{Metrics, matched_index};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Group, TICK};
+use crate::runtime::blocking;
 use crate::store::{Cause, Store};
-use crate::types::blocking;
 
 /// The period of the free-space check and of attempts to recover from a fault.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -62,7 +62,8 @@ impl Group {
             let is_idle = is_due(&mut sampled, self.config.idle_after)
                 && garbage.abs_diff(std::mem::replace(&mut sample, garbage)) < IDLE_BYTES;
             let is_worthwhile = garbage >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
-            if garbage >= self.threshold(&store) || (is_idle && is_worthwhile) || store.faults.has(Cause::Checkpoint) {
+            let is_needed = self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint);
+            if garbage >= self.threshold(&store) || (is_idle && is_worthwhile) || is_needed {
                 store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone()).await);
             }
             self.purge(&store, &mut held).await;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use ciqadamq_consensus::{CAUGHT_UP_WITHIN, Member, Metrics, matched_index};
 use ciqadamq_core::NodeId;
+use ciqadamq_session_state::FORMAT_VERSION;
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
-use super::lifecycle::member;
+use super::lifecycle::{Discard, member};
 use super::{Group, TICK};
-use crate::protocol::MemberCall;
-use crate::types::blocking;
+use crate::protocol::{MemberCall, Status};
+use crate::runtime::blocking;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,6 +37,11 @@ impl Group {
     async fn reconcile(self: &Arc<Self>) -> Result<bool, String> {
         let wanted = self.directory_voters();
         self.update_suspicion(&wanted).await?;
+        self.restore_vote().await?;
+        if let Some(divergence) = self.store().faults.divergence.get() {
+            self.discard(Discard::Diverged(*divergence)).await;
+            return Ok(true);
+        }
         if !wanted.contains(&self.config.node) {
             return Err("waiting for this node to be a member of the user directory".into());
         }
@@ -81,7 +87,9 @@ impl Group {
         }
         // Only an empty store is added. Any other discards itself first.
         let missing = wanted.iter().filter(|id| members.get_node(id).is_none()).filter_map(|id| contacts.recent(*id));
-        let empty = missing.filter(|status| status.lineage.is_none() && status.is_active);
+        let version_max = |status: &Status| status.report.as_ref().map_or(FORMAT_VERSION, |report| report.version_max);
+        let is_addable = |status: &&Status| status.is_active && version_max(status) >= self.replica.version();
+        let empty = missing.filter(|status| status.lineage.is_none()).filter(is_addable);
         let new: BTreeMap<_, _> = empty.map(|status| (status.node, member(status.incarnation))).collect();
         if !new.is_empty() {
             return Some(Change::AddNodes(new));
@@ -123,6 +131,18 @@ impl Group {
         let members = changed.membership.unwrap_or_default();
         let (voters, learners): (Vec<_>, Vec<_>) = (members.voter_ids().collect(), members.learner_ids().collect());
         tracing::info!(?voters, ?learners, "the members of the session log have changed");
+        Ok(())
+    }
+
+    /// A node whose replica is current has every entry that it may have forgotten.
+    async fn restore_vote(&self) -> Result<(), String> {
+        let store = self.store();
+        let has_caught_up = self.replica.lease.is_current() && store.faults.damage().is_none();
+        if store.identity().may_have_forgotten && has_caught_up {
+            let cleared = blocking(move || store.change_identity(|identity| identity.may_have_forgotten = false));
+            cleared.await.map_err(|error| error.to_string())?;
+            tracing::info!("this node has caught up with the session log and votes again");
+        }
         Ok(())
     }
 

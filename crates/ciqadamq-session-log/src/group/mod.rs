@@ -2,42 +2,56 @@
 
 mod barrier;
 mod contacts;
+mod divergence;
+mod duties;
+mod election;
 mod formation;
+mod handover;
 mod lifecycle;
 mod machine;
 mod maintenance;
 mod membership;
 mod monitor;
 mod network;
+mod probes;
 mod proposer;
 mod service;
+#[cfg(test)]
+mod storage_suite;
+mod succession;
+mod timekeeping;
 mod transfer;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ciqadamq_consensus::{Incarnation, Metrics, Request, Transport};
+use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
 use ciqadamq_core::{Condition, Health, NodeId};
-use ciqadamq_session_state::Process;
+use ciqadamq_session_state::{Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
 use tokio::task::JoinSet;
 
+pub(crate) use self::succession::StepDown;
+use crate::clock::Clock;
 use crate::error::is_damage;
+use crate::metrics::Counters;
 use crate::protocol::{Call, Link};
 use crate::replica::Replica;
+use crate::runtime::{blocking, random};
+use crate::stopwatch::Stopwatch;
 use crate::store::{Store, set_aside};
-use crate::types::{Raft, Vote, blocking};
-use crate::{ClusterDeps, Driver, Fault, LogConfig};
+use crate::types::{Raft, Vote};
+use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions};
 
 /// The period of the tasks' checks.
 const TICK: Duration = Duration::from_millis(100);
-/// The time limit of a vote request. openraft also refuses to vote for this long after an append.
-const VOTE_TIMEOUT: Duration = Duration::from_millis(800);
 /// Batches that wait for the leader. Each node sends one at a time.
 const QUEUED_BATCHES_MAX: usize = 16;
 const DAMAGE: &str = "session-store-damage";
@@ -52,6 +66,9 @@ pub(crate) struct Group {
     pub(crate) config: LogConfig,
     pub(crate) replica: Arc<Replica>,
     pub(crate) cluster: OnceLock<ClusterDeps>,
+    pub(crate) clock: Clock,
+    pub(crate) counters: Counters,
+    options: LogOptions,
     health: Arc<Health>,
     store: RwLock<Arc<Store>>,
     raft: RwLock<Option<Raft>>,
@@ -67,18 +84,28 @@ pub(crate) struct Group {
 
     /// Held during a membership change.
     changing: AsyncMutex<()>,
+    /// Held while the leadership is passed on. The leader writes nothing meanwhile.
+    handover: AsyncMutex<()>,
+    is_handing_over: AtomicBool,
+    is_stopping: AtomicBool,
+    /// Times the leader's entries from their proposal to their effect.
+    writes: Stopwatch,
     contacts: Mutex<contacts::Contacts>,
     barrier: barrier::Barrier,
     parts: Mutex<service::Parts>,
     directory_voters: Mutex<BTreeSet<NodeId>>,
     /// The leader that takes this node's proposals.
     pub(crate) leader: watch::Sender<Option<Leader>>,
+    leader_changed: Notify,
     /// Why this node is not ready.
     pub(crate) problem: watch::Sender<Option<String>>,
     /// Why the group cannot be formed or joined.
     obstacle: Mutex<Option<String>>,
     /// Wakes the monitor.
     review: Notify,
+    /// Starts a campaign.
+    campaigns: Notify,
+    needs_checkpoint: AtomicBool,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
     pub(crate) is_expiry_enabled: AtomicBool,
@@ -86,17 +113,28 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn open(config: LogConfig, health: Arc<Health>) -> io::Result<Self> {
+    pub(crate) fn open(config: LogConfig, options: LogOptions, health: Arc<Health>) -> io::Result<Self> {
+        let counters = Counters::new().map_err(io::Error::other)?;
+        let has_copies = config.is_clustered && !options.is_only_member;
         let (store, image) = match Store::open(&config) {
-            Err(error) if is_damage(&error) => {
+            Err(error) if is_damage(&error) && has_copies => {
+                counters.damage.inc();
                 report_damage(&health, &set_aside(&config.path, "corrupt")?, &error.to_string());
                 Store::open(&config)?
             }
             opened => opened?,
         };
+        let clock = Clock::new(options.wall_clock.clone());
+        if !config.is_clustered {
+            clock.advance_to(clock.wall());
+        }
+        let process = Process { node: config.node, boot: random() };
         let group = Self {
-            replica: Arc::new(Replica::new(Process { node: config.node, boot: rand::random() }, image)),
+            replica: Arc::new(Replica::new(process, image, counters.mismatches.clone())),
             config,
+            clock,
+            counters,
+            options,
             health,
             store: RwLock::new(store),
             cluster: OnceLock::new(),
@@ -106,14 +144,21 @@ impl Group {
             control: AsyncMutex::default(),
             machine: Arc::default(),
             changing: AsyncMutex::default(),
+            handover: AsyncMutex::default(),
+            is_handing_over: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            writes: Stopwatch::default(),
             contacts: Mutex::default(),
             barrier: barrier::Barrier::default(),
             parts: Mutex::default(),
             directory_voters: Mutex::default(),
             leader: watch::Sender::default(),
+            leader_changed: Notify::new(),
             problem: watch::Sender::default(),
             obstacle: Mutex::default(),
             review: Notify::new(),
+            campaigns: Notify::new(),
+            needs_checkpoint: AtomicBool::new(false),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -129,9 +174,11 @@ impl Group {
             let service = service::Service { group: Arc::downgrade(self), queue: queue.clone() };
             self.cluster.get_or_init(|| cluster).services.offer(Call::SERVICE, Arc::new(service));
             tasks.spawn(self.clone().follow_directory());
+            tasks.spawn(self.clone().watch_progress());
         }
         tasks.spawn(self.clone().supervise());
         tasks.spawn(monitor::run(self.clone()));
+        tasks.spawn(self.clone().run_campaigns());
         tasks.spawn(self.clone().propose(queue));
         tasks.spawn(self.clone().sequence(queued));
         tasks.spawn(self.clone().maintain_log());
@@ -159,6 +206,21 @@ impl Group {
         self.store.read().faults.first()
     }
 
+    pub(crate) fn availability(&self) -> Availability {
+        if self.is_closed.load(SeqCst) {
+            Availability::Excluded
+        } else if self.config.is_clustered {
+            self.replica.lease.availability()
+        } else {
+            Availability::Leased
+        }
+    }
+
+    /// The log time.
+    pub(crate) fn now(&self) -> Millis {
+        self.clock.now()
+    }
+
     pub(crate) fn metrics(&self) -> Option<Metrics> {
         self.raft().map(|raft| raft.metrics().borrow().clone())
     }
@@ -176,6 +238,22 @@ impl Group {
 
     fn raft(&self) -> Option<Raft> {
         self.raft.read().clone()
+    }
+
+    fn members(&self) -> Membership {
+        let members = self.raft().map(|raft| raft.metrics().borrow().membership_config.membership().clone());
+        members.unwrap_or_default()
+    }
+
+    /// Waits until this node follows a leader for which `is_wanted` holds.
+    async fn wait_for_leader(&self, is_wanted: impl Fn(Leader) -> bool) {
+        loop {
+            let changed = self.leader_changed.notified();
+            if self.leader.borrow().is_some_and(&is_wanted) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     fn leads(&self) -> bool {

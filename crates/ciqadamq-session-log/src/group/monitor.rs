@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ciqadamq_consensus::{Member, Membership, is_quorum};
+use ciqadamq_consensus::{Membership, is_quorum};
 use ciqadamq_core::NodeId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::ServerState;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::contacts::{Contacts, DOWN_AFTER, Uptime};
-use super::{Group, Leader, TICK, VOTE_TIMEOUT};
+use super::{Group, Leader, TICK};
 use crate::lease::LEASE;
 use crate::protocol::Status;
-use crate::types::{Lineage, LogId};
+use crate::types::{Lineage, LogId, Vote};
 
 /// Probes leave at the first tick after these times: normally, and while the node looks for a leader.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
@@ -24,8 +24,6 @@ const SEARCH_AFTER: Duration = Duration::from_millis(50);
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(5);
 /// The same while a majority refuses connections or reports a fault.
 const ABSENT_AFTER: Duration = Duration::from_secs(1);
-/// The head start of a better candidate.
-const DEFER_ELECTION: Duration = Duration::from_millis(400);
 
 /// This node at one moment.
 struct Own {
@@ -33,18 +31,16 @@ struct Own {
     at: Instant,
     status: Status,
     members: Membership,
+    /// In openraft's view. `status` says whether the node acts as the leader.
     is_leader: bool,
     directory: BTreeSet<NodeId>,
 }
 
 #[derive(Default)]
 struct Monitor {
-    /// When this node last had a confirmed leader, was not an unconfirmed leader itself, and held a lease.
+    /// When this node last had a confirmed leader, and when it last held a lease.
     had_quorum: Uptime,
-    was_connected: Uptime,
     had_lease: Uptime,
-    electable_since: Option<Uptime>,
-    next_election: Uptime,
     next_heartbeat: Uptime,
     /// The lease is old, or there is none.
     is_searching: bool,
@@ -52,6 +48,7 @@ struct Monitor {
     admitted_to: Option<Lineage>,
     is_removed: bool,
     has_joined: bool,
+    has_wrong_clock: bool,
 }
 
 pub(super) async fn run(group: Arc<Group>) {
@@ -60,29 +57,25 @@ pub(super) async fn run(group: Arc<Group>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
+            biased;
+            Some((node, asked, result)) = probes.next() => group.contacts.lock().record(node, asked, result),
             _ = ticks.tick() => {
                 group.store().check_stall();
                 group.replica.poll.notify_one();
                 group.duties.notify_one();
             }
-            Some((node, result)) = probes.next() => group.contacts.lock().record(node, result),
             () = group.review.notified() => {}
             () = group.replica.lease.changed.notified() => {}
         }
         group.contacts.lock().now += std::mem::replace(&mut ticked, Instant::now()).elapsed().min(2 * TICK);
-        let (at, status, metrics) = (Instant::now(), group.status(None), group.metrics());
-        let is_leader = metrics.as_ref().is_some_and(|metrics| {
-            metrics.state == ServerState::Leader && status.vote == metrics.vote.leader_id.into()
-        });
-        let members = metrics.map(|metrics| metrics.membership_config.membership().clone()).unwrap_or_default();
-        let own = Own { at, status, members, is_leader, directory: group.directory_voters.lock().clone() };
-        let (now, elect, heartbeat) = {
+        let own = Own::read(group);
+        let (now, needs_heartbeat) = {
             let mut contacts = group.contacts.lock();
-            monitor.follow_leader(group, &own, &mut contacts);
-            for node in monitor.due_probes(&own, &mut contacts) {
-                probes.push(async move { (node, group.probe(node).await) });
+            monitor.review(group, &own, &mut contacts);
+            for (node, asked) in monitor.due_probes(&own, &mut contacts) {
+                probes.push(async move { (node, asked, group.probe(node).await) });
             }
-            (contacts.now, monitor.should_elect(&own, &contacts), monitor.should_send_heartbeat(&own, &contacts))
+            (contacts.now, monitor.should_send_heartbeat(&own, &contacts))
         };
         // `control` is held while the store is being replaced.
         if group.replica.is_muted.load(SeqCst)
@@ -92,18 +85,30 @@ pub(super) async fn run(group: Arc<Group>) {
         {
             group.replica.try_unmute();
         }
+        monitor.has_wrong_clock = group.report_skew(monitor.has_wrong_clock);
         group.set_problem(monitor.readiness(group, &own, now));
         group.replica.lease.changed.notify_waiters();
-        // The supervisor deals with a raft that has stopped.
-        let _ = match group.raft() {
-            Some(raft) if elect => raft.trigger().elect().await,
-            Some(raft) if heartbeat => raft.trigger().heartbeat().await,
-            _ => Ok(()),
-        };
+        if let Some(raft) = group.raft().filter(|_| needs_heartbeat) {
+            // The supervisor deals with a raft that has stopped.
+            let _ = raft.trigger().heartbeat().await;
+        }
     }
 }
 
 impl Monitor {
+    /// Draws the conclusions from the latest responses.
+    fn review(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
+        contacts.is_leader = own.is_leader;
+        let leader = contacts.leader(&own.status).map(|leader| leader.node);
+        group.keep_time(contacts, &own.directory, leader);
+        group.compare_replicas(contacts, &own.members, leader);
+        self.follow_leader(group, own, contacts);
+        let may_campaign = own.is_voter() && !own.is_leader && !group.is_stopping.load(SeqCst);
+        if may_campaign && contacts.should_campaign(&own.status, &own.members) {
+            group.request_campaign(contacts);
+        }
+    }
+
     /// Finds the leader, renews the lease and detects the loss of the quorum.
     fn follow_leader(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
         let (now, lease) = (contacts.now, &group.replica.lease);
@@ -118,18 +123,18 @@ impl Monitor {
                 self.admitted_to = self.admitted_to.or(status.lineage);
             }
             if self.admitted_to == status.lineage {
-                lease.grant(status.last.map_or(0, |last| LogId::from(last).index), start);
+                // Only an entry of the leader's own term shows that the replica shares the leader's history.
+                let last = status.last.map(LogId::from).filter(|last| Vote::from(last.leader_id) == status.vote);
+                last.inspect(|last| lease.grant(*last, start));
                 leader = Some(Leader { vote: status.vote, incarnation: status.incarnation });
             }
+            contacts.candidacy.failures = 0;
         }
         let since = contacts.confirmed_since.filter(|(vote, _)| *vote == own.status.vote);
         contacts.confirmed_since = leads.then(|| since.unwrap_or((own.status.vote, now)));
-        if leads || !own.is_leader {
-            self.was_connected = now;
-        }
-        contacts.is_isolated = now - self.was_connected > LEASE;
         contacts.requests.retain(|_, at| now - *at < 2 * DOWN_AFTER);
         if group.leader.send_if_modified(|current| std::mem::replace(current, leader) != leader) {
+            group.leader_changed.notify_waiters();
             group.replica.poll.notify_one();
         }
 
@@ -140,7 +145,8 @@ impl Monitor {
             own.members.voter_ids().any(is_absent) && !is_quorum(&own.members, |node, _| !is_absent(node));
         // A confirmation counts for the length of a lease.
         let is_overdue = now - self.had_quorum > NO_QUORUM_AFTER - LEASE;
-        lease.has_no_quorum.store(leader.is_none() && (is_overdue || is_hopeless), SeqCst);
+        let is_lagging = self.has_joined && !lease.is_current() && now - self.had_lease > NO_QUORUM_AFTER;
+        lease.has_no_quorum.store((leader.is_none() && (is_overdue || is_hopeless)) || is_lagging, SeqCst);
     }
 
     /// The leader that grants this node a lease, its membership, and the start of the lease.
@@ -149,66 +155,36 @@ impl Monitor {
         own: &'a Own,
         contacts: &'a Contacts,
     ) -> Option<(&'a Status, Membership, Instant)> {
-        let (leader, members) = match contacts.leader(&own.status) {
-            Some(leader) => (leader, leader.leading.as_ref()?.members.clone().into()),
-            None => own.is_leader.then(|| (&own.status, own.members.clone()))?,
-        };
+        let leader = contacts.leader(&own.status).unwrap_or(&own.status);
+        let leading = leader.leading.as_ref()?;
+        let members = Membership::from(leading.members.clone());
         self.is_removed = members.get_node(&own.status.node).is_none_or(|me| me.incarnation != own.status.incarnation);
-        let is_granted = leader.node == own.status.node || leader.leading.as_ref()?.grants_lease;
+        let differs = contacts.peers.get(&leader.node).is_some_and(|contact| contact.comparison.differed.is_some());
+        let is_granted = leader.node == own.status.node || (leading.grants_lease && !differs);
         let start = contacts.confirmed_at(&own.status, own.at, leader, &members)?;
         (is_granted && !self.is_removed && own.status.is_active).then_some((leader, members, start))
     }
 
-    /// A follower probes only the leader while the two are a quorum.
-    fn due_probes(&self, own: &Own, contacts: &mut Contacts) -> Vec<NodeId> {
-        let me = own.status.node;
-        let mut nodes: BTreeSet<_> = own.members.nodes().map(|(id, _)| id).chain(&own.directory).copied().collect();
-        let leader = contacts.leader(&own.status).map(|leader| leader.node).filter(|_| !self.is_searching);
-        if let Some(leader) = leader.filter(|leader| is_quorum(&own.members, |node, _| node == me || node == *leader)) {
-            nodes = BTreeSet::from([leader]);
-            contacts.peers.values_mut().for_each(|contact| contact.absent_since = None);
-        }
+    /// The nodes to probe now. A probe that gets no response does not delay the next one for long, so that a link
+    /// that works again is noticed at once.
+    fn due_probes(&self, own: &Own, contacts: &mut Contacts) -> Vec<(NodeId, Instant)> {
+        let nodes: BTreeSet<_> = own.members.nodes().map(|(id, _)| id).chain(&own.directory).copied().collect();
         let is_urgent = self.is_searching && contacts.now - self.had_quorum < NO_QUORUM_AFTER;
-        let pause = if is_urgent { SEARCH_AFTER } else { PROBE_AFTER };
-        let due = nodes.into_iter().filter(|node| *node != me).filter(|node| {
-            let contact = contacts.peers.entry(*node).or_default();
-            let is_due = !contact.is_probing && contact.probed.is_none_or(|at| at.elapsed() >= pause);
-            if is_due {
-                (contact.is_probing, contact.probed) = (true, Some(Instant::now()));
-            }
-            is_due
+        let due = nodes.into_iter().filter(|node| *node != own.status.node).filter_map(|node| {
+            let contact = contacts.peers.entry(node).or_default();
+            let pause = if is_urgent && contact.completed >= contact.probed { SEARCH_AFTER } else { PROBE_AFTER };
+            let is_due = contact.probed.is_none_or(|at| at.elapsed() >= pause);
+            is_due.then(|| (node, *contact.probed.insert(Instant::now())))
         });
         due.collect()
-    }
-
-    /// The pre-vote: a node raises its term only if a quorum has no leader and would vote for it.
-    fn should_elect(&mut self, own: &Own, contacts: &Contacts) -> bool {
-        let (me, now) = (&own.status, contacts.now);
-        let willing = |node| contacts.recent(node).filter(|status| status.wants_election);
-        let would_vote = |node, member: &Member| {
-            node == me.node
-                || willing(node)
-                    .is_some_and(|status| status.incarnation == member.incarnation && status.last <= me.last)
-        };
-        if !me.wants_election || !own.is_voter() || !is_quorum(&own.members, would_vote) {
-            self.electable_since = None;
-            return false;
-        }
-        let since = *self.electable_since.get_or_insert(now);
-        let is_best =
-            own.members.voter_ids().filter_map(willing).all(|other| (other.last, other.node) < (me.last, me.node));
-        let is_due = now >= self.next_election && (is_best || now - since > DEFER_ELECTION);
-        if is_due {
-            self.next_election = now + VOTE_TIMEOUT.mul_f64(rand::random_range(1.0..2.0));
-        }
-        is_due
     }
 
     /// An empty append tells a restarted follower the commit index, and makes a replaced leader step down.
     fn should_send_heartbeat(&mut self, own: &Own, contacts: &Contacts) -> bool {
         let mut followers = own.members.nodes().filter_map(|(id, _)| contacts.recent(*id));
         let differs = |status: &Status| {
-            status.is_active && (status.vote != own.status.vote || status.applied < own.status.applied)
+            let is_behind = status.vote < own.status.vote || status.applied < own.status.applied;
+            status.is_active && (status.vote > own.status.vote || (is_behind && own.status.leading.is_some()))
         };
         let is_due = own.is_leader && contacts.now >= self.next_heartbeat && followers.any(differs);
         if is_due {
@@ -236,8 +212,11 @@ impl Monitor {
             return None;
         }
         let obstacle = group.obstacle.lock().clone();
-        if lease.has_no_quorum.load(SeqCst) && !lease.is_held() {
-            let reason = obstacle.as_deref().unwrap_or("a majority of its members must be up");
+        if lease.has_no_quorum.load(SeqCst) && !lease.is_held() && group.leader.borrow().is_none() {
+            let mut reason = obstacle.unwrap_or_else(|| "a majority of its members must be up".into());
+            if own.status.may_have_forgotten() {
+                reason += "; this node may have lost an entry, and votes only when all members respond";
+            }
             return Some(format!("the session log has no quorum: {reason}"));
         }
         let is_brief = group.problem.borrow().is_none()
@@ -251,6 +230,9 @@ impl Monitor {
             // The driver's sequence numbers and epochs belong to the old group.
             return Some("the other nodes have started a new session log; restart this node".into());
         }
+        if group.store().faults.divergence.get().is_some() {
+            return Some("this node's sessions have diverged from the majority's and are being replaced".into());
+        }
         if self.has_joined && (self.is_removed || !own.directory.contains(&own.status.node)) {
             return Some("this node is not a member of the session log".into());
         }
@@ -259,6 +241,17 @@ impl Monitor {
 }
 
 impl Own {
+    fn read(group: &Group) -> Self {
+        let at = Instant::now();
+        let status = group.status(None);
+        let metrics = group.metrics();
+        let is_leader = metrics.as_ref().is_some_and(|metrics| {
+            metrics.state == ServerState::Leader && status.vote == metrics.vote.leader_id.into()
+        });
+        let members = metrics.map(|metrics| metrics.membership_config.membership().clone()).unwrap_or_default();
+        Self { at, status, members, is_leader, directory: group.directory_voters.lock().clone() }
+    }
+
     fn is_voter(&self) -> bool {
         let Status { node, incarnation, .. } = self.status;
         self.members.voter_ids().any(|id| id == node)

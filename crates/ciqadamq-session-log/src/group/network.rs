@@ -69,15 +69,10 @@ impl RaftNetwork<Types> for Client {
         }
     }
 
-    async fn vote(
-        &mut self,
-        request: VoteRequest<NodeId>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, CallError> {
-        match self.link.call(MemberCall::Vote(request.into()), option.hard_ttl()).await.map_err(rpc_error)? {
-            Reply::Vote(vote) => Ok(vote.into()),
-            _ => Err(rpc_error(unexpected_reply())),
-        }
+    async fn vote(&mut self, request: VoteRequest<NodeId>, _: RPCOption) -> Result<VoteResponse<NodeId>, CallError> {
+        // The campaign has already asked. A node that has not responded is reported as one that refuses.
+        let collected = self.group.upgrade().and_then(|group| group.collected_vote(self.link.to.0, &request));
+        Ok(collected.unwrap_or_else(|| VoteResponse::new(request.vote, None, false)))
     }
 
     async fn full_snapshot(
@@ -94,6 +89,7 @@ impl RaftNetwork<Types> for Client {
             .replica
             .clone();
         let sent = tokio::select! {
+            biased;
             sent = transfer::send(&self.link, replica, snapshot.meta.last_log_id.index()) => sent,
             closed = cancel => return Err(closed.into()),
         };

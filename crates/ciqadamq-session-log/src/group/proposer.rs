@@ -3,54 +3,61 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use ciqadamq_session_state::{Blob, Entry, Millis, Record};
+use ciqadamq_session_state::{Blob, Change, Record, VersionedEntry};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::{Group, Leader, TICK};
-use crate::Batch;
+use crate::Changes;
 use crate::protocol::{MemberCall, Reply};
-use crate::types::{Data, GROUP, blocking};
+use crate::runtime::blocking;
+use crate::types::{Data, GROUP, Vote};
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// An entry takes no further batch at this size.
 const ENTRY_BYTES: usize = 1 << 20;
 /// One entry is written by the leader while the previous one is replicated.
 const OUTSTANDING_MAX: usize = 2;
-const DEADLINES_PER_ENTRY: u32 = 500;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A batch, and a channel for the index of its entry.
-pub(super) type Queued = (Batch, oneshot::Sender<u64>);
+pub(super) type Queued = (Changes, oneshot::Sender<u64>);
 pub(super) type Queue = mpsc::Sender<Queued>;
 
 impl Group {
     /// Sends the driver's records to the leader.
     pub(super) async fn propose(self: Arc<Self>, queue: Queue) {
-        let mut leaders = self.leader.subscribe();
         loop {
             self.replica.poll.notified().await;
-            let leader = *leaders.borrow();
+            let leader = self.current_leader();
             let Some((leader, driver)) = leader.zip(self.replica.driver()) else { continue };
-            let batch = driver.poll_records(&self.replica.state.read(), BATCH_BYTES_MAX);
-            if batch.records.is_empty() {
+            let batch = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
+            if batch.changes.is_empty() {
                 continue;
             }
             tokio::select! {
+                biased;
                 is_applied = self.send(&queue, leader, batch) => if is_applied { continue },
-                _ = leaders.wait_for(|current| current.is_some_and(|current| current != leader)) => {}
+                () = self.wait_for_leader(|current| current != leader) => {}
             }
             driver.retry();
             self.replica.poll.notify_one();
         }
     }
 
+    /// The leader, once this node has applied an entry of its term. Until then the replica may be from another history,
+    /// and a leader may not know the log time or the cluster version.
+    fn current_leader(&self) -> Option<Leader> {
+        let leader = (*self.leader.borrow())?;
+        (Vote::from(self.replica.lease.applied()?.leader_id) >= leader.vote).then_some(leader)
+    }
+
     /// Returns whether the batch was committed and applied here.
-    async fn send(&self, queue: &Queue, leader: Leader, batch: Batch) -> bool {
+    async fn send(&self, queue: &Queue, leader: Leader, batch: Changes) -> bool {
         let is_local = leader.vote.node == self.config.node;
         match if is_local { self.submit(queue, batch).await } else { self.forward(leader, batch).await } {
             Some(index) => is_local || timeout(PROPOSE_TIMEOUT, self.replica.reach(index)).await.is_ok(),
@@ -61,8 +68,9 @@ impl Group {
         }
     }
 
-    async fn forward(&self, leader: Leader, batch: Batch) -> Option<u64> {
-        let call = MemberCall::Propose(Blob(Record::encode_all(GROUP, &batch.records).ok()?.into()));
+    async fn forward(&self, leader: Leader, batch: Changes) -> Option<u64> {
+        let encoded = Change::encode_all(GROUP, self.replica.version(), &batch.changes).ok()?;
+        let call = MemberCall::Propose(Blob(encoded.into()));
         match self.link(leader.vote.node, leader.incarnation).call(call, PROPOSE_TIMEOUT).await {
             Ok(Reply::Index(index)) => index,
             // The monitor reports an unreachable leader.
@@ -71,7 +79,7 @@ impl Group {
     }
 
     /// Commits a batch as the leader. `None` means that the result is unknown.
-    pub(super) async fn submit(&self, queue: &Queue, batch: Batch) -> Option<u64> {
+    pub(super) async fn submit(&self, queue: &Queue, batch: Changes) -> Option<u64> {
         let (done, index) = oneshot::channel();
         queue.try_send((batch, done)).ok()?;
         index.await.ok()
@@ -83,19 +91,20 @@ impl Group {
         loop {
             let has_room = batches.len() + duties.len() < OUTSTANDING_MAX;
             tokio::select! {
+                biased;
                 Some(()) = batches.next() => {}
                 Some(()) = duties.next() => {}
-                Some(first) = queue.recv(), if has_room => batches.push(self.write_batches(take_batches(first, &mut queue))),
                 () = self.duties.notified(), if has_room && duties.is_empty() => duties.push(self.write_duties()),
+                Some(first) = queue.recv(), if has_room => batches.push(self.write_batches(take_batches(first, &mut queue))),
                 else => return,
             }
         }
     }
 
     async fn write_batches(&self, (queued, bytes): (Vec<Queued>, usize)) {
-        let (mut merged, mut waiting) = (Batch::default(), Vec::new());
+        let (mut merged, mut waiting) = (Changes::default(), Vec::new());
         for (mut batch, done) in queued {
-            merged.records.append(&mut batch.records);
+            merged.changes.append(&mut batch.changes);
             merged.needs_sync |= batch.needs_sync;
             waiting.push(done);
         }
@@ -106,30 +115,19 @@ impl Group {
         }
     }
 
-    /// Writes `NodeDown` and `Expire`.
-    async fn write_duties(&self) {
-        if !self.leads() || !self.replica.lease.is_current() {
-            return;
-        }
-        let (others, deadline): (Vec<_>, _) = {
-            let state = self.replica.state.read();
-            (state.live_processes().filter(|process| process.node != self.config.node).collect(), state.next_deadline())
+    /// Commits one entry as the leader, and returns its index once it is applied.
+    pub(super) async fn write(&self, Changes { changes, needs_sync }: Changes, bytes: usize) -> Option<u64> {
+        let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
+        let raft = self.raft().filter(|_| leads && self.has_room() && !self.is_handing_over.load(SeqCst))?;
+        let _lap = self.writes.start(bytes);
+        let version = self.entry_version().await;
+        let entry = VersionedEntry {
+            version,
+            leader: self.replica.process,
+            time: self.now(),
+            limits: self.config.limits,
+            changes,
         };
-        let silent = self.select_silent(others);
-        let mut records: Vec<_> = silent.iter().copied().map(Record::NodeDown).collect();
-        if self.is_expiry_enabled.load(SeqCst) && deadline.is_some_and(|deadline| deadline <= now()) {
-            records.push(Record::Expire(DEADLINES_PER_ENTRY));
-        }
-        if !records.is_empty() && self.write(Batch { records, needs_sync: false }, 0).await.is_some() {
-            silent.iter().for_each(|process| tracing::warn!(node = process.node, "node is marked down"));
-            self.duties.notify_one();
-        }
-        self.contacts.lock().marking_down.clear();
-    }
-
-    async fn write(&self, Batch { records, needs_sync }: Batch, bytes: usize) -> Option<u64> {
-        let raft = self.raft().filter(|_| self.leads() && self.has_room())?;
-        let entry = Entry { leader: self.replica.process, time: now(), limits: self.config.limits, records };
         let encode = move || Ok(Blob(entry.encode(GROUP).map_err(io::Error::other)?.into()));
         let bytes = if bytes > ENTRY_BYTES { blocking(encode).await } else { encode() }.ok()?;
         // This ends when the entry is applied or overwritten, or when the raft stops.
@@ -140,7 +138,8 @@ impl Group {
 
 /// The batches of one entry, and their size.
 fn take_batches(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<Queued>, usize) {
-    let size = |(batch, _): &Queued| batch.records.iter().map(Record::encoded_len).sum::<usize>();
+    let size =
+        |(batch, _): &Queued| batch.changes.iter().filter_map(Change::record).map(Record::encoded_len).sum::<usize>();
     let (mut bytes, mut all) = (size(&first), vec![first]);
     while bytes < ENTRY_BYTES
         && let Ok(next) = queue.try_recv()
@@ -149,8 +148,4 @@ fn take_batches(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<Queue
         all.push(next);
     }
     (all, bytes)
-}
-
-fn now() -> Millis {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as Millis
 }

@@ -3,22 +3,23 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_consensus::{Envelope, Request, decode, encode};
 use ciqadamq_core::{InternalService, ServiceError};
-use ciqadamq_session_state::{FORMAT_VERSION, Record};
-use openraft::raft::AppendEntriesResponse;
+use ciqadamq_session_state::{Change, FORMAT_VERSION};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::time::{Instant, timeout};
 
 use super::Group;
 use super::proposer::Queue;
 use super::transfer::ABANDONED_AFTER;
-use crate::Batch;
-use crate::lease::LEASE;
+use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply};
+use crate::runtime::blocking;
 use crate::store::Store;
-use crate::types::{GROUP, Lineage, blocking};
+use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
 /// Calls that arrive in parts at the same time. Another one displaces the one that has waited longest.
 const SPLIT_CALLS_MAX: usize = 8;
@@ -26,6 +27,8 @@ const SPLIT_CALLS_MAX: usize = 8;
 const SPLIT_CALL_BYTES_MAX: u64 = 4 << 30;
 /// A follower takes no entries while this much waits to be applied, because openraft queues it in memory.
 const UNAPPLIED_BYTES_MAX: usize = 64 << 20;
+/// A node that needs longer to apply an entry suspends its lease, so that the other nodes need not wait for it.
+const REACH_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) struct Service {
     pub(super) group: Weak<Group>,
@@ -48,13 +51,25 @@ impl InternalService for Service {
             call = blocking(move || Ok(decode(Call::VERSION, &whole))).await.map_err(unavailable)?.map_err(invalid)?;
         }
         let reply = match call {
-            Call::Probe { state_format: FORMAT_VERSION, lease_for } => {
-                Reply::Status(group.status(lease_for.map(|process| (process, from.1))))
+            Call::Report { lease_for } => {
+                let mut status = group.probed_by(from, lease_for);
+                match status.report.take() {
+                    Some(report) => Reply::Report(status, report),
+                    None => Reply::Status(status),
+                }
             }
-            Call::Probe { .. } => return Err(invalid("has another session format; run one version on all nodes")),
+            Call::Probe { state_format: FORMAT_VERSION, lease_for } if store.identity().version == FORMAT_VERSION => {
+                Reply::Status(group.probed_by(from, lease_for))
+            }
+            Call::Probe { .. } => {
+                return Err(invalid("has an older session format than the cluster; upgrade the caller"));
+            }
             Call::Reach(process, index) => {
                 if process == group.replica.process && !group.is_closed.load(SeqCst) {
-                    tokio::time::timeout(LEASE, group.replica.reach(index)).await.map_err(unavailable)?;
+                    let patience = if group.replica.lease.is_current() { REACH_TIMEOUT } else { Duration::ZERO };
+                    if timeout(patience, group.replica.reach(index)).await.is_err() {
+                        group.replica.lease.suspend(index);
+                    }
                 }
                 Reply::Done
             }
@@ -87,33 +102,21 @@ impl Service {
             return Err(invalid("is for another cluster's session log"));
         }
         match call {
-            MemberCall::Append(request) => {
-                let applied = raft.data_metrics().borrow().last_applied;
-                if !request.entries.is_empty()
-                    && store.entries.lock().committed_bytes_after(applied) > UNAPPLIED_BYTES_MAX
-                {
-                    return Err(unavailable("earlier entries are still being applied"));
-                }
-                let response = raft.append_entries(request.into()).await.map_err(unavailable)?;
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    group.contacts.lock().supported = Some(Instant::now());
-                }
-                Ok(Reply::Append(response.into()))
-            }
+            MemberCall::Append(request) => group.append(&raft, &store, request.into()).await,
             MemberCall::Vote(request) => {
-                let response = raft.vote(request.into()).await.map_err(unavailable)?;
-                if response.vote_granted {
-                    group.contacts.lock().supported = Some(Instant::now());
-                }
-                Ok(Reply::Vote(response.into()))
+                Ok(Reply::Vote(group.vote(&raft, request.into()).await.map_err(unavailable)?.into()))
             }
             MemberCall::Propose(bytes) => {
-                let records = Record::decode_all(GROUP, &bytes.0).map_err(invalid)?;
+                let changes = Change::decode_all(GROUP, &bytes.0).map_err(invalid)?;
                 drop(bytes);
-                Ok(Reply::Index(group.submit(&self.queue, Batch { records, needs_sync: true }).await))
+                Ok(Reply::Index(group.submit(&self.queue, Changes::new(changes, true)).await))
             }
             MemberCall::Reverted => {
-                store.faults.damage.get_or_init(|| "the log lacks entries that this node has acknowledged".into());
+                store.faults.note_damage("the log lacks entries that this node has acknowledged".into());
+                blocking(move || store.withhold_vote()).await.map(|()| Reply::Done).map_err(unavailable)
+            }
+            MemberCall::Campaign => {
+                group.request_campaign(&mut group.contacts.lock());
                 Ok(Reply::Done)
             }
             // These run as tasks, because a caller that gives up cancels this future.
@@ -123,6 +126,39 @@ impl Service {
             MemberCall::Snapshot(transfer, step) => {
                 tokio::spawn(group.receive(store, transfer, step)).await.map_err(unavailable)?.map_err(unavailable)
             }
+        }
+    }
+}
+
+impl Group {
+    async fn append(
+        &self,
+        raft: &Raft,
+        store: &Store,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<Reply, ServiceError> {
+        if store.faults.divergence.get().is_some() || self.conflicts(store, &request) {
+            return Err(unavailable("this node's sessions have diverged"));
+        }
+        let applied = raft.data_metrics().borrow().last_applied;
+        if !request.entries.is_empty() && store.entries.lock().committed_bytes_after(applied) > UNAPPLIED_BYTES_MAX {
+            return Err(unavailable("earlier entries are still being applied"));
+        }
+        let leader = Vote::from(request.vote.leader_id);
+        let response = raft.append_entries(request).await.map_err(unavailable)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.note_leader(leader);
+        }
+        Ok(Reply::Append(response.into()))
+    }
+
+    /// Probes a new leader at once, because proposals wait until it is confirmed.
+    fn note_leader(&self, leader: Vote) {
+        let mut contacts = self.contacts.lock();
+        contacts.supported = Some(Instant::now());
+        if contacts.last_appender.replace(leader) != Some(leader) {
+            contacts.peers.values_mut().for_each(|contact| contact.probed = None);
+            self.review.notify_one();
         }
     }
 }

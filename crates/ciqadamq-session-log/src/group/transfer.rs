@@ -5,18 +5,19 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ciqadamq_core::PeerError;
 use ciqadamq_session_state::Blob;
 use openraft::LogIdOptionExt;
+use tokio::time::Instant;
 
 use super::Group;
 use crate::protocol::{Link, MemberCall, Reply, SnapshotStep};
 use crate::replica::Replica;
+use crate::runtime::{blocking, random};
 use crate::store::checkpoint::{self, Coverage, Image};
 use crate::store::{Cause, INCOMING, Payloads, Store};
-use crate::types::blocking;
 
 const BATCH_BYTES: usize = 4 << 20;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,7 +33,7 @@ pub(super) struct Incoming {
 
 /// Sends the current state, unless the receiver's checkpoint already has the index `needed`.
 pub(super) async fn send(link: &Link, replica: Arc<Replica>, needed: Option<u64>) -> Result<(), PeerError> {
-    let transfer = rand::random();
+    let transfer = random();
     let call = |step, timeout| link.call(MemberCall::Snapshot(transfer, step), timeout);
     let unreadable = |error: io::Error| PeerError::Unavailable(error.to_string());
     if matches!(call(SnapshotStep::Begin, BEGIN_TIMEOUT).await?, Reply::Index(index) if index >= needed) {
@@ -120,6 +121,7 @@ impl Group {
         write(&store.clone(), move || {
             let applied = replica.position.lock().last_log_id;
             let Some(last) = image.applied.last_log_id.filter(|last| Some(*last) > applied) else { return Ok(()) };
+            store.require_version(image.state.version())?;
             // Entries after a matching one may have been acknowledged, and must stay.
             if store.entries.lock().id_at(last.index).is_some_and(|id| id != last) {
                 store.cut(last.index)?;

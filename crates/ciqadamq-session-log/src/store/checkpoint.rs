@@ -4,18 +4,20 @@ use std::io;
 use std::sync::Arc;
 
 use ciqadamq_consensus::wire::{MembersAt, Position};
-use ciqadamq_session_state::{Blob, PayloadId, State};
+use ciqadamq_session_state::{Blob, FORMAT_VERSION, PayloadId, State};
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, INCOMING, PAYLOADS};
 use super::format::{self, Tag};
 use super::payloads::{Payloads, Step};
-use super::segment::{self, Payload, Segment};
+use super::segment::{self, Missing, Payload, Segment};
 use crate::error::damaged;
 use crate::types::{Applied, GROUP};
 
 pub(super) const NAME: &str = "checkpoint";
 const TAG: Tag = b"CQLC";
+/// The encoded state names its own version, and `meta` keeps an older build away from it.
+const HEADER: (Tag, u16) = (TAG, FORMAT_VERSION);
 
 /// The stored and sent form of [`Applied`].
 #[derive(Serialize, Deserialize)]
@@ -49,21 +51,23 @@ impl Image {
     }
 }
 
-/// Reads and verifies the checkpoint.
-pub(super) fn load(disk: &Arc<Disk>) -> io::Result<Image> {
-    let Some(((coverage, numbers), state)) = format::load::<(Coverage, Vec<u64>)>(disk, NAME, TAG)? else {
+/// Reads and verifies the checkpoint. Payloads that cannot be read are left out, and recorded in the disk's faults.
+pub(super) fn load(disk: &Arc<Disk>, missing: Missing) -> io::Result<Image> {
+    let Some((_, (coverage, numbers), state)) = format::load::<(Coverage, Vec<u64>)>(disk, NAME, TAG)? else {
         return Ok(Image::default());
     };
     let mut image = Image::decode(coverage, &state, Payloads::default())?;
     drop(state);
-    let mut live = image.state.payloads().peekable();
+    let live: Vec<PayloadId> = image.state.payloads().collect();
+    let mut rest = &live[..];
     for number in numbers {
-        image.payloads.segments.push(Segment::open(disk, number, &mut live)?);
+        let Some(segment) = Segment::open(disk, number, rest, missing)? else { continue };
+        rest = &rest[rest.partition_point(|id| Some(*id) <= segment.last_id())..];
+        image.payloads.push(segment);
     }
-    if let Some(id) = live.next() {
-        return Err(damaged(format!("payload {} is missing from its segment", id.0)));
-    }
-    drop(live);
+    let mut found = image.payloads.live().map(|(id, _)| id).peekable();
+    disk.faults.unreadable.lock().extend(live.iter().filter(|id| found.next_if_eq(id).is_none()));
+    drop(found);
     Ok(image)
 }
 
@@ -99,7 +103,7 @@ pub(crate) fn write_segments(disk: &Arc<Disk>, steps: Vec<Step>) -> io::Result<(
 /// Makes this the checkpoint, and removes the segments that it does not use.
 pub(crate) fn commit(disk: &Arc<Disk>, applied: &Applied, state: &[u8], numbers: &[u64]) -> io::Result<()> {
     disk.sync_dir(PAYLOADS)?;
-    format::save(disk, NAME, TAG, &(Coverage::from(applied), numbers), state)?;
+    format::save(disk, NAME, HEADER, &(Coverage::from(applied), numbers), state)?;
     sweep(disk, numbers)
 }
 
@@ -123,7 +127,7 @@ pub(crate) fn install(disk: &Arc<Disk>, image: &Image, state: &[u8]) -> io::Resu
         disk.rename(&segment::name(INCOMING, *number), &segment::name(PAYLOADS, *number))?;
     }
     disk.sync_dir(PAYLOADS)?;
-    format::save(disk, NAME, TAG, &(Coverage::from(&image.applied), numbers), state)
+    format::save(disk, NAME, HEADER, &(Coverage::from(&image.applied), numbers), state)
 }
 
 fn numbers(payloads: &Payloads) -> Vec<u64> {

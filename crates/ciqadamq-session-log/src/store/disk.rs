@@ -1,15 +1,18 @@
 //! The store's directory: its lock, every change to its files, and its faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ciqadamq_core::NodeId;
+use ciqadamq_session_state::PayloadId;
 use parking_lot::{Mutex, RwLock};
 
 use crate::error::damaged;
+use crate::runtime;
 use crate::{DiskHook, Fault, LogConfig};
 
 pub(crate) const LOG: &str = "log";
@@ -31,11 +34,34 @@ pub(crate) enum Cause {
 pub(crate) struct Faults {
     any: AtomicBool,
     all: Mutex<BTreeMap<Cause, Fault>>,
-    /// The first failed read of stored data.
-    pub(crate) damage: OnceLock<String>,
+    /// The first failed read of the log or the checkpoint.
+    damage: OnceLock<String>,
+    /// The payloads that could not be read.
+    pub(crate) unreadable: Mutex<BTreeSet<PayloadId>>,
+    pub(crate) divergence: OnceLock<Divergence>,
+}
+
+/// Evidence that this store has another history than the majority's.
+#[derive(Clone, Copy)]
+pub(crate) struct Divergence {
+    /// The node that was compared.
+    pub(crate) node: NodeId,
+    /// The histories differ at this index, and perhaps earlier.
+    pub(crate) index: u64,
+    pub(crate) cause: &'static str,
 }
 
 impl Faults {
+    /// Why the store cannot be trusted.
+    pub(crate) fn damage(&self) -> Option<String> {
+        let lacks_payloads = || (!self.unreadable.lock().is_empty()).then(|| "a payload file is damaged".to_owned());
+        self.damage.get().cloned().or_else(lacks_payloads)
+    }
+
+    pub(crate) fn note_damage(&self, description: String) {
+        self.damage.get_or_init(|| description);
+    }
+
     pub(crate) fn first(&self) -> Option<Fault> {
         self.any.load(Ordering::Acquire).then(|| self.all.lock().values().next().cloned())?
     }
@@ -64,7 +90,7 @@ impl Faults {
 
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
-    faults: Arc<Faults>,
+    pub(super) faults: Arc<Faults>,
     hook: Option<Arc<dyn DiskHook>>,
     /// The lock file. `None` after `close`, which keeps unfinished background work out of a successor's files.
     lock: RwLock<Option<File>>,
@@ -72,7 +98,7 @@ pub(crate) struct Disk {
 
 /// An open file. It stays readable after it has been renamed or removed.
 pub(crate) struct DiskFile {
-    disk: Arc<Disk>,
+    pub(super) disk: Arc<Disk>,
     file: File,
     pub(crate) name: String,
 }
@@ -132,7 +158,7 @@ impl Disk {
 
     /// Removes the files of a directory that are not named in `keep`.
     pub(crate) fn sweep(&self, dir: &str, keep: impl Iterator<Item = String>) -> io::Result<()> {
-        let keep: std::collections::BTreeSet<_> = keep.collect();
+        let keep: BTreeSet<_> = keep.collect();
         self.list(dir)?.iter().filter(|name| !keep.contains(*name)).try_for_each(|name| self.remove(name))
     }
 
@@ -170,7 +196,7 @@ impl DiskFile {
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.disk.change("sync", &self.name, |_| self.file.sync_data())
+        self.disk.change("sync", &self.name, |_| runtime::sync(|| self.file.sync_data()))
     }
 
     pub(crate) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -190,7 +216,10 @@ impl DiskFile {
     /// Records damage, and returns it as an error.
     pub(crate) fn damaged(&self, offset: u64, reason: impl std::fmt::Display) -> io::Error {
         let text = format!("{} is damaged at byte {offset}: {reason}", self.name);
-        self.disk.faults.damage.get_or_init(|| text.clone());
+        // A damaged payload file costs only the payloads that cannot be read, and their readers record those.
+        if !self.name.starts_with(PAYLOADS) {
+            self.disk.faults.note_damage(text.clone());
+        }
         damaged(text)
     }
 }
@@ -227,7 +256,7 @@ fn options() -> OpenOptions {
 
 fn sync_dir(path: &Path) -> io::Result<()> {
     // Other systems cannot open a directory.
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
+    if cfg!(unix) { runtime::sync(|| File::open(path)?.sync_all()) } else { Ok(()) }
 }
 
 #[cfg(unix)]

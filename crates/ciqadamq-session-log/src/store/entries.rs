@@ -13,7 +13,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Entries {
     pub(crate) purged: Option<LogId>,
     /// Not stored.
-    pub(super) committed: Option<LogId>,
+    pub(crate) committed: Option<LogId>,
     /// The weight of all entries.
     pub(crate) bytes: usize,
     slots: VecDeque<Slot>,

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use ciqadamq_session_state::FORMAT_VERSION;
+use ciqadamq_session_state::{FORMAT_VERSION, LATEST_VERSION};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,31 +16,42 @@ pub(super) const HEADER_BYTES: usize = 24;
 pub(super) type Tag = &'static [u8; 4];
 
 pub(super) fn header(tag: Tag) -> Vec<u8> {
-    let state_version = u32::from(FORMAT_VERSION);
+    versioned_header(tag, FORMAT_VERSION)
+}
+
+/// A build refuses a file whose `state_version` it does not know.
+fn versioned_header(tag: Tag, state_version: u16) -> Vec<u8> {
+    let state_version = u32::from(state_version);
     let mut bytes = [&tag[..], &VERSION.to_le_bytes(), &state_version.to_le_bytes(), &GROUP.0.to_le_bytes()].concat();
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }
 
-/// The header's own checksum tells an unknown version from a damaged one.
-pub(super) fn check_header(file: &DiskFile, tag: Tag) -> io::Result<()> {
+/// Returns the state's version. The header's own checksum tells an unknown version from a damaged one.
+pub(super) fn check_header(file: &DiskFile, tag: Tag) -> io::Result<u16> {
     let bytes = file.read(0, HEADER_BYTES)?;
     if !bytes.starts_with(tag) || crc32fast::hash(&bytes[..20]) != u32_at(&bytes, 20) {
         return Err(file.damaged(0, "invalid header"));
     }
-    if bytes != header(tag) {
+    (FORMAT_VERSION..=LATEST_VERSION).find(|version| bytes == versioned_header(tag, *version)).ok_or_else(|| {
         let describe =
             |bytes| format!("version {}.{} of group {}", u32_at(bytes, 4), u32_at(bytes, 8), u64_at(bytes, 12));
-        let text = format!("{} has {}, but this build reads {}", file.name, describe(&bytes), describe(&header(tag)));
-        return Err(io::Error::new(ErrorKind::Unsupported, text));
-    }
-    Ok(())
+        let latest = versioned_header(tag, LATEST_VERSION);
+        let text = format!("{} has {}, but this build reads up to {}", file.name, describe(&bytes), describe(&latest));
+        io::Error::new(ErrorKind::Unsupported, text)
+    })
 }
 
 /// Replaces a file atomically with a value and raw bytes. After an error either version may survive a crash.
-pub(super) fn save(disk: &Arc<Disk>, name: &str, tag: Tag, value: &impl Serialize, raw: &[u8]) -> io::Result<()> {
+pub(super) fn save(
+    disk: &Arc<Disk>,
+    name: &str,
+    (tag, state_version): (Tag, u16),
+    value: &impl Serialize,
+    raw: &[u8],
+) -> io::Result<()> {
     let value = postcard::to_stdvec(value).map_err(io::Error::other)?;
-    let front = [&header(tag)[..], &checksum(&value, raw).to_le_bytes(), &value].concat();
+    let front = [&versioned_header(tag, state_version)[..], &checksum(&value, raw).to_le_bytes(), &value].concat();
     let file = disk.create(format!("{name}.new"))?;
     let written = file.write(&front, 0).and_then(|()| file.write(raw, front.len() as u64)).and_then(|()| file.sync());
     if written.is_err() {
@@ -50,19 +61,23 @@ pub(super) fn save(disk: &Arc<Disk>, name: &str, tag: Tag, value: &impl Serializ
     disk.sync_dir("")
 }
 
-/// Reads a file that [`save`] wrote, if it exists.
-pub(super) fn load<T: DeserializeOwned>(disk: &Arc<Disk>, name: &str, tag: Tag) -> io::Result<Option<(T, Vec<u8>)>> {
+/// Reads a file that [`save`] wrote, if it exists: the state's version, the value and the raw bytes.
+pub(super) fn load<T: DeserializeOwned>(
+    disk: &Arc<Disk>,
+    name: &str,
+    tag: Tag,
+) -> io::Result<Option<(u16, T, Vec<u8>)>> {
     if !disk.path.join(name).try_exists()? {
         return Ok(None);
     }
     let file = disk.open(name.into())?;
-    check_header(&file, tag)?;
+    let version = check_header(&file, tag)?;
     let mut bytes = file.read_all()?;
     let body = bytes.get(HEADER_BYTES + 4..).filter(|body| crc32fast::hash(body) == u32_at(&bytes, HEADER_BYTES));
     let body = body.ok_or_else(|| file.damaged(0, "wrong checksum"))?;
     let (value, raw) = postcard::take_from_bytes(body).map_err(|error| file.damaged(0, error))?;
     bytes.drain(..bytes.len() - raw.len());
-    Ok(Some((value, bytes)))
+    Ok(Some((version, value, bytes)))
 }
 
 pub(super) fn checksum(first: &[u8], second: &[u8]) -> u32 {

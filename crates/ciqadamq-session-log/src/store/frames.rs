@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, DiskFile, LOG};
 use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
+use crate::runtime::random;
 use crate::types::{Data, Entry, Vote};
 
 const TAG: Tag = b"CQLL";
@@ -63,10 +64,38 @@ impl Location {
     }
 }
 
+/// The end of a log file, as it was found.
+pub(super) struct Tail {
+    file: Arc<LogFile>,
+    /// The last valid frames, which may not have been synced.
+    unsynced: Vec<u8>,
+    /// The end of the valid frames.
+    end: u64,
+    /// The file has only zeros from here on.
+    written: u64,
+}
+
+impl Tail {
+    /// Whether an invalid frame follows the valid ones. It is an incomplete write, or damage to the last complete one.
+    pub(super) fn is_torn(&self) -> bool {
+        self.written > self.end
+    }
+
+    /// Erases what follows the valid frames and syncs them. Returns the file and their end.
+    pub(super) fn repair(self) -> io::Result<(Arc<LogFile>, u64)> {
+        let file = &self.file.file;
+        // After a failed fsync the page cache can hold clean pages that the disk lacks.
+        file.write(&self.unsynced, self.end - self.unsynced.len() as u64)?;
+        file.write_zeros(self.end, self.written)?;
+        file.sync()?;
+        Ok((self.file, self.end))
+    }
+}
+
 impl LogFile {
     /// Fills the file with zeros, so that a commit changes no file size and its sync writes no metadata.
     pub(super) fn create(disk: &Arc<Disk>, number: u64, allocated: u64) -> io::Result<Arc<Self>> {
-        let listed = Listed { number, salt: rand::random(), allocated, sealed: None };
+        let listed = Listed { number, salt: random(), allocated, sealed: None };
         let file = disk.create(listed.name())?;
         file.write_zeros(0, allocated)?;
         file.write(&header(TAG), 0)?;
@@ -75,12 +104,8 @@ impl LogFile {
         Ok(Arc::new(Self { file, listed }))
     }
 
-    /// Reads all frames and erases a torn tail. Returns the file and the end of its frames, which are now synced.
-    pub(super) fn replay(
-        disk: &Arc<Disk>,
-        listed: Listed,
-        mut each: impl FnMut(Frame, Location),
-    ) -> io::Result<(Arc<Self>, u64)> {
+    /// Reads all frames, and changes nothing.
+    pub(super) fn replay(disk: &Arc<Disk>, listed: Listed, mut each: impl FnMut(Frame, Location)) -> io::Result<Tail> {
         let this = Arc::new(Self { file: disk.open(listed.name())?, listed });
         check_header(&this.file, TAG)?;
         let bytes = this.file.read_all()?;
@@ -99,13 +124,7 @@ impl LogFile {
         if listed.sealed.is_some_and(|(len, _)| len != end as u64) || later.any(|(_, synced)| synced > end) {
             return Err(this.file.damaged(end as u64, "a synced frame is invalid"));
         }
-        if listed.sealed.is_none() {
-            // After a failed fsync the page cache can hold clean pages that the disk lacks.
-            this.file.write(&bytes[synced..end], synced as u64)?;
-            this.file.write_zeros(end as u64, written as u64)?;
-            this.file.sync()?;
-        }
-        Ok((this, end as u64))
+        Ok(Tail { file: this, unsynced: bytes[synced..end].to_vec(), end: end as u64, written: written as u64 })
     }
 
     /// Appends a frame to `unsynced`, which holds the file's bytes from the offset `synced` on.

@@ -7,6 +7,7 @@ mod format;
 mod frames;
 mod payloads;
 mod raft;
+mod remains;
 mod segment;
 mod wal;
 
@@ -15,25 +16,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ciqadamq_session_state::VersionedEntry;
 use openraft::{EntryPayload, LogIdOptionExt};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::checkpoint::Image;
-pub(crate) use self::disk::{Cause, INCOMING, set_aside};
+pub(crate) use self::disk::{Cause, Divergence, INCOMING, set_aside};
 use self::disk::{Disk, Faults};
 use self::entries::Entries;
 use self::frames::Frame;
 pub(crate) use self::payloads::{Payloads, Run};
+pub(crate) use self::remains::Remains;
+use self::segment::Missing;
 pub use self::segment::Payload;
-use self::wal::{Identity, Wal, Writer};
+use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
-use crate::types::{Applied, Entry, INLINE_BYTES_MAX, Vote, weight};
+use crate::stopwatch::Stopwatch;
+use crate::types::{Applied, Entry, GROUP, INLINE_BYTES_MAX, LogId, Vote, weight};
 use crate::{Durability, Fault, LogConfig};
 
 /// Proposals wait while this much of the log is not synced.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
-/// A sync that takes this long is a fault, so that a leader with a hung disk is replaced.
+/// A sync that takes this long is a fault.
 const STALL: Duration = Duration::from_secs(15);
+
+const WITHHELD: &str = "this node may have lost an entry of the session log that it has acknowledged; \
+                        until it has caught up, it votes only when all members respond";
 
 pub(crate) struct Store {
     config: LogConfig,
@@ -45,6 +53,8 @@ pub(crate) struct Store {
     /// The position of the durable checkpoint.
     pub(crate) checkpoint: Mutex<Applied>,
     pub(crate) disk_bytes: AtomicU64,
+    /// Times the writes that openraft waits for.
+    pub(crate) appends: Stopwatch,
     identity: Mutex<Identity>,
     changing_identity: Mutex<()>,
     vote: Mutex<Vote>,
@@ -64,6 +74,7 @@ impl Store {
             entries,
             checkpoint,
             disk_bytes,
+            appends: Stopwatch::default(),
             identity,
             changing_identity,
             vote,
@@ -76,7 +87,7 @@ impl Store {
 
     fn load(&mut self) -> io::Result<Image> {
         let (disk, entries) = (Disk::lock(&self.config, self.faults.clone())?, self.entries.get_mut());
-        let (wal, meta) = Wal::open(disk.clone(), self.faults.clone(), |frame, location| {
+        let replayed = Replayed::read(&disk, Meta::load(&disk)?, |frame, location| {
             match frame {
                 Frame::Entry(entry) => entries.push(entry.into(), Some(location)),
                 Frame::Truncate(from) => entries.truncate(from),
@@ -85,10 +96,12 @@ impl Store {
             entries.evict();
             entries.last().index().unwrap_or(0)
         })?;
-        let image = checkpoint::load(&disk)?;
+        let image = checkpoint::load(&disk, Missing::Refuse)?;
         let covered = image.applied.last_log_id;
-        if meta.purged > covered.index() || entries.first_index() > Some(covered.next_index()) {
-            return Err(damaged("the checkpoint is missing or older than the log"));
+        check_continuity(replayed.meta.purged, entries, covered)?;
+        let (wal, meta) = Wal::open(disk.clone(), replayed, self.config.is_clustered)?;
+        if meta.identity.may_have_forgotten && self.config.is_clustered {
+            tracing::warn!("{WITHHELD}");
         }
         if let Some(covered) = covered {
             entries.purge(covered);
@@ -112,6 +125,23 @@ impl Store {
         Ok(())
     }
 
+    /// Records that the log may lack something that this node has acknowledged.
+    pub(crate) fn withhold_vote(&self) -> io::Result<()> {
+        if self.identity().may_have_forgotten {
+            return Ok(());
+        }
+        tracing::warn!("{WITHHELD}");
+        self.change_identity(|identity| identity.may_have_forgotten = true)
+    }
+
+    /// Keeps builds that do not know this cluster version from opening the store. Call it before storing such data.
+    pub(crate) fn require_version(&self, version: u16) -> io::Result<()> {
+        if self.identity().version >= version {
+            return Ok(());
+        }
+        self.change_identity(|identity| identity.version = identity.version.max(version))
+    }
+
     /// Never lower than the leader of the last entry, which may have come in a snapshot.
     pub(crate) fn vote(&self) -> Vote {
         let last = self.entries.lock().last();
@@ -133,12 +163,14 @@ impl Store {
 
     /// Appends entries. A single node goes on after a failed write; see [`Self::is_durable`].
     pub(crate) fn write(&self, entries: Vec<Entry>) -> io::Result<()> {
+        self.require_version(highest_version(&entries))?;
         self.write_with(self.wal.as_ref().map(|wal| wal.writer.lock()), entries)
     }
 
     /// Appends entries if that needs no waiting, and returns them otherwise.
     fn try_write(&self, entries: Vec<Entry>) -> Result<io::Result<()>, Vec<Entry>> {
         let Some(wal) = &self.wal else { return Ok(self.write(entries)) };
+        // Only a single node writes without a sync, and it has raised its store's version before it proposed the entries.
         let is_quick = !self.needs_sync(&entries) && entries.iter().map(weight).sum::<usize>() <= INLINE_BYTES_MAX;
         match wal.writer.try_lock() {
             Some(writer) if is_quick => Ok(self.write_with(Some(writer), entries)),
@@ -229,4 +261,21 @@ impl Store {
     fn with_wal(&self, work: impl FnOnce(&Wal) -> io::Result<()>) -> io::Result<()> {
         self.wal.as_ref().map_or(Ok(()), work)
     }
+}
+
+/// Checks that the checkpoint, which ends at `covered`, and the entries leave no gap.
+fn check_continuity(purged: Option<u64>, entries: &Entries, covered: Option<LogId>) -> io::Result<()> {
+    if purged > covered.index() || entries.first_index() > Some(covered.next_index()) {
+        return Err(damaged("the checkpoint is missing or older than the log"));
+    }
+    Ok(())
+}
+
+/// An entry of an unknown version counts for nothing here. It fails when it is applied.
+fn highest_version(entries: &[Entry]) -> u16 {
+    let version = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(data) => VersionedEntry::version_of(GROUP, &data.bytes.0).ok(),
+        _ => None,
+    };
+    entries.iter().filter_map(version).max().unwrap_or_default()
 }

@@ -32,6 +32,12 @@ impl Payloads {
         self.fresh.extend(stored.iter().cloned());
     }
 
+    /// Adds a segment of the stored checkpoint. One without live payloads goes first, which keeps the order.
+    pub(super) fn push(&mut self, segment: Segment) {
+        let at = if segment.last_id().is_some() { self.segments.len() } else { 0 };
+        self.segments.insert(at, segment);
+    }
+
     pub(crate) fn get(&self, id: PayloadId) -> Option<Payload> {
         self.fresh.get(&id).cloned().map(Payload::in_memory).or_else(|| self.segments.get(self.position(id))?.get(id))
     }

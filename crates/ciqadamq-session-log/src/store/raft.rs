@@ -10,7 +10,8 @@ use openraft::{LogState, RaftLogReader, StorageError, StorageIOError, Vote};
 
 use super::Store;
 use super::entries::Slot;
-use crate::types::{Entry, LogId, Types, blocking};
+use crate::runtime::blocking;
+use crate::types::{Entry, LogId, Types, weight};
 
 /// The entries of one call to a follower, unless a single one is larger.
 const APPEND_BYTES_MAX: usize = 1 << 20;
@@ -58,6 +59,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         if *store.vote.lock() == vote {
             return Ok(());
         }
+        let _lap = self.appends.start(0);
         blocking(move || store.write_vote(vote)).await.map_err(write_error)
     }
 
@@ -77,7 +79,9 @@ impl RaftLogStorage<Types> for Arc<Store> {
         flushed: LogFlushed<Types>,
     ) -> Result<()> {
         let store = self.clone();
-        flushed.log_io_completed(match store.try_write(entries.into_iter().collect()) {
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let _lap = self.appends.start(entries.iter().map(weight).sum());
+        flushed.log_io_completed(match store.try_write(entries) {
             Ok(result) => result,
             Err(entries) => blocking(move || store.write(entries)).await,
         });

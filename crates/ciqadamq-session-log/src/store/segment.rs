@@ -1,13 +1,14 @@
 //! Immutable files of payloads.
 
 use std::io;
-use std::iter::Peekable;
 use std::sync::Arc;
 
 use ciqadamq_session_state::{Blob, PayloadId};
 
 use super::disk::{Disk, DiskFile, PAYLOADS};
 use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
+use crate::error::is_damage;
+use crate::runtime::random;
 
 const TAG: Tag = b"CQLP";
 const HEAD_BYTES: usize = 16;
@@ -33,14 +34,16 @@ impl Payload {
         }
     }
 
-    /// The content. May block for the disk. A failed read or a wrong checksum also marks the store as damaged.
+    /// The content. May block for the disk. A failed read or a wrong checksum also tells the log of the damage.
     pub fn read(&self) -> io::Result<Blob> {
         match &self.0 {
             Place::Memory(blob) => Ok(blob.clone()),
             Place::File(file, slot) => {
-                let record = file.read(slot.offset.into(), slot.len as usize)?;
-                let content = content(&record).filter(|_| u64_at(&record, 0) == slot.id.0);
-                content.map(Blob::from).ok_or_else(|| file.damaged(slot.offset.into(), "wrong checksum"))
+                let read = file.read(slot.offset.into(), slot.len as usize).and_then(|record| {
+                    let content = content(&record).filter(|_| u64_at(&record, 0) == slot.id.0);
+                    content.map(Blob::from).ok_or_else(|| file.damaged(slot.offset.into(), "wrong checksum"))
+                });
+                read.inspect_err(|_| file.disk.faults.unreadable.lock().extend([slot.id]))
             }
         }
     }
@@ -67,6 +70,14 @@ pub(crate) struct Segment {
     slots: Box<[Slot]>,
 }
 
+/// What to do about a segment that cannot be read at all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    /// The cause may be a mistake that the operator can undo.
+    Refuse,
+    Skip,
+}
+
 pub(super) fn name(dir: &str, number: u64) -> String {
     format!("{dir}/{number:016x}.seg")
 }
@@ -89,14 +100,17 @@ impl Segment {
                     bytes.extend_from_slice(&content);
                 }
                 // The record keeps its checksum, so damage neither stops a checkpoint nor is hidden by it.
-                Place::File(file, slot) => bytes.append(&mut file.read(slot.offset.into(), slot.len as usize)?),
+                Place::File(file, slot) => {
+                    let record = file.read(slot.offset.into(), slot.len as usize);
+                    bytes.append(&mut record.inspect_err(|_| file.disk.faults.unreadable.lock().extend([id]))?);
+                }
             }
             slots.push(Slot { id, offset: offset as u32, len: (bytes.len() - offset) as u32 });
             if bytes.len() >= SEGMENT_BYTES {
                 break;
             }
         }
-        let number = rand::random();
+        let number = random();
         let mut file = disk.create(name(dir, number))?;
         file.write(&bytes, 0)?;
         file.sync()?;
@@ -105,25 +119,25 @@ impl Segment {
         Ok(Self::new(number, file, bytes.len(), slots))
     }
 
-    /// Verifies and indexes the payloads at the front of `live` that this segment has.
+    /// Indexes the intact payloads that are in `live`, which is sorted. `None` if the file was skipped.
     pub(super) fn open(
         disk: &Arc<Disk>,
         number: u64,
-        live: &mut Peekable<impl Iterator<Item = PayloadId>>,
-    ) -> io::Result<Self> {
-        let file = disk.open(name(PAYLOADS, number))?;
-        check_header(&file, TAG)?;
-        let (bytes, mut offset, mut slots) = (file.read_all()?, HEADER_BYTES, Vec::new());
-        while let Some(head) = bytes.get(offset..offset + HEAD_BYTES) {
-            let len = HEAD_BYTES + u32_at(head, 8) as usize;
-            if let Some(id) = live.next_if_eq(&PayloadId(u64_at(head, 0))) {
-                let record = bytes.get(offset..offset + len);
-                record.and_then(content).ok_or_else(|| file.damaged(offset as u64, "wrong checksum"))?;
-                slots.push(Slot { id, offset: offset as u32, len: len as u32 });
-            }
-            offset += len;
+        live: &[PayloadId],
+        missing: Missing,
+    ) -> io::Result<Option<Self>> {
+        let (file, bytes) =
+            match disk.open(name(PAYLOADS, number)).and_then(|file| file.read_all().map(|all| (file, all))) {
+                Err(error) if is_damage(&error) && missing == Missing::Skip => return Ok(None),
+                opened => opened?,
+            };
+        // Each record has its own checksum, so only the header's version matters.
+        if let Err(error) = check_header(&file, TAG)
+            && !is_damage(&error)
+        {
+            return Err(error);
         }
-        Ok(Self::new(number, file, bytes.len(), slots))
+        Ok(Some(Self::new(number, file, bytes.len(), index(&bytes, live))))
     }
 
     pub(super) fn last_id(&self) -> Option<PayloadId> {
@@ -154,6 +168,27 @@ impl Segment {
     fn payload(&self, slot: &Slot) -> Option<Payload> {
         (slot.len > 0).then(|| Payload(Place::File(self.file.clone(), *slot)))
     }
+}
+
+/// Finds the valid records with these identifiers. After an invalid record it searches byte by byte.
+fn index(bytes: &[u8], live: &[PayloadId]) -> Vec<Slot> {
+    let mut slots: Vec<Slot> = Vec::new();
+    let mut offset = HEADER_BYTES;
+    let mut is_searching = false;
+    while let Some(head) = bytes.get(offset..offset + HEAD_BYTES) {
+        let id = PayloadId(u64_at(head, 0));
+        let len = HEAD_BYTES + u32_at(head, 8) as usize;
+        let is_live = live.binary_search(&id).is_ok();
+        let is_valid = (is_live || !is_searching) && bytes.get(offset..offset + len).and_then(content).is_some();
+        if is_valid && is_live {
+            // Content can imitate a record. The real ones that follow it then break the ascending order.
+            slots.truncate(slots.partition_point(|slot| slot.id < id));
+            slots.push(Slot { id, offset: offset as u32, len: len as u32 });
+        }
+        is_searching = !is_valid;
+        offset += if is_valid { len } else { 1 };
+    }
+    slots
 }
 
 fn content(record: &[u8]) -> Option<&[u8]> {

@@ -2,17 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ciqadamq_consensus::Incarnation;
+use ciqadamq_session_state::FORMAT_VERSION;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::disk::{Cause, Disk, Faults, LOG};
 use super::format::{self, HEADER_BYTES, Tag};
-use super::frames::{Frame, Listed, Location, LogFile};
+use super::frames::{Frame, Listed, Location, LogFile, Tail};
 use crate::Fault;
 use crate::error::damaged;
+use crate::runtime::random;
 use crate::types::{Lineage, Vote};
 
 const META: &str = "meta";
@@ -28,11 +31,23 @@ pub(crate) struct Identity {
     pub(crate) lineage: Option<Lineage>,
     /// The log is older than this node's membership of the user directory, so it may be from another cluster.
     pub(crate) is_suspect: bool,
+    /// The log may lack an entry or a vote that this node has acknowledged. Stored as one byte after the value in `meta`.
+    #[serde(skip)]
+    pub(crate) may_have_forgotten: bool,
+    /// No entry or checkpoint has a higher cluster version. Stored in the header of `meta`.
+    #[serde(skip)]
+    pub(crate) version: u16,
 }
 
 impl Identity {
     pub(super) fn random() -> Self {
-        Self { incarnation: Incarnation(rand::random()), lineage: None, is_suspect: false }
+        Self {
+            incarnation: Incarnation(random()),
+            lineage: None,
+            is_suspect: false,
+            may_have_forgotten: false,
+            version: FORMAT_VERSION,
+        }
     }
 }
 
@@ -43,7 +58,54 @@ pub(super) struct Meta {
     pub(super) vote: Vote,
     /// The checkpoint must reach this index.
     pub(super) purged: Option<u64>,
-    files: Vec<Listed>,
+    pub(super) files: Vec<Listed>,
+}
+
+impl Meta {
+    /// `None` if the store is new.
+    pub(super) fn load(disk: &Arc<Disk>) -> io::Result<Option<Self>> {
+        match format::load::<Self>(disk, META, TAG)? {
+            Some((version, mut meta, marks)) => {
+                meta.identity.version = version;
+                meta.identity.may_have_forgotten = marks.first() == Some(&1);
+                Ok(Some(meta))
+            }
+            None if disk.list(LOG)?.is_empty() && !disk.path.join(super::checkpoint::NAME).try_exists()? => Ok(None),
+            None => Err(damaged("meta is missing")),
+        }
+    }
+
+    fn save(&self, disk: &Arc<Disk>) -> io::Result<()> {
+        let marks: &[u8] = if self.identity.may_have_forgotten { &[1] } else { &[] };
+        format::save(disk, META, (TAG, self.identity.version), self, marks)
+    }
+}
+
+/// A log that has been read but not yet changed.
+pub(super) struct Replayed {
+    pub(super) meta: Meta,
+    tail: Option<Tail>,
+    highest_index: u64,
+}
+
+impl Replayed {
+    /// `each` gets the frames, and returns the index of the last entry.
+    pub(super) fn read(
+        disk: &Arc<Disk>,
+        meta: Option<Meta>,
+        mut each: impl FnMut(Frame, Location) -> u64,
+    ) -> io::Result<Self> {
+        let new = || Meta { identity: Identity::random(), vote: Vote::default(), purged: None, files: Vec::new() };
+        let mut meta = meta.unwrap_or_else(new);
+        let (mut tail, mut highest_index) = (None, 0);
+        for listed in &meta.files {
+            tail = Some(LogFile::replay(disk, *listed, |frame, location| match frame {
+                Frame::Vote(vote) => meta.vote = meta.vote.max(vote),
+                frame => highest_index = each(frame, location).max(highest_index),
+            })?);
+        }
+        Ok(Self { meta, tail, highest_index })
+    }
 }
 
 /// The fields are in lock order.
@@ -68,36 +130,28 @@ pub(super) struct Writer {
 }
 
 impl Wal {
-    pub(super) fn open(
-        disk: Arc<Disk>,
-        faults: Arc<Faults>,
-        mut each: impl FnMut(Frame, Location) -> u64,
-    ) -> io::Result<(Self, Meta)> {
-        let mut meta = match format::load(&disk, META, TAG)? {
-            Some((meta, _)) => meta,
-            None if disk.list(LOG)?.is_empty() && !disk.path.join(super::checkpoint::NAME).try_exists()? => {
-                let meta = Meta { identity: Identity::random(), vote: Vote::default(), purged: None, files: vec![] };
-                format::save(&disk, META, TAG, &meta, &[])?;
-                meta
+    /// Cuts a torn tail, or creates the first file.
+    pub(super) fn open(disk: Arc<Disk>, replayed: Replayed, is_clustered: bool) -> io::Result<(Self, Meta)> {
+        let Replayed { mut meta, tail, highest_index } = replayed;
+        if tail.as_ref().is_some_and(Tail::is_torn) {
+            tracing::warn!("the last write to the session log is incomplete or damaged, and is discarded");
+            if is_clustered {
+                // The mark must be durable before the evidence is erased.
+                meta.identity.may_have_forgotten = true;
+                meta.save(&disk)?;
             }
-            None => return Err(damaged("meta is missing")),
-        };
-        let (mut newest, mut highest_index) = (None, 0);
-        for listed in &meta.files {
-            newest = Some(LogFile::replay(&disk, *listed, |frame, location| match frame {
-                Frame::Vote(vote) => meta.vote = meta.vote.max(vote),
-                frame => highest_index = each(frame, location).max(highest_index),
-            })?);
         }
-        let (file, synced) = match newest {
-            Some(newest) => newest,
+        let (file, synced) = match tail {
+            Some(tail) => tail.repair()?,
             None => {
+                meta.save(&disk)?;
                 let file = LogFile::create(&disk, 0, FILE_BYTES_MIN)?;
                 meta.files.push(file.listed);
-                format::save(&disk, META, TAG, &meta, &[])?;
+                meta.save(&disk)?;
                 (file, HEADER_BYTES as u64)
             }
         };
+        let faults = disk.faults.clone();
         // The previous process may have died between a rename and its sync.
         disk.sync_dir("")?;
         disk.sweep(LOG, meta.files.iter().map(Listed::name))?;
@@ -233,7 +287,7 @@ impl Wal {
     }
 
     fn save(&self, meta: &Meta) -> io::Result<()> {
-        format::save(&self.disk, META, TAG, meta, &[]).inspect_err(|error| self.fail(error))
+        meta.save(&self.disk).inspect_err(|error| self.fail(error))
     }
 
     fn fail(&self, error: &io::Error) {

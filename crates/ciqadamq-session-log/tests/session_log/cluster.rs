@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
+use crate::directory::Directory;
 use crate::node::{Node, config, eventually};
 
 #[derive(Default)]
@@ -51,9 +52,15 @@ impl Cluster {
     }
 
     pub fn start(&mut self, id: NodeId) {
-        let (view, services) = (Arc::new(View(id, self.world.clone())), Arc::new(InternalServices::new()));
-        let deps =
-            ClusterDeps { peers: view.clone(), services: services.clone(), users: view.clone(), directory: view };
+        let world = self.world.clone();
+        let directory = Arc::new(Directory(Box::new(move || {
+            let world = world.lock();
+            let is_current = world.voters.contains(&id) && !world.stale.contains_key(&id);
+            (world.stale.get(&id).unwrap_or(&world.voters).clone(), is_current)
+        })));
+        let services = Arc::new(InternalServices::new());
+        let peers = Arc::new(View(id, self.world.clone()));
+        let deps = ClusterDeps { peers, services: services.clone(), users: directory.clone(), directory };
         let node = Node::start(LogConfig { durability: self.durability, ..config(id, &self.dir(id)) }, Some(deps));
         self.world.lock().services.insert(id, (services, node.runtime.handle().clone()));
         self.nodes.insert(id, node);
@@ -152,56 +159,6 @@ impl Peers for View {
     }
 
     async fn call_at(&self, _: &str, _: &str, _: Vec<u8>, _: Duration) -> Result<Vec<u8>, PeerError> {
-        unreachable!()
-    }
-}
-
-#[async_trait]
-impl ClusterPart for View {
-    fn raft(&self) -> RaftView {
-        let world = self.1.lock();
-        let voters = world.stale.get(&self.0).unwrap_or(&world.voters).clone();
-        RaftView { voters, term: Some(1), ..ciqadamq_consensus::view(None, None, None, None) }
-    }
-
-    async fn add_member(&self, _: NodeId, _: &str) -> Result<(), MembersError> {
-        unreachable!()
-    }
-
-    async fn remove_member(&self, _: NodeId) -> Result<(), MembersError> {
-        unreachable!()
-    }
-}
-
-#[async_trait]
-impl UserDirectory for View {
-    async fn up_to_date(&self) -> Result<(), DirectoryError> {
-        let world = self.1.lock();
-        let is_current = world.voters.contains(&self.0) && !world.stale.contains_key(&self.0);
-        is_current.then_some(()).ok_or(DirectoryError { reason: "not current".into() })
-    }
-
-    fn get(&self, _: &str) -> Result<Option<Arc<User>>, DirectoryError> {
-        unreachable!()
-    }
-
-    fn list(&self, _: &UserQuery) -> Result<UserPage, DirectoryError> {
-        unreachable!()
-    }
-
-    async fn execute(&self, _: Command) -> Result<Applied, ExecuteError> {
-        unreachable!()
-    }
-
-    fn revision(&self) -> Revision {
-        unreachable!()
-    }
-
-    fn observe(&self, _: Arc<dyn UserObserver>) {
-        unreachable!()
-    }
-
-    fn status(&self) -> DirectoryStatus {
         unreachable!()
     }
 }

@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod cluster;
+mod damage;
+#[path = "../support/directory.rs"]
+mod directory;
 mod failover;
 mod members;
 mod node;

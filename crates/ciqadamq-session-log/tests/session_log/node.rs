@@ -91,7 +91,7 @@ impl Hook {
     }
 }
 
-fn read_tree(path: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
+pub fn read_tree(path: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     if !path.is_dir() {
         return Ok([(path.to_owned(), fs::read(path)?)].into());
     }
@@ -173,9 +173,13 @@ pub struct Node {
 
 impl Node {
     pub fn start(config: LogConfig, cluster: Option<ClusterDeps>) -> Self {
+        Self::start_with(config, LogOptions::default(), cluster)
+    }
+
+    pub fn start_with(config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
         let (health, hook) = (Arc::new(Health::new()), Arc::new(Hook::default()));
         let config = LogConfig { is_clustered: cluster.is_some(), disk_hook: Some(hook.clone()), ..config };
-        let log = SessionLog::open(config, health.clone()).unwrap();
+        let log = SessionLog::open_with(config, options, health.clone()).unwrap();
         let node = state::Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1 });
         let (replies, applied, installs, was_down, was_live) = Default::default();
         let seen = Seen { node, replies, applied, needs_sync: true, installs, was_down, was_live };

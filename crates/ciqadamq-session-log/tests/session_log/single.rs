@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use ciqadamq_session_log::*;
@@ -107,4 +107,29 @@ fn the_metrics_report_the_size() {
     let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
     assert!(text.contains("ciqadamq_sessions_raft_role{role=\"leader\"} 1"), "{text}");
     assert!(text.contains("ciqadamq_sessions_raft_log_bytes 131"), "{text}");
+}
+
+#[test]
+fn a_step_of_the_wall_clock_changes_neither_the_log_time_nor_expiry() {
+    const DAY: i64 = 86_400_000;
+    let dir = TempDir::new().unwrap();
+    let step = Arc::new(AtomicI64::new(0));
+    let mut options = LogOptions::default();
+    let (system, offset) = (options.wall_clock.clone(), step.clone());
+    options.wall_clock = Arc::new(move || system() + offset.load(SeqCst));
+    let node = Node::start_with(config(0, dir.path()), options, None);
+    node.run(node.log.joined());
+    node.log.enable_expiry();
+    node.propose("lasting", b"1", 3600);
+    for offset in [DAY, -DAY] {
+        step.store(offset, SeqCst);
+        eventually(|| node.reports("clock", "differs"));
+        assert!((node.log.clock_skew() - offset).abs() < 1000);
+        node.propose("brief", b"1", 1);
+        node.put("later", b"1");
+        eventually(|| node.payload("brief").is_none());
+        assert!(node.has("lasting", b"1"));
+        step.store(0, SeqCst);
+        eventually(|| !node.reports("clock", ""));
+    }
 }

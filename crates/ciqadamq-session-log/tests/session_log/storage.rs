@@ -1,7 +1,6 @@
-//! The files after kills and damage.
+//! The files after kills.
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -50,41 +49,6 @@ fn a_torn_tail_is_cut_even_if_later_pages_reached_the_disk() {
 }
 
 #[test]
-fn a_damaged_store_is_set_aside() {
-    fn shorten(dir: &Path) {
-        fs::File::options().write(true).open(files(dir).last().unwrap()).unwrap().set_len(24).unwrap();
-    }
-    let damages: [fn(&Path); 11] = [
-        |raft| corrupt(&raft.join("log"), b"in the log"),
-        |raft| corrupt(&raft.join("log"), b"last entry"),
-        |raft| corrupt(&raft.join("payloads"), b"in a segment"),
-        |raft| corrupt(raft, b"filler"),
-        |raft| shorten(&raft.join("log")),
-        |raft| shorten(&raft.join("payloads")),
-        |raft| fs::write(raft.join("meta"), "").unwrap(),
-        |raft| fs::remove_file(raft.join("meta")).unwrap(),
-        |raft| fs::remove_file(raft.join("checkpoint")).unwrap(),
-        |raft| fs::remove_dir_all(raft.join("log")).unwrap(),
-        |raft| fs::remove_dir_all(raft.join("payloads")).unwrap(),
-    ];
-    let check = |damage: fn(&Path)| {
-        let dir = TempDir::new().unwrap();
-        let node = Node::single(config(0, dir.path()));
-        node.put("a", b"in a segment");
-        node.checkpoint();
-        eventually(|| files(&dir.path().join("raft/log")).len() == 1);
-        node.put("b", b"in the log");
-        node.put("c", b"last entry");
-        node.run(node.log.close());
-        damage(&dir.path().join("raft"));
-        let node = Node::single(config(0, dir.path()));
-        assert!(node.reports("session-store-damage", "raft.corrupt-") && node.health.is_ready());
-        assert!(node.payload("a").is_none() && node.put("a", b"new") && files(dir.path()).len() == 2);
-    };
-    std::thread::scope(|scope| damages.into_iter().for_each(|damage| drop(scope.spawn(move || check(damage)))));
-}
-
-#[test]
 fn a_locked_read_only_or_newer_store_is_refused_and_kept() {
     let dir = TempDir::new().unwrap();
     let config = config(0, &dir.path().join("sessions"));
@@ -110,4 +74,21 @@ fn a_locked_read_only_or_newer_store_is_refused_and_kept() {
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o777, 0o700);
     }
     assert!(Node::single(config).has("a", b"1"));
+}
+
+#[test]
+fn a_held_store_keeps_the_released_header_and_an_upgraded_one_does_not() {
+    let dir = TempDir::new().unwrap();
+    let config = config(0, dir.path());
+    let state_version_in_meta = || fs::read(config.path.join("meta")).unwrap()[8];
+    for (version_max, expected) in [(1, 1), (2, 2), (1, 2)] {
+        let mut options = LogOptions::default();
+        options.version_max = version_max;
+        let node = Node::start_with(config.clone(), options, None);
+        node.run(node.log.joined());
+        node.put(&expected.to_string(), b"kept");
+        node.checkpoint();
+        assert!(node.has("1", b"kept"));
+        assert_eq!((node.log.state().version(), state_version_in_meta()), (expected, expected as u8));
+    }
 }

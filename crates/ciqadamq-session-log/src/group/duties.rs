@@ -1,0 +1,72 @@
+//! The entries that the leader writes by itself.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use ciqadamq_core::Condition;
+use ciqadamq_session_state::{Change, PayloadId, Record};
+
+use super::{DAMAGE, Group};
+use crate::Changes;
+
+const DEADLINES_PER_ENTRY: u32 = 500;
+const UNREADABLE_PER_ENTRY: usize = 10_000;
+
+impl Group {
+    /// Marks silent nodes down, acts on deadlines, drops unreadable messages and raises the cluster version.
+    pub(super) async fn write_duties(&self) {
+        if !self.leads() || !self.replica.lease.is_current() {
+            return;
+        }
+        let (others, deadline): (Vec<_>, _) = {
+            let state = self.replica.state.read();
+            (state.live_processes().filter(|process| process.node != self.config.node).collect(), state.next_deadline())
+        };
+        let silent = self.select_silent(others);
+        let mut changes: Vec<Change> = silent.iter().map(|process| Record::NodeDown(*process).into()).collect();
+        if self.is_expiry_enabled.load(SeqCst) && deadline.is_some_and(|deadline| deadline <= self.now()) {
+            changes.push(Record::Expire(DEADLINES_PER_ENTRY).into());
+        }
+        let unreadable = self.irreparable_payloads();
+        if !unreadable.is_empty() {
+            changes.push(Change::DropUnreadable(unreadable.clone()));
+        }
+        let is_needed = !changes.is_empty() || (self.can_upgrade() && self.fault().is_none());
+        if is_needed && self.write(Changes::new(changes, false), 0).await.is_some() {
+            silent.iter().for_each(|process| tracing::warn!(node = process.node, "node is marked down"));
+            self.report_dropped(&unreadable);
+            self.duties.notify_one();
+        }
+        self.contacts.lock().marking_down.clear();
+    }
+
+    /// Whether no other node can have a copy of this node's payloads.
+    pub(crate) fn has_only_copy(&self) -> bool {
+        let me = self.config.node;
+        self.members().voter_ids().eq([me]) && self.directory_voters.lock().iter().all(|node| *node == me)
+    }
+
+    /// Payloads that the state refers to, that cannot be read, and that no other node has.
+    fn irreparable_payloads(&self) -> Vec<PayloadId> {
+        let faults = &self.store().faults;
+        if faults.unreadable.lock().is_empty() || self.replica.version() < 2 || !self.has_only_copy() {
+            return Vec::new();
+        }
+        let state = self.replica.state.read();
+        let mut unreadable = faults.unreadable.lock();
+        *unreadable = state.payloads().filter(|id| unreadable.contains(id)).collect();
+        unreadable.iter().copied().take(UNREADABLE_PER_ENTRY).collect()
+    }
+
+    fn report_dropped(&self, dropped: &[PayloadId]) {
+        if dropped.is_empty() {
+            return;
+        }
+        self.store().faults.unreadable.lock().retain(|id| dropped.binary_search(id).is_err());
+        self.counters.unreadable.inc_by(dropped.len() as u64);
+        tracing::error!(messages = dropped.len(), "stored messages are damaged and were dropped; check the disk");
+        let total = self.counters.unreadable.get();
+        self.health.set(DAMAGE, Condition::Degraded(format!("{total} damaged messages were dropped")));
+        // The next start would otherwise find the damage again.
+        self.needs_checkpoint.store(true, SeqCst);
+    }
+}

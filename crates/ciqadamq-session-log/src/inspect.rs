@@ -1,0 +1,64 @@
+//! Checks, salvages or discards the store of a node that is not running.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::error::damaged;
+use crate::store::{Remains, set_aside};
+use crate::{LogConfig, OpenError};
+
+/// What a store holds that can be trusted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    /// One description for each damaged file. Empty if the store is intact.
+    pub damage: Vec<String>,
+    /// The store does not open as it is.
+    pub needs_salvage: bool,
+    /// [`salvage`] would keep something.
+    pub is_salvageable: bool,
+    /// Sessions in the checkpoint.
+    pub sessions: usize,
+    /// Messages in the checkpoint, including the unreadable ones.
+    pub messages: u64,
+    /// Messages in the checkpoint whose content cannot be read.
+    pub unreadable_messages: usize,
+    /// Log entries after the checkpoint and before any damage.
+    pub entries: usize,
+}
+
+/// Verifies all files of the store and changes none. Blocks for the disk.
+pub fn check(config: &LogConfig) -> Result<Findings, OpenError> {
+    with_store(config, |remains| Ok(remains.findings))
+}
+
+/// Replaces the store by one with its checkpoint and its log up to the first damage. Blocks for the disk.
+///
+/// Returns what was kept, and where the old directory is now. In a cluster the new store does not vote: the node
+/// replaces it by a copy from the others.
+pub fn salvage(config: &LogConfig) -> Result<(Findings, PathBuf), OpenError> {
+    with_store(config, |remains| {
+        if !remains.findings.is_salvageable {
+            return Err(damaged(remains.findings.damage.join("; ")));
+        }
+        let findings = remains.findings.clone();
+        let new = LogConfig { path: config.path.with_added_extension("salvage"), ..config.clone() };
+        if new.path.try_exists()? {
+            std::fs::remove_dir_all(&new.path)?;
+        }
+        let _lock = remains.copy_to(&new)?;
+        let aside = set_aside(&config.path, "corrupt")?;
+        std::fs::rename(&new.path, &config.path)?;
+        Ok((findings, aside))
+    })
+}
+
+/// Moves the store aside, so that the node starts without sessions. Returns where the directory is now.
+pub fn discard(config: &LogConfig) -> Result<PathBuf, OpenError> {
+    let moved = Remains::lock(config).and_then(|_lock| set_aside(&config.path, "discarded"));
+    moved.map_err(|error| OpenError::new(&config.path, error))
+}
+
+fn with_store<T>(config: &LogConfig, work: impl FnOnce(Remains) -> io::Result<T>) -> Result<T, OpenError> {
+    Remains::read(config).and_then(work).map_err(|error| OpenError::new(&config.path, error))
+}

@@ -1,0 +1,59 @@
+//! Everything that differs between two runs on the same input: random numbers, threads and the disk's speed.
+//!
+//! The feature `simulation` takes control of these. Monotonic time comes from tokio, which can simulate it.
+
+use std::io;
+
+#[cfg(feature = "simulation")]
+use crate::simulation;
+
+/// A protection against a faulty node. The simulation turns each off to show that it would notice its absence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Safeguard {
+    /// A node that may have forgotten entries withholds its vote.
+    WithheldVote,
+    /// An append that conflicts with a committed entry is a divergence.
+    ConflictCheck,
+    /// Replicas compare their digests.
+    Digests,
+    /// Entries carry the log time instead of the leader's wall clock.
+    LogTime,
+}
+
+impl Safeguard {
+    pub(crate) fn is_on(self) -> bool {
+        #[cfg(feature = "simulation")]
+        return !simulation::is_off(self);
+        #[cfg(not(feature = "simulation"))]
+        true
+    }
+}
+
+pub(crate) fn random() -> u64 {
+    #[cfg(feature = "simulation")]
+    if let Some(number) = simulation::random() {
+        return number;
+    }
+    rand::random()
+}
+
+/// Runs a sync of a file or a directory.
+pub(crate) fn sync(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    #[cfg(feature = "simulation")]
+    if simulation::is_running() {
+        return Ok(());
+    }
+    sync()
+}
+
+/// Runs disk or CPU work off the async threads. The work continues if the caller is cancelled.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    #[cfg(feature = "simulation")]
+    if simulation::is_running() {
+        return simulation::run_blocking(work).await;
+    }
+    tokio::task::spawn_blocking(work).await?
+}

@@ -1,0 +1,55 @@
+//! Makes all logs on one thread deterministic. Use it with a single-threaded tokio runtime whose clock is paused.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+pub use crate::runtime::Safeguard;
+
+thread_local!(static CONTROL: RefCell<Option<Control>> = const { RefCell::new(None) });
+
+struct Control {
+    random: SmallRng,
+    off: Vec<Safeguard>,
+    /// The simulated time of the disk operations of the running work.
+    disk_time: Duration,
+}
+
+/// Starts a simulation on this thread. Files are then written, but not synced.
+pub fn start(seed: u64, off: &[Safeguard]) {
+    CONTROL.set(Some(Control { random: SmallRng::seed_from_u64(seed), off: off.to_vec(), disk_time: Duration::ZERO }));
+}
+
+/// Makes the current disk operation take this long. Call it from a [`crate::DiskHook`].
+pub fn spend(time: Duration) {
+    with(|control| control.disk_time += time);
+}
+
+pub(crate) fn is_running() -> bool {
+    with(|_| ()).is_some()
+}
+
+pub(crate) fn is_off(safeguard: Safeguard) -> bool {
+    with(|control| control.off.contains(&safeguard)) == Some(true)
+}
+
+pub(crate) fn random() -> Option<u64> {
+    with(|control| control.random.random())
+}
+
+/// Does the work at once, and returns its result after the time that its disk operations have spent.
+pub(crate) async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+    with(|control| control.disk_time = Duration::ZERO);
+    let result = work();
+    match with(|control| control.disk_time).filter(|time| !time.is_zero()) {
+        Some(time) => tokio::time::sleep(time).await,
+        None => tokio::task::yield_now().await,
+    }
+    result
+}
+
+fn with<T>(f: impl FnOnce(&mut Control) -> T) -> Option<T> {
+    CONTROL.with_borrow_mut(|control| control.as_mut().map(f))
+}

@@ -1,0 +1,63 @@
+//! Measures how long one kind of operation takes, also while it has not finished.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::types::transfer_time;
+
+/// An operation is typically slow if this many in a row were.
+const SAMPLES: usize = 4;
+
+/// All durations exclude the time that the size of an operation explains.
+#[derive(Default)]
+pub(crate) struct Stopwatch(Mutex<Timings>);
+
+#[derive(Default)]
+struct Timings {
+    /// When each running operation should have ended.
+    running: Vec<Instant>,
+    recent: VecDeque<Duration>,
+}
+
+/// A running operation. Dropping this ends it.
+pub(crate) struct Lap<'a> {
+    stopwatch: &'a Stopwatch,
+    due: Instant,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(&self, bytes: usize) -> Lap<'_> {
+        let due = Instant::now() + transfer_time(bytes);
+        self.0.lock().running.push(due);
+        Lap { stopwatch: self, due }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.lock().running.is_empty()
+    }
+
+    /// How long the oldest running operation has taken.
+    pub(crate) fn running(&self) -> Duration {
+        self.0.lock().running.iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    /// The shortest of the last few operations, so that a single slow one does not count.
+    pub(crate) fn typical(&self) -> Duration {
+        let recent = &self.0.lock().recent;
+        recent.iter().min().copied().filter(|_| recent.len() == SAMPLES).unwrap_or_default()
+    }
+}
+
+impl Drop for Lap<'_> {
+    fn drop(&mut self) {
+        let mut timings = self.stopwatch.0.lock();
+        if let Some(at) = timings.running.iter().position(|due| *due == self.due) {
+            timings.running.swap_remove(at);
+        }
+        timings.recent.truncate(SAMPLES - 1);
+        timings.recent.push_front(self.due.elapsed());
+    }
+}

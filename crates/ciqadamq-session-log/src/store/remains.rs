@@ -1,0 +1,124 @@
+//! Reads what can be trusted in a store that may be damaged, without changing it.
+
+use std::io;
+use std::sync::Arc;
+
+use openraft::LogIdOptionExt as _;
+
+use super::checkpoint::{self, Image};
+use super::disk::Disk;
+use super::entries::Entries;
+use super::frames::{Frame, LogFile};
+use super::payloads::Step;
+use super::segment::Missing;
+use super::wal::Meta;
+use super::{Store, check_continuity};
+use crate::error::is_damage;
+use crate::inspect::Findings;
+use crate::runtime::random;
+use crate::types::{GROUP, Lineage};
+use crate::{Durability, LogConfig};
+
+/// Entries are copied this many bytes at a time.
+const COPY_BYTES: usize = 4 << 20;
+
+pub(crate) struct Remains {
+    pub(crate) findings: Findings,
+    disk: Arc<Disk>,
+    lineage: Option<Lineage>,
+    image: Image,
+    /// The entries that continue `image`.
+    entries: Entries,
+}
+
+impl Remains {
+    /// Locks a store that must exist.
+    pub(crate) fn lock(config: &LogConfig) -> io::Result<Arc<Disk>> {
+        std::fs::metadata(&config.path)?;
+        Disk::lock(config, Arc::default())
+    }
+
+    pub(crate) fn read(config: &LogConfig) -> io::Result<Self> {
+        let disk = Self::lock(config)?;
+        let mut damage = Vec::new();
+        let mut note = |result: io::Result<()>| match result {
+            Err(error) if is_damage(&error) => {
+                damage.push(error.to_string());
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        };
+        let mut image = Image::default();
+        let mut has_checkpoint = note(checkpoint::load(&disk, Missing::Refuse).map(|loaded| image = loaded))?;
+        if !has_checkpoint {
+            has_checkpoint = checkpoint::load(&disk, Missing::Skip).map(|loaded| image = loaded).is_ok();
+        }
+        let mut meta = None;
+        note(Meta::load(&disk).map(|loaded| meta = loaded))?;
+
+        let covered = image.applied.last_log_id;
+        let mut entries = Entries::default();
+        for listed in meta.iter().flat_map(|meta| &meta.files) {
+            let replayed = LogFile::replay(&disk, *listed, |frame, location| {
+                match frame {
+                    Frame::Entry(entry) => entries.push(entry.into(), Some(location)),
+                    Frame::Truncate(from) => entries.truncate(from),
+                    Frame::Vote(_) | Frame::Mark => {}
+                }
+                entries.evict();
+            });
+            let is_needed = listed.sealed.is_none_or(|(_, highest)| Some(highest) > covered.index());
+            if !note(replayed.map(drop))? && is_needed {
+                break;
+            }
+        }
+        let purged = meta.as_ref().and_then(|meta| meta.purged);
+        if has_checkpoint && !note(check_continuity(purged, &entries, covered))? {
+            entries = Entries::default();
+        }
+        if !has_checkpoint && entries.first_index() != Some(0) {
+            entries = Entries::default();
+        }
+        covered.inspect(|covered| entries.purge(*covered));
+
+        let needs_salvage = !damage.is_empty();
+        let unreadable_messages = disk.faults.unreadable.lock().len();
+        if unreadable_messages > 0 {
+            damage.push(format!("the payload files lack {unreadable_messages} messages"));
+        }
+        let findings = Findings {
+            damage,
+            needs_salvage,
+            is_salvageable: entries.last().is_some(),
+            sessions: image.state.session_count(),
+            messages: image.state.usage().messages,
+            unreadable_messages,
+            entries: (entries.last().next_index() - covered.next_index()) as usize,
+        };
+        Ok(Self { findings, disk, lineage: meta.and_then(|meta| meta.identity.lineage), image, entries })
+    }
+
+    /// Writes a new store, with a new incarnation. Returns the old one's lock.
+    pub(crate) fn copy_to(mut self, config: &LogConfig) -> io::Result<Arc<Disk>> {
+        // A cluster's store reports every failed write.
+        let (store, _) =
+            Store::open(&LogConfig { is_clustered: true, durability: Durability::Fsync, ..config.clone() })?;
+        store.change_identity(|identity| identity.lineage = self.lineage.or(Some(Lineage(random()))))?;
+        store.require_version(self.image.state.version())?;
+        let mut next = self.image.applied.last_log_id.next_index();
+        if let Some(disk) = store.disk.as_ref().filter(|_| next > 0) {
+            let payloads = std::mem::take(&mut self.image.payloads).live().collect();
+            let (numbers, _) = checkpoint::write_segments(disk, vec![Step::Write(payloads)])?;
+            let state = self.image.state.encode(GROUP).map_err(io::Error::other)?;
+            checkpoint::commit(disk, &self.image.applied, &state, &numbers)?;
+        }
+        while let slots = self.entries.slots(next..u64::MAX, COPY_BYTES)
+            && !slots.is_empty()
+        {
+            next += slots.len() as u64;
+            store.write(slots.into_iter().map(|slot| slot.read()).collect::<io::Result<_>>()?)?;
+        }
+        store.close()?;
+        Ok(self.disk)
+    }
+}

@@ -1,0 +1,213 @@
+//! The faults. Each returns when it has lasted long enough; [`World::repair`] then ends it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use ciqadamq_core::{ClusterPart as _, NodeId};
+use ciqadamq_session_state::LATEST_VERSION;
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use crate::disk::{self, Image};
+use crate::workload;
+use crate::world::{World, until};
+
+/// Long enough for the stall and for a measurement of the rate after it.
+const LASTS: Duration = Duration::from_millis(6500);
+const DAY: i64 = 86_400_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    Crash,
+    /// A crash that refuses no connections and tears the log.
+    PowerCut,
+    PlannedStop,
+    LostDisk,
+    RewoundDisk,
+    DamagedFile,
+    ClockAhead,
+    ClockBehind,
+    SlowDisk,
+    HungDisk,
+    Isolated,
+    CannotBeCalled,
+    CannotCall,
+    OneLinkCut,
+    /// The leader's only follower forgets its last entry, and is then cut off from the leader too.
+    ForgottenEntry,
+    /// The same with a rewound disk, which the follower cannot notice.
+    MajorityForgets,
+    PowerCutEverywhere,
+    /// The leader dies while another voter's syncs take a second.
+    SlowVoter,
+    /// A follower needs a snapshot from a leader with a damaged payload file.
+    DamagedSnapshot,
+    RollingUpgrade,
+}
+
+impl Fault {
+    pub const ALL: [Self; 20] = [
+        Self::Crash,
+        Self::PowerCut,
+        Self::PlannedStop,
+        Self::LostDisk,
+        Self::RewoundDisk,
+        Self::DamagedFile,
+        Self::ClockAhead,
+        Self::ClockBehind,
+        Self::SlowDisk,
+        Self::HungDisk,
+        Self::Isolated,
+        Self::CannotBeCalled,
+        Self::CannotCall,
+        Self::OneLinkCut,
+        Self::ForgottenEntry,
+        Self::MajorityForgets,
+        Self::PowerCutEverywhere,
+        Self::SlowVoter,
+        Self::DamagedSnapshot,
+        Self::RollingUpgrade,
+    ];
+
+    /// Whether it affects only a minority, so that the others must go on.
+    pub fn is_single(self) -> bool {
+        (self as u8) < Self::ForgottenEntry as u8
+    }
+
+    pub fn loses_entries(self) -> bool {
+        self == Self::MajorityForgets
+    }
+
+    /// Returns the faulty nodes: one of three, or two of five.
+    pub async fn inject(self, world: &Arc<World>, hits_leader: bool) -> Vec<NodeId> {
+        let roles = world.roles();
+        if !self.is_single() {
+            self.inject_several(world, roles.clone().try_into().unwrap()).await;
+            return roles;
+        }
+        let faulty = &roles[usize::from(!hits_leader)..][..roles.len() / 2];
+        join_all(faulty.iter().map(|node| self.inject_on(world, *node))).await;
+        faulty.to_vec()
+    }
+
+    async fn inject_on(self, world: &Arc<World>, node: NodeId) {
+        let lasts = sleep(LASTS);
+        let machine = &world.machines[&node];
+        let others: Vec<_> = world.roles().into_iter().filter(|other| *other != node).collect();
+        match self {
+            Self::Crash => world.kill(node).await,
+            Self::PowerCut => {
+                others.iter().for_each(|other| world.cut(node, *other));
+                world.kill(node).await;
+                disk::tear_tail(&machine.store);
+            }
+            Self::PlannedStop => stop(world, node).await,
+            Self::LostDisk => restart(world, node, || std::fs::remove_dir_all(&machine.store).unwrap()).await,
+            Self::RewoundDisk => {
+                let image = Image::take(&machine.store);
+                sleep(world.duration(0..500)).await;
+                restart(world, node, || image.restore(&machine.store)).await;
+            }
+            Self::DamagedFile => {
+                let damage = || {
+                    let files: Vec<_> =
+                        ["", "log", "payloads"].iter().flat_map(|dir| disk::files(&machine.store.join(dir))).collect();
+                    let file = &files[world.number(0..files.len() as u64) as usize];
+                    disk::flip(file, |used| world.number(0..used as u64) as usize);
+                };
+                restart(world, node, damage).await;
+            }
+            Self::ClockAhead | Self::ClockBehind => {
+                machine.clock_offset.store(if self == Self::ClockAhead { DAY } else { -DAY }, SeqCst);
+                if world.number(0..3) == 0 {
+                    restart(world, node, || ()).await;
+                }
+            }
+            Self::SlowDisk => *machine.sync_time.lock() = world.duration(120..2500),
+            Self::HungDisk => *machine.sync_time.lock() = LASTS + world.duration(0..12_000),
+            Self::Isolated => others.iter().for_each(|other| world.cut(node, *other)),
+            Self::CannotBeCalled => world.cuts.lock().extend(others.iter().map(|other| (*other, node))),
+            Self::CannotCall => world.cuts.lock().extend(others.iter().map(|other| (node, *other))),
+            Self::OneLinkCut => {
+                let other = others[world.number(0..others.len() as u64) as usize];
+                let links = [(node, other), (other, node)];
+                world.cuts.lock().extend(&links[[0..1, 1..2, 0..2][world.number(0..3) as usize].clone()]);
+            }
+            _ => unreachable!(),
+        }
+        lasts.await;
+    }
+
+    async fn inject_several(self, world: &Arc<World>, [a, b, c]: [NodeId; 3]) {
+        let store = |node: NodeId| &world.machines[&node].store;
+        match self {
+            Self::ForgottenEntry | Self::MajorityForgets => {
+                world.cut(a, c);
+                let image = Image::take(store(b));
+                world.broker(a).unwrap().store(workload::retained()).await.unwrap();
+                world.cut(a, b);
+                world.kill(b).await;
+                if self == Self::MajorityForgets {
+                    image.restore(store(b))
+                } else {
+                    disk::damage_last_frame(store(b))
+                }
+                world.start(b);
+                sleep(world.duration(2500..5000)).await;
+            }
+            Self::PowerCutEverywhere => {
+                join_all([a, b, c].map(|node| world.kill(node))).await;
+                for node in [a, b, c] {
+                    disk::tear_tail(store(node));
+                    world.start(node);
+                    sleep(world.duration(0..2000)).await;
+                }
+            }
+            Self::SlowVoter => {
+                *world.machines[&b].sync_time.lock() = Duration::from_secs(1);
+                world.kill(a).await;
+                let survivor = world.broker(c).unwrap();
+                while survivor.store(workload::retained()).await.is_none() {}
+            }
+            Self::DamagedSnapshot => {
+                world.kill(c).await;
+                let leader = world.broker(a).unwrap();
+                leader.store(workload::retained()).await.unwrap();
+                let payload = || leader.log.payload(leader.log.state().retained_at("state")?.delivery.payload);
+                until(|| payload().is_some_and(|payload| payload.cached().is_none())).await;
+                sleep(Duration::from_millis(300)).await;
+                while payload().unwrap().read().is_ok() {
+                    let files = disk::files(&store(a).join("payloads"));
+                    files.iter().for_each(|file| disk::flip(file, |used| world.number(0..used as u64) as usize));
+                }
+                world.start(c);
+            }
+            Self::RollingUpgrade => {
+                for node in world.roles() {
+                    let version = world.broker(node).unwrap().log.cluster_version().unwrap();
+                    assert!(version.current == 1 && version.waiting_for.contains(&node), "{version:?}");
+                    stop(world, node).await;
+                    world.machines[&node].version_max.store(LATEST_VERSION, SeqCst);
+                    world.start(node);
+                    world.all_ready().await;
+                    sleep(world.duration(0..1000)).await;
+                }
+            }
+            _ => unreachable!(),
+        }
+    }
+}
+
+async fn stop(world: &World, node: NodeId) {
+    world.broker(node).unwrap().log.hand_over().await;
+    world.kill(node).await;
+}
+
+/// Kills a node, changes its files, and starts it again soon.
+async fn restart(world: &Arc<World>, node: NodeId, meanwhile: impl FnOnce()) {
+    world.kill(node).await;
+    meanwhile();
+    sleep(world.duration(0..1500)).await;
+    world.start(node);
+}

@@ -1,0 +1,126 @@
+//! The real group and its storage code under simulated time, links and disks. A seed decides everything.
+//!
+//! `cargo xtask simulate` runs this. `SIM_SEED` is the first seed and `SIM_SEEDS` their number.
+#![allow(clippy::unwrap_used, reason = "test support code")]
+
+mod broker;
+mod checker;
+#[path = "../support/directory.rs"]
+mod directory;
+mod disk;
+mod faults;
+mod network;
+mod run;
+mod workload;
+mod world;
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use ciqadamq_session_log::simulation::Safeguard;
+
+use crate::checker::Violation;
+use crate::faults::Fault;
+use crate::run::{Outcome, Plan};
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().expect("a number"))
+}
+
+/// The outcomes of one fault under several seeds.
+fn outcomes(fault: Fault, seeds: u64, change: impl Fn(&mut Plan)) -> impl Iterator<Item = Outcome> {
+    (0..seeds).map(move |seed| {
+        let mut plan = Plan { fault, nodes: 3, ..Plan::new(seed) };
+        change(&mut plan);
+        plan.run()
+    })
+}
+
+#[test]
+fn faulty_nodes_do_no_harm() {
+    let first = setting("SIM_SEED");
+    let count = setting("SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 400 });
+    let next = AtomicU64::new(first.unwrap_or(0));
+    let end = first.unwrap_or(0) + count;
+    let work = || {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, SeqCst)).take_while(|seed| *seed < end);
+        let failures = seeds.filter_map(|seed| {
+            let plan = Plan::new(seed);
+            let violations = plan.run().violations;
+            let first = violations.first()?;
+            Some(format!(
+                "SIM_SEED={seed}: {:?} on {} nodes: {first:?}, of {}",
+                plan.fault,
+                plan.nodes,
+                violations.len()
+            ))
+        });
+        failures.inspect(|failure| eprintln!("{failure}")).collect::<Vec<_>>()
+    };
+    let failures: Vec<String> = std::thread::scope(|scope| {
+        let workers: Vec<_> =
+            (0..std::thread::available_parallelism().unwrap().get()).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    });
+    assert!(failures.is_empty(), "{} of {count} seeds failed; the first is {}", failures.len(), failures[0]);
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in 0..Fault::ALL.len() as u64 {
+        assert_eq!(Plan::new(seed).run().trace, Plan::new(seed).run().trace, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_leak_is_found_without_its_fixes_and_identities_alone_prevent_it() {
+    for checks_identities in [false, true] {
+        let mut outcomes = outcomes(Fault::ForgottenEntry, 20, |plan| {
+            plan.off = vec![Safeguard::WithheldVote, Safeguard::ConflictCheck, Safeguard::Digests];
+            plan.checks_identities = checks_identities;
+        });
+        let leaks =
+            |outcome: &Outcome| outcome.violations.iter().any(|violation| matches!(violation, Violation::Leak { .. }));
+        if checks_identities {
+            let outcomes: Vec<_> = outcomes.collect();
+            assert!(!outcomes.iter().any(leaks));
+            assert!(outcomes.iter().any(|outcome| outcome.mismatches > 0));
+        } else {
+            assert!(outcomes.any(|outcome| leaks(&outcome)));
+        }
+    }
+}
+
+#[test]
+fn digests_and_conflicts_each_reveal_a_divergence() {
+    for off in [Safeguard::ConflictCheck, Safeguard::Digests] {
+        let outcomes: Vec<_> = outcomes(Fault::MajorityForgets, 10, |plan| plan.off = vec![off]).collect();
+        assert_eq!(outcomes.iter().flat_map(|outcome| &outcome.violations).next(), None, "{off:?}");
+        assert!(outcomes.iter().any(|outcome| outcome.divergences > 0), "{off:?}");
+    }
+}
+
+#[test]
+fn a_forgotten_entry_is_lost_if_the_vote_is_not_withheld() {
+    let mut outcomes = outcomes(Fault::ForgottenEntry, 20, |plan| plan.off = vec![Safeguard::WithheldVote]);
+    assert!(outcomes.any(|outcome| outcome.divergences > 0));
+}
+
+#[test]
+fn the_clock_losses_are_found_without_log_time() {
+    for hits_leader in [true, false] {
+        let mut outcomes = outcomes(Fault::ClockAhead, 20, |plan| {
+            plan.off = vec![Safeguard::LogTime];
+            plan.hits_leader = hits_leader;
+        });
+        let is_loss = |violation: &Violation| matches!(violation, Violation::Loss { .. });
+        assert!(outcomes.any(|outcome| outcome.violations.iter().any(is_loss)), "on the leader: {hits_leader}");
+    }
+}
+
+#[test]
+fn a_planned_stop_stalls_the_others_for_less_than_a_quarter_of_a_crash() {
+    let stalls = |fault| outcomes(fault, 10, |plan| plan.hits_leader = true).map(|outcome| outcome.longest_wait);
+    let stop = stalls(Fault::PlannedStop).max().unwrap();
+    let crash = stalls(Fault::Crash).min().unwrap();
+    assert!(4 * stop < crash, "{stop:?} against {crash:?}");
+}

@@ -1,0 +1,74 @@
+//! Calls between nodes, with delays and cut links.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ciqadamq_core::*;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::world::World;
+
+/// One node's way to the others.
+pub struct Network(pub NodeId, pub Arc<World>);
+
+impl Network {
+    /// A packet on a cut link is lost without a trace, in both directions of its call.
+    async fn travel(&self, to: NodeId) {
+        sleep(self.1.duration(1..3)).await;
+        if self.1.cuts.lock().contains(&(self.0, to)) {
+            std::future::pending().await
+        }
+    }
+
+    async fn exchange(&self, to: NodeId, name: &str, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
+        self.travel(to).await;
+        let broker = self.1.broker(to).ok_or(PeerError::Unreachable("connection refused".into()))?;
+        let service = broker.services.get(name).ok_or(PeerError::Refused("this node has no such service".into()))?;
+        // As with HTTP, a caller that gives up cancels the handler.
+        let mut handler = JoinSet::new();
+        handler.spawn(async move { service.call(body).await });
+        let result = handler.join_next().await.unwrap().ok().filter(|_| broker.is_running());
+        self.travel(to).await;
+        result.ok_or(PeerError::NoAnswer("connection reset".into()))?.map_err(|error| match error {
+            ServiceError::BadRequest(text) => PeerError::Refused(text),
+            ServiceError::Unavailable(text) => PeerError::Unavailable(text),
+        })
+    }
+}
+
+#[async_trait]
+impl Peers for Network {
+    fn others(&self) -> Vec<NodeId> {
+        self.1.ids().filter(|id| *id != self.0).collect()
+    }
+
+    fn url(&self, node: NodeId) -> Option<String> {
+        Some(format!("node-{node}"))
+    }
+
+    fn learn(&self, _: NodeId, _: &str) {}
+
+    fn reachability(&self, _: NodeId) -> Reachability {
+        Reachability::Unknown
+    }
+
+    async fn call(
+        &self,
+        to: NodeId,
+        name: &str,
+        _: Lane,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<Vec<u8>, PeerError> {
+        if self.1.broker(self.0).is_none() {
+            return Err(PeerError::Unreachable("the caller is dead".into()));
+        }
+        timeout(limit, self.exchange(to, name, body)).await.unwrap_or(Err(PeerError::NoAnswer("timeout".into())))
+    }
+
+    async fn call_at(&self, _: &str, _: &str, _: Vec<u8>, _: Duration) -> Result<Vec<u8>, PeerError> {
+        unreachable!()
+    }
+}

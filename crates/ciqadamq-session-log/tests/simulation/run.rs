@@ -1,0 +1,130 @@
+//! One run: a cluster under traffic, a fault, its repair, and the checks.
+
+use std::cell::Cell;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use ciqadamq_session_log::simulation::{self, Safeguard};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::checker::Violation;
+use crate::faults::Fault;
+use crate::workload::Workload;
+use crate::world::World;
+
+/// The rate of this period is the one to return to.
+const BEFORE_FAULT: Duration = Duration::from_secs(2);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+thread_local!(static HAS_PANICKED: Cell<bool> = const { Cell::new(false) });
+
+pub struct Plan {
+    pub seed: u64,
+    pub nodes: u64,
+    pub fault: Fault,
+    pub hits_leader: bool,
+    pub checks_identities: bool,
+    pub off: Vec<Safeguard>,
+}
+
+#[derive(Default)]
+pub struct Outcome {
+    pub violations: Vec<Violation>,
+    pub divergences: u64,
+    pub mismatches: u64,
+    /// The longest time that a healthy node took for an acknowledgement.
+    pub longest_wait: Duration,
+    /// A hash of all acknowledgements and their times.
+    pub trace: u64,
+}
+
+impl Plan {
+    pub fn new(seed: u64) -> Self {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let fault = Fault::ALL[seed as usize % Fault::ALL.len()];
+        let nodes = if fault.is_single() && random.random_ratio(1, 6) { 5 } else { 3 };
+        Self { seed, nodes, fault, hits_leader: random.random_ratio(2, 3), checks_identities: true, off: Vec::new() }
+    }
+
+    pub fn run(&self) -> Outcome {
+        notice_panics();
+        simulation::start(self.seed, &self.off);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let mut outcome = runtime.block_on(async {
+            let world = World::new(self);
+            let mut outcome = Outcome::default();
+            if timeout(3 * RECOVERY_TIMEOUT, self.exercise(&world, &mut outcome)).await.is_err() {
+                outcome.violations.push(Violation::NoRecovery(world.describe()));
+            }
+            outcome.violations.append(&mut world.ledger.lock().leaks);
+            outcome.divergences = world.count("ciqadamq_sessions_divergences_total");
+            outcome.mismatches = world.count("ciqadamq_sessions_identity_mismatches_total");
+            world.shut_down().await;
+            outcome
+        });
+        if !self.fault.loses_entries() && outcome.divergences + outcome.mismatches > 0 {
+            outcome.violations.push(Violation::Divergence);
+        }
+        if HAS_PANICKED.take() {
+            outcome.violations.push(Violation::Panic);
+        }
+        outcome
+    }
+
+    async fn exercise(&self, world: &Arc<World>, outcome: &mut Outcome) {
+        world.ids().for_each(|id| world.start(id));
+        world.all_ready().await;
+        let mut workload = Workload::start(world);
+        sleep(Duration::from_millis(500) + world.duration(0..500)).await;
+        let before = Instant::now();
+        sleep(BEFORE_FAULT).await;
+
+        let began = Instant::now();
+        let faulty = self.fault.inject(world, self.hits_leader).await;
+        let ended = Instant::now();
+        if self.fault.is_single() {
+            let healthy = world.ids().filter(|id| !faulty.contains(id));
+            world.ledger.lock().check_progress(healthy, before..began, began..ended, outcome);
+        }
+
+        world.repair();
+        workload.log_in_together();
+        if timeout(RECOVERY_TIMEOUT, world.all_ready()).await.is_err() {
+            return outcome.violations.push(Violation::NoRecovery(world.describe()));
+        }
+        sleep(Duration::from_secs(2)).await;
+        if timeout(RECOVERY_TIMEOUT, async {
+            workload.finish().await;
+            world.all_equal().await
+        })
+        .await
+        .is_err()
+        {
+            outcome.violations.push(Violation::NoRecovery(world.describe()));
+        }
+
+        let is_loss_reported = self.fault.loses_entries() && world.count("ciqadamq_sessions_divergences_total") > 0;
+        let ledger = world.ledger.lock();
+        if !is_loss_reported {
+            outcome.violations.extend(ledger.losses());
+        }
+        let mut hasher = DefaultHasher::new();
+        ledger.acknowledged.iter().for_each(|ack| (ack.number, ack.at - before.min(ack.at)).hash(&mut hasher));
+        outcome.trace = hasher.finish();
+    }
+}
+
+/// tokio would hide the panic of a task.
+fn notice_panics() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            HAS_PANICKED.set(true);
+            report(info);
+        }));
+    });
+}
