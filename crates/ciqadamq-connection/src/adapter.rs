@@ -204,7 +204,8 @@ async fn forward(
     let publishing = async move {
         // Plugins start before the sessions are there.
         let broker = restored.wait().await?;
-        broker.dispatcher().publish(copy, msg_id).await
+        let publish = broker.replica().in_log_time(copy.publish.clone());
+        broker.dispatcher().publish(Arc::new(Message::new(copy.from.clone(), publish)), msg_id).await
     };
     let reason = match tokio::spawn(publishing).await {
         Ok(Ok(count)) => return Ok(count),

@@ -46,6 +46,7 @@ pub(crate) struct Login {
 struct Holder {
     view: View,
     epoch: Epoch,
+    identity: state::SessionIdentity,
     has_expired: bool,
     has_will: bool,
     /// It is persistent, and has subscriptions or messages.
@@ -148,7 +149,8 @@ impl Attempt<'_> {
             let flush = Flush::now_if(
                 command.expiry_secs > 0 || holder.as_ref().is_some_and(|holder| holder.view.expiry_secs > 0),
             );
-            match replica.attach(Attach { claim, ..command.clone() }, self.mailbox.clone(), flush).await {
+            let identity = holder.as_ref().map(|holder| holder.identity);
+            match replica.attach(Attach { claim, ..command.clone() }, identity, self.mailbox.clone(), flush).await {
                 Err(Failure::Refused(Refusal::Conflict)) if is_in_time => {}
                 Err(Failure::Refused(Refusal::TooManySessions)) if !has_waited_for_room => {
                     has_waited_for_room = true;
@@ -184,10 +186,11 @@ impl Attempt<'_> {
     fn holder(&self) -> Option<Holder> {
         self.sessions.replica().read(|state| {
             let session = state.session(&self.who.client_id)?;
-            let has_expired = session.expires_at() <= timestamp_millis();
+            let has_expired = session.expires_at() <= self.sessions.replica().log.now();
             Some(Holder {
                 view: View::brief(session),
                 epoch: session.attach_epoch,
+                identity: session.identity(),
                 has_expired,
                 has_will: session.has_will(),
                 has_queue: session.is_persistent
@@ -267,9 +270,9 @@ impl Attempt<'_> {
         let current = replica.read(|state| {
             let session = state.session(&self.who.client_id)?;
             let is_ours = session.connection() == Some((replica.log.process(), attached.connection));
-            is_ours.then(|| (View::of(session), session.handle(), session.is_persistent))
+            is_ours.then(|| (View::of(session), session.handle(), session.identity(), session.is_persistent))
         });
-        let (view, handle, is_persistent) = current.ok_or(Refusal::Stale)?;
+        let (view, handle, identity, is_persistent) = current.ok_or(Refusal::Stale)?;
         let engine = EngineSession::new(
             login.info.id().clone(),
             self.env.scx().clone(),
@@ -300,6 +303,7 @@ impl Attempt<'_> {
             principal: login.principal.clone(),
             connection: attached.connection,
             handle,
+            identity,
             is_persistent,
             expiry_secs: view.expiry_secs,
             serial,

@@ -79,6 +79,13 @@ struct Setup {
 struct Frames(Restored);
 
 impl Connections {
+    /// Lets a node without a lease acknowledge the QoS 1 and 2 messages that need no log entry. Off by default.
+    ///
+    /// Such a message misses the subscribers that the node has not heard of.
+    pub fn set_ack_without_quorum(&self, is_allowed: bool) {
+        self.sessions.replica().set_ack_without_quorum(is_allowed);
+    }
+
     /// Takes the session table back from rmqtt-cluster-raft, which has just started, and begins to use the other nodes.
     ///
     /// A node of a cluster calls this once, before [`Self::restore`].

@@ -20,15 +20,20 @@ const CACHE_SLOTS: usize = 4096;
 pub(crate) struct Stored {
     pub(crate) delivery: state::Delivery,
     payload: Option<Payload>,
+    /// See [`SessionLog::generation`].
+    generation: u64,
 }
 
 /// Lets the recipients of a message share one decoded copy. It keeps no message alive.
-pub(crate) struct Contents(Vec<Mutex<(PayloadId, Weak<Message>)>>);
+pub(crate) struct Contents(Vec<Mutex<(Key, Weak<Message>)>>);
+
+/// A generation of the replica, and a payload in it.
+type Key = (u64, PayloadId);
 
 impl Stored {
     /// The caller holds the state's lock.
     pub(crate) fn new(log: &SessionLog, delivery: state::Delivery) -> Self {
-        Self { payload: log.payload(delivery.payload), delivery }
+        Self { payload: log.payload(delivery.payload), generation: log.generation(), delivery }
     }
 
     fn with(&self, message: Arc<Message>) -> Delivery {
@@ -78,8 +83,8 @@ impl Contents {
     }
 
     fn decode(&self, stored: &Stored, content: impl FnOnce() -> Option<Blob>) -> Option<Delivery> {
-        let id = stored.delivery.payload;
-        let mut slot = self.0[id.0 as usize % CACHE_SLOTS].lock();
+        let id = (stored.generation, stored.delivery.payload);
+        let mut slot = self.0[stored.delivery.payload.0 as usize % CACHE_SLOTS].lock();
         if slot.0 == id
             && let Some(message) = slot.1.upgrade()
         {

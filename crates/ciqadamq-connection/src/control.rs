@@ -8,7 +8,6 @@ use ciqadamq_core::{
 };
 use ciqadamq_session_state::Session;
 use futures::future::join_all;
-use rmqtt::utils::timestamp_millis;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -68,8 +67,9 @@ impl SessionControl for Connections {
 #[async_trait]
 impl SessionOwners for Connections {
     fn owner(&self, client_id: &str) -> Option<Identity> {
+        let now = self.sessions().replica().log.now();
         let owner = self.sessions().replica().read(|state| {
-            let session = state.session(client_id).filter(|session| session.expires_at() > timestamp_millis())?;
+            let session = state.session(client_id).filter(|session| session.expires_at() > now)?;
             (session.connection().is_some() || !self.env().config().reuse_offline_client_ids)
                 .then(|| session.owner.clone())
         })?;

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ciqadamq_codec::{encode_message, from_qos, to_qos};
-use ciqadamq_session_state::{self as state, Audience, Command, Retain, SessionId};
+use ciqadamq_session_state::{self as state, Audience, Command, Retain, SessionId, SessionIdentity};
 use rmqtt::types::{self as engine, MsgID, QoS, Reason};
 use tokio::task::yield_now;
 use tracing::warn;
@@ -47,6 +47,11 @@ impl Dispatcher {
         Self { env, replica, routing, retention, cluster, remote, backlog }
     }
 
+    /// The log time.
+    pub(crate) fn now(&self) -> state::Millis {
+        self.replica.log.now()
+    }
+
     pub(crate) fn remote(&self) -> &Remote {
         &self.remote
     }
@@ -54,7 +59,7 @@ impl Dispatcher {
     /// Proposes a message that changes no Retained Message and no publisher's session. `None` if nobody waits for it.
     pub(crate) async fn propose(&self, message: &Message, plan: Plan) -> Result<Option<Commit>, Failure> {
         self.replica.check_disk()?;
-        let (flush, unawaited) = (plan.flush, plan.unawaited);
+        let (flush, unawaited, identities) = (plan.flush, plan.unawaited, plan.identities());
         let encoded = encode(
             self.env.config(),
             message,
@@ -62,16 +67,20 @@ impl Dispatcher {
             plan,
         )?;
         match unawaited {
-            Some(last_id) => self.replica.propose_unawaited(encoded, last_id).await.map(|()| None),
-            None => self.replica.propose(Command::Publish(encoded), flush).await.map(Some),
+            Some(last_id) => self.replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None),
+            None => self.replica.propose_checked(Command::Publish(encoded), identities, flush).await.map(Some),
         }
     }
 
     /// Publishes a plugin's message, and returns the number of recipients. If the log fails, the direct ones still get it.
     pub(crate) async fn publish(&self, message: Arc<Message>, msg_id: Option<MsgID>) -> Result<usize, Failure> {
-        self.replica.hold().await;
+        let availability = self.replica.hold().await;
+        let is_acknowledged = message.publish.qos != QoS::AtMostOnce;
         let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::IfNeeded).await;
         let logged = async {
+            if is_acknowledged && !self.replica.may_acknowledge(availability) {
+                return Err(Failure::NoQuorum);
+            }
             let commit = if let Some(plan) = plan { self.propose(&message, plan).await? } else { None };
             match commit {
                 Some(commit) => Ok(commit.done().await?.durable()?.index),
@@ -123,7 +132,7 @@ impl Dispatcher {
                     self.env.report_unstored(&message, &Failure::other(error));
                 }
             }
-            None => {
+            Some((Header::Identities(_), _)) | None => {
                 if let Some(suppressed) = self.env.log_budget().spend() {
                     warn!(suppressed, "malformed message from another node; run one version on all nodes");
                 }
@@ -134,7 +143,7 @@ impl Dispatcher {
     /// Hands a message to connections of this node. It follows a session whose connection has ended through the log.
     async fn deliver_to(&self, message: &Arc<Message>, targets: Vec<Target>) {
         let (template, mut all) = (message.delivery(self.env.config().listener.message_expiry_interval), Vec::new());
-        for Target { session, connection: (process, id), qos, retain, subscription_ids: ids } in targets {
+        for Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity } in targets {
             let delivery = Delivery {
                 qos: from_qos(qos),
                 retain,
@@ -142,8 +151,11 @@ impl Dispatcher {
                 ..template.clone()
             };
             match self.replica.mailbox(id).filter(|_| process == self.replica.log.process()) {
-                Some(mailbox) => all.push((mailbox, delivery)),
-                None if delivery.qos == QoS::AtMostOnce => drop(self.queue_in_log(session, &delivery).await),
+                Some((_, found)) if identity.is_some_and(|meant| meant != found) => {
+                    self.replica.log.report_mismatch(message.from.node_id);
+                }
+                Some((mailbox, _)) => all.push((mailbox, delivery)),
+                None if delivery.qos == QoS::AtMostOnce => drop(self.queue_in_log(session, identity, &delivery).await),
                 // Only a clean session gets a higher QoS directly, and it has ended.
                 None => {}
             }
@@ -152,10 +164,15 @@ impl Dispatcher {
     }
 
     /// Proposes a delivery for one session, regardless of its subscriptions. A failure is logged.
-    pub(crate) async fn queue_in_log(&self, session: SessionId, delivery: &Delivery) -> Option<Commit> {
+    pub(crate) async fn queue_in_log(
+        &self,
+        session: SessionId,
+        addressee: Option<SessionIdentity>,
+        delivery: &Delivery,
+    ) -> Option<Commit> {
         let (from, publish) = delivery.to_publish(None);
         let audience = Audience::Direct(session, delivery.subscription_ids.as_deref().unwrap_or_default().into());
-        let plan = Plan { flush: Flush::now_if(delivery.qos != QoS::AtMostOnce), ..Plan::to(audience) };
+        let plan = Plan { addressee, flush: Flush::now_if(delivery.qos != QoS::AtMostOnce), ..Plan::to(audience) };
         let proposed = self.propose(&Message::new(from, publish), plan).await;
         proposed.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()?
     }

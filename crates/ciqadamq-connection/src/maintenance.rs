@@ -8,7 +8,6 @@ use ciqadamq_core::{Condition, Health};
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{BEAT_SECS, CloseReason, Command, Session};
 use rmqtt::types::Reason;
-use rmqtt::utils::timestamp_millis;
 use tokio::time::{Instant, sleep};
 
 use crate::close::Close;
@@ -113,7 +112,7 @@ impl Maintenance {
             (self.env.config().listener.message_expiry_interval / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
         loop {
             sleep(interval).await;
-            let now = timestamp_millis();
+            let now = self.sessions.replica().log.now();
             for session in self.sessions.table().all() {
                 mirror::resize(&session.engine, (0, 0));
                 let (expired, is_blocked) = session.mailbox.with(|state| (state.queue.expire(now), state.is_blocked));

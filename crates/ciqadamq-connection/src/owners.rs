@@ -192,12 +192,9 @@ impl Owners {
         for subscription in subscriptions {
             if !self.may_keep(&who, &subscription) {
                 // The client's next CONNECT checks again.
-                drop(
-                    self.sessions
-                        .replica()
-                        .propose(Command::Session(handle, Request::Unsubscribe(subscription.key)), Flush::Later)
-                        .await,
-                );
+                let session = (handle, state::SessionIdentity::new(&client_id, &owner));
+                let request = Request::Unsubscribe(subscription.key);
+                drop(self.sessions.replica().change_session(session, request, Flush::Later).await);
             }
         }
     }

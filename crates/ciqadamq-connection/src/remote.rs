@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::encode_message;
-use ciqadamq_session_state::NodeId;
+use ciqadamq_session_state::{NodeId, SessionIdentity};
 use rmqtt::retain::RetainSyncMode;
 use rmqtt::types::{MsgID, Reason, Retain};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,35 @@ pub(crate) enum Header {
     },
     /// For a plugin that keeps Retained Messages on each node.
     Retain { msg_id: Option<MsgID>, expiry: Option<Duration> },
+    /// From cluster version 2 on: the identities of the targets in the `Deliver` header that follows.
+    Identities(Vec<SessionIdentity>),
+}
+
+impl Header {
+    /// Appends the header to a frame.
+    fn encode(&self, mut frame: Vec<u8>) -> Option<Vec<u8>> {
+        if let Self::Deliver { targets, .. } = self
+            && let Some(identities) = targets.iter().map(|target| target.identity).collect::<Option<Vec<_>>>()
+            && !identities.is_empty()
+        {
+            frame = postcard::to_extend(&Self::Identities(identities), frame).ok()?;
+        }
+        postcard::to_extend(self, frame).ok()
+    }
+
+    /// Also returns the rest of the frame.
+    fn decode(frame: &[u8]) -> Option<(Self, &[u8])> {
+        let (first, rest) = postcard::take_from_bytes(frame).ok()?;
+        let Self::Identities(identities) = first else { return Some((first, rest)) };
+        let (mut header, rest) = postcard::take_from_bytes(rest).ok()?;
+        match &mut header {
+            Self::Deliver { targets, .. } if targets.len() == identities.len() => {
+                targets.iter_mut().zip(identities).for_each(|(target, identity)| target.identity = Some(identity));
+            }
+            _ => return None,
+        }
+        Some((header, rest))
+    }
 }
 
 /// Sends frames to the other nodes.
@@ -80,7 +109,7 @@ impl Remote {
         let content = encode_message(from, publish);
         for (node, header) in headers {
             let frame = content.as_ref().ok().and_then(|content| {
-                let mut frame = postcard::to_extend(&header, Vec::with_capacity(content.len() + 16)).ok()?;
+                let mut frame = header.encode(Vec::with_capacity(content.len() + 16))?;
                 frame.extend_from_slice(content);
                 Some(frame)
             });
@@ -97,6 +126,6 @@ impl Remote {
 
 /// `None` if the frame is malformed.
 pub(crate) fn decode_frame(frame: &[u8]) -> Option<(Header, Arc<Message>)> {
-    let (header, rest) = postcard::take_from_bytes(frame).ok()?;
+    let (header, rest) = Header::decode(frame)?;
     Some((header, Arc::new(content::decode(rest)?)))
 }

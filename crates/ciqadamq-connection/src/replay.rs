@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use rmqtt::types::{ClientId, MsgID, QoS, Subscribe};
-use rmqtt::utils::timestamp_millis;
 use tokio::task::yield_now;
 use tracing::warn;
 
@@ -51,7 +50,9 @@ impl Replay {
                     ..Arc::new(message).delivery(self.env.config().listener.message_expiry_interval)
                 };
                 if session.is_persistent && delivery.qos != QoS::AtMostOnce {
-                    last_commit = self.dispatcher.queue_in_log(session.handle.session, &delivery).await.or(last_commit);
+                    let queued =
+                        self.dispatcher.queue_in_log(session.handle.session, Some(session.identity), &delivery);
+                    last_commit = queued.await.or(last_commit);
                 } else {
                     direct.push(delivery);
                 }
@@ -77,7 +78,7 @@ impl Replay {
         let (mut messages, mut retained_ids) = (Vec::new(), Vec::<MsgID>::new());
         if with_retained && extends.retain().await.enable() {
             for (topic, retained) in extends.retain().await.get(filter).await? {
-                let mut publish = retained.publish.create_time(timestamp_millis());
+                let mut publish = retained.publish.create_time(self.dispatcher.now());
                 (publish.topic, publish.retain) = (topic, true);
                 retained_ids.extend(retained.msg_id);
                 messages.push(Message::new(retained.from, publish));

@@ -7,15 +7,16 @@ mod driver;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Attach, Command, ConnectionId, Detach, Node, NodeConfig, ProposeError, Request, State,
+    self as state, Attach, Command, ConnectionId, Detach, Identities, Node, NodeConfig, ProposeError, Request,
+    SessionIdentity, State,
 };
 use parking_lot::Mutex;
-use rmqtt::types::HashMap;
+use rmqtt::types::{HashMap, Publish};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,6 +29,9 @@ use crate::notices::{Inbox, Report};
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// The longest wait for this replica, or the others, to apply a committed entry.
 const APPLY_WAIT: Duration = Duration::from_secs(10);
+
+/// A wall clock that is this close to the log time, in milliseconds, counts as right.
+pub(crate) const SKEW_TOLERATED: state::Millis = 1000;
 
 /// How long a change that nobody waits for may wait to share a commit with others.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -42,6 +46,7 @@ pub(crate) struct Replica {
     inner: Mutex<Inner>,
     metrics: Arc<Metrics>,
     fires_offline_message: bool,
+    acks_without_quorum: AtomicBool,
     progress: Notify,
     deferred: Notify,
     /// [`State::applied`] and [`State::last_id`], readable without the lock.
@@ -116,6 +121,7 @@ impl Replica {
             inner,
             metrics,
             fires_offline_message,
+            acks_without_quorum: AtomicBool::new(false),
             progress,
             deferred,
             applied,
@@ -186,12 +192,19 @@ impl Replica {
         }
     }
 
+    /// Dates a message that a plugin has dated by the wall clock, if that is wrong, or not at all.
+    pub(crate) fn in_log_time(&self, publish: Publish) -> Publish {
+        let is_right = publish.create_time.is_some() && self.log.clock_skew().abs() < SKEW_TOLERATED;
+        if is_right { publish } else { publish.create_time(self.log.now()) }
+    }
+
     pub(crate) fn last_id(&self) -> u64 {
         self.last_id.load(Ordering::Acquire)
     }
 
-    pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<Arc<Mailbox>> {
-        self.inner.lock().mailboxes.get(&connection).cloned()
+    pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<(Arc<Mailbox>, SessionIdentity)> {
+        let inner = self.inner.lock();
+        inner.mailboxes.get(&connection).cloned().zip(inner.node.identity(connection))
     }
 
     /// Waits out an election. Afterwards the replica has every acknowledged subscription, or there is no quorum.
@@ -202,6 +215,15 @@ impl Replica {
         }
     }
 
+    /// Whether a message may be acknowledged after [`Self::hold`]. Without a lease the replica may lack its subscribers.
+    pub(crate) fn may_acknowledge(&self, availability: Availability) -> bool {
+        availability == Availability::Leased || self.acks_without_quorum.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_ack_without_quorum(&self, is_allowed: bool) {
+        self.acks_without_quorum.store(is_allowed, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_cut_off(&self) -> bool {
         matches!(self.log.availability(), Availability::NoQuorum | Availability::Excluded)
     }
@@ -210,12 +232,13 @@ impl Replica {
     pub(crate) async fn attach(
         &self,
         attach: Attach,
+        holder: Option<SessionIdentity>,
         mailbox: Arc<Mailbox>,
         flush: Flush,
     ) -> Result<Attached, Failure> {
         let (sender, outcome) = oneshot::channel();
         let proposed = self.when_there_is_room(flush, |inner| {
-            let id = inner.node.attach(attach)?;
+            let id = inner.node.attach_checked(attach, holder)?;
             inner.mailboxes.insert(id, mailbox);
             inner.logins.insert(id, sender);
             Ok(id.0)
@@ -242,17 +265,54 @@ impl Replica {
 
     /// Proposes a change to a connection's session.
     pub(crate) async fn request(&self, id: ConnectionId, request: Request, flush: Flush) -> Result<Commit, Failure> {
-        self.submit(flush, |node| node.request(id, request)).await
+        self.request_checked(id, request, None, flush).await
     }
 
+    /// The same for a message that may have an addressee.
+    pub(crate) async fn request_checked(
+        &self,
+        id: ConnectionId,
+        request: Request,
+        addressee: Option<SessionIdentity>,
+        flush: Flush,
+    ) -> Result<Commit, Failure> {
+        self.submit(flush, |node| node.request_checked(id, request, addressee)).await
+    }
+
+    /// Proposes a change to a session that may be connected elsewhere, or not at all.
+    pub(crate) async fn change_session(
+        &self,
+        (handle, identity): (state::Handle, SessionIdentity),
+        request: Request,
+        flush: Flush,
+    ) -> Result<Commit, Failure> {
+        let identities = Identities { session: Some(identity), addressee: None };
+        self.propose_checked(Command::Session(handle, request), identities, flush).await
+    }
+
+    /// Proposes a command that names no session by number.
     pub(crate) async fn propose(&self, command: Command, flush: Flush) -> Result<Commit, Failure> {
-        self.submit(flush, |node| node.propose(command)).await
+        self.propose_checked(command, Identities::default(), flush).await
+    }
+
+    pub(crate) async fn propose_checked(
+        &self,
+        command: Command,
+        identities: Identities,
+        flush: Flush,
+    ) -> Result<Commit, Failure> {
+        self.submit(flush, |node| node.propose_checked(command, identities)).await
     }
 
     /// Proposes a QoS 0 message that was routed at `last_id`. Nobody waits for its result.
-    pub(crate) async fn propose_unawaited(&self, message: Box<state::Message>, last_id: u64) -> Result<(), Failure> {
+    pub(crate) async fn propose_unawaited(
+        &self,
+        message: Box<state::Message>,
+        identities: Identities,
+        last_id: u64,
+    ) -> Result<(), Failure> {
         let proposed = self.when_there_is_room(Flush::Later, |inner| {
-            let sequence = inner.node.propose(Command::Publish(message))?;
+            let sequence = inner.node.propose_checked(Command::Publish(message), identities)?;
             inner.unawaited.push_back((sequence, last_id));
             Ok(sequence)
         });

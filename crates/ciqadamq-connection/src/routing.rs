@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ciqadamq_codec::to_qos;
 use ciqadamq_core::excerpt;
 use ciqadamq_session_state::{
-    self as state, Audience, ConnectionId, NodeId, Process, Recipient, Route, SessionId, ShareId, State,
+    self as state, Audience, ConnectionId, Identities, NodeId, Process, Recipient, Route, SessionId, SessionIdentity,
+    ShareId, State,
 };
 use rmqtt::router::Router;
 use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
@@ -44,11 +45,16 @@ pub(crate) struct Target {
     pub(crate) qos: state::QoS,
     pub(crate) retain: bool,
     pub(crate) subscription_ids: Vec<u32>,
+    /// `None` under cluster version 1, whose frames have no room for it.
+    #[serde(skip)]
+    pub(crate) identity: Option<SessionIdentity>,
 }
 
 /// The part of a message's delivery that goes through the log.
 pub(crate) struct Plan {
     pub(crate) audience: Audience,
+    /// Goes with [`Audience::Direct`].
+    pub(crate) addressee: Option<SessionIdentity>,
     pub(crate) members: Vec<(ShareId, SessionId)>,
     pub(crate) flush: Flush,
     pub(crate) has_recipients: bool,
@@ -81,7 +87,8 @@ struct Found {
     count: usize,
     is_logged: bool,
     is_durable: bool,
-    addressee: Option<SessionId>,
+    addressee: Option<(SessionId, SessionIdentity)>,
+    names_targets: bool,
     online: Vec<Target>,
     offline: BTreeSet<SessionId>,
     groups: Vec<Group>,
@@ -92,8 +99,19 @@ struct Found {
 }
 
 impl Plan {
+    pub(crate) fn identities(&self) -> Identities {
+        Identities { session: None, addressee: self.addressee }
+    }
+
     pub(crate) fn to(audience: Audience) -> Self {
-        Self { audience, members: Vec::new(), flush: Flush::Now, has_recipients: true, unawaited: None }
+        Self {
+            audience,
+            addressee: None,
+            members: Vec::new(),
+            flush: Flush::Now,
+            has_recipients: true,
+            unawaited: None,
+        }
     }
 }
 
@@ -223,12 +241,13 @@ impl Routing {
         routed.targets = found.online;
         let audience = match found.addressee {
             _ if !found.is_logged && found.offline.is_empty() && idle_groups.is_empty() => return None,
-            Some(session) => Audience::Direct(session, Vec::new()),
+            Some((session, _)) => Audience::Direct(session, Vec::new()),
             None if found.is_logged && routed.message.publish.target_clientid.is_none() => Audience::All,
             None => Audience::Only(found.offline, idle_groups),
         };
         let (flush, unawaited) = (Flush::now_if(found.is_durable), (!found.is_logged).then_some(found.last_id));
-        Some(Plan { audience, members, flush, has_recipients: found.count > 0, unawaited })
+        let addressee = found.addressee.map(|(_, identity)| identity);
+        Some(Plan { audience, addressee, members, flush, has_recipients: found.count > 0, unawaited })
     }
 
     /// Asks rmqtt-shared-subscription for a member.
@@ -247,6 +266,7 @@ impl Routing {
 fn find(state: &State, Message { from, publish, .. }: &Message, logging: Logging, with_names: bool) -> Found {
     let is_forced = matches!(logging, Logging::Always | Logging::Will);
     let mut found = Found { last_id: state.last_id(), is_logged: is_forced, is_durable: is_forced, ..Found::default() };
+    found.names_targets = state.version() > 1;
     let route = match publish.target_clientid.as_ref().map(|client_id| state.session(client_id)) {
         None => state.route(&publish.topic, &from.client_id),
         Some(None) => return found,
@@ -262,7 +282,7 @@ fn find(state: &State, Message { from, publish, .. }: &Message, logging: Logging
                 let target = found.target(session, recipient, publish);
                 return Found { online: target.into_iter().collect(), ..found };
             }
-            found.addressee = Some(recipient.session);
+            found.addressee = Some((recipient.session, session.identity()));
             Route { recipients: vec![recipient], shares: Vec::new() }
         }
     };
@@ -321,6 +341,7 @@ impl Found {
             qos,
             retain,
             subscription_ids: recipient.subscription_ids,
+            identity: self.names_targets.then(|| session.identity()),
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{Identity, Principal};
-use ciqadamq_session_state::{ConnectionId, Handle, Owner};
+use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
 use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
@@ -21,6 +21,7 @@ pub(crate) struct Session {
     pub(crate) principal: Option<Arc<Principal>>,
     pub(crate) connection: ConnectionId,
     pub(crate) handle: Handle,
+    pub(crate) identity: SessionIdentity,
     /// The log serves its unshared subscriptions. It began before this connection, or may outlive it.
     pub(crate) is_persistent: bool,
     /// The Session Expiry Interval of the CONNECT.
@@ -38,6 +39,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Its counterpart in the replica. In a replica that has been replaced, its number may name another session.
+    pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
+        state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
+    }
+
     pub(crate) fn is_revoked(&self) -> bool {
         self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
     }

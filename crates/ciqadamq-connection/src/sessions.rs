@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ciqadamq_core::Principals;
-use ciqadamq_session_state::{self as state, Command, Owner, Refusal, Request, State};
+use ciqadamq_session_state::{self as state, Owner, Refusal, Request, State};
 use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
 use rmqtt::types::{ConnectInfo, DisconnectInfo};
@@ -82,12 +82,11 @@ impl Sessions {
     ) -> Result<bool, Failure> {
         let deadline = Instant::now() + LOCK_WAIT;
         while Instant::now() < deadline {
-            let found = self
-                .replica
-                .read(|state| state.session(client_id).map(|session| (session.handle(), session.owner.clone())));
-            let Some((handle, _)) = found.filter(|(_, owner)| condition(owner)) else { return Ok(false) };
+            let copy = |session: &state::Session| ((session.handle(), session.identity()), session.owner.clone());
+            let found = self.replica.read(|state| state.session(client_id).map(copy));
+            let Some((session, _)) = found.filter(|(_, owner)| condition(owner)) else { return Ok(false) };
             let request = Request::End { publish_will };
-            match self.replica.propose(Command::Session(handle, request), Flush::Now).await?.done().await {
+            match self.replica.change_session(session, request, Flush::Now).await?.done().await {
                 Err(Failure::Refused(Refusal::Stale | Refusal::Unknown)) => {}
                 outcome => return self.replica.reach_everywhere(outcome?.index).await.map(|()| true),
             }
@@ -97,9 +96,9 @@ impl Sessions {
 
     /// A connected session's waiting and unacknowledged messages.
     pub(crate) fn counts(&self, session: &Session) -> (usize, usize) {
-        let logged = self.replica.read(|state| {
-            state.session_by_id(session.handle.session).map(|session| (session.queued(), session.in_flight().len()))
-        });
+        let logged = self
+            .replica
+            .read(|state| session.logged(state).map(|session| (session.queued(), session.in_flight().len())));
         session.mailbox.counts(logged.unwrap_or_default())
     }
 

@@ -264,7 +264,7 @@ impl<'a> Changes<'a> {
         let has_place = |session: &state::Session| session.subscriptions.iter().any(|known| known.key == *key);
         self.session.is_persistent
             || key.share.is_some()
-            || self.parent.replica.read(|state| state.session_by_id(self.session.handle.session).is_some_and(has_place))
+            || self.parent.replica.read(|state| self.session.logged(state).is_some_and(has_place))
     }
 
     async fn request(&self, request: Request) -> Result<Commit, Failure> {

@@ -57,6 +57,7 @@ impl Wills {
         is_revoked: impl Fn() -> bool,
     ) -> Option<Box<state::Message>> {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
+        let will = will.create_time(self.dispatcher.now());
         let from = From::from_lastwill(engine.id.clone());
         let publish = self
             .env
@@ -157,6 +158,9 @@ impl Wills {
             None => None,
         };
         who.principal.inspect(|principal| self.sessions.principals().remove(&client_id, principal.tag));
-        drop(self.sessions.replica().propose(Command::PublishWill { client_id, epoch, message }, Flush::Now).await);
+        let replica = self.sessions.replica();
+        let identities =
+            message.as_ref().map(|will| replica.read(|state| state.identities_of(will))).unwrap_or_default();
+        drop(replica.propose_checked(Command::PublishWill { client_id, epoch, message }, identities, Flush::Now).await);
     }
 }

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::{AUDIT, User, UserDirectory, UserQuery};
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{Owner, PayloadId, Saved, State};
+use ciqadamq_session_state::{Millis, Owner, PayloadId, Saved, State};
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -30,7 +29,8 @@ impl Backup {
         // The users come second, so that they are at least as new as every login in the state.
         directory.up_to_date().await?;
         info!(target: AUDIT, event = "users_exported", by, peer, "a backup with password hashes and messages is being read");
-        spawn_blocking(move || Self::new(state, payloads, all_users(&*directory)?, logs_retained)).await?
+        let now = deps.log.now();
+        spawn_blocking(move || Self::new(state, payloads, all_users(&*directory)?, logs_retained, now)).await?
     }
 
     /// Blocks for the disk. Returns no bytes after the end.
@@ -52,8 +52,8 @@ impl Backup {
         mut payloads: BTreeMap<PayloadId, Payload>,
         users: Vec<Arc<User>>,
         logs_retained: bool,
+        created_at: Millis,
     ) -> anyhow::Result<Self> {
-        let created_at = UNIX_EPOCH.elapsed()?.as_millis() as i64;
         let mut summary = Summary { created_at, users: users.len(), ..Summary::default() };
         let (mut items, owners) = (state.into_saved(created_at), Owners::new(&users));
         items.retain_mut(|item| match item {

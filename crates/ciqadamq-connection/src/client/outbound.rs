@@ -5,9 +5,8 @@ use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_protocol::{Expiry, Outgoing};
-use ciqadamq_session_state::{self as state, PACKET_IDS, PayloadId};
-use rmqtt::types::{QoS, Reason};
-use rmqtt::utils::timestamp_millis;
+use ciqadamq_session_state::{self as state, Millis, PACKET_IDS, PayloadId};
+use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 use tracing::error;
 
 use super::{Client, Flow};
@@ -15,6 +14,7 @@ use crate::content::Stored;
 use crate::mailbox::State;
 use crate::message::DropCause;
 use crate::queue::{InFlight, Outbound, Queue, Window};
+use crate::replica::SKEW_TOLERATED;
 
 /// Queued bytes that are encoded for one write.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -63,9 +63,10 @@ impl Client {
         };
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
-        let now = timestamp_millis();
+        let log = &self.broker.replica().log;
+        let (now, skew) = (log.now(), log.clock_skew());
         for next in batch {
-            match (self.send(&next, now).await, next.packet_id) {
+            match (self.send(&next, now, skew).await, next.packet_id) {
                 (Ok(()), Some(id)) if is_logged(id) => {
                     self.logged.in_flight.insert(id, InFlight { delivery: next.delivery, is_received: false });
                 }
@@ -160,11 +161,11 @@ impl Client {
             Ok(all) => loaded.extend(all.into_iter().map(Some)),
             Err(failure) => {
                 error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
-                if self.broker.cluster().forwarding().is_some() {
+                if !self.broker.replica().log.has_only_copy() {
                     // Another node has a copy.
                     return Err(failure.into());
                 }
-                // An unreadable message stays in flight, so the next connection tries again.
+                // The log drops the messages that cannot be read.
                 for one in stored.chunks(1) {
                     loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
                 }
@@ -244,12 +245,28 @@ impl Client {
         broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
     }
 
+    /// rmqtt and its plugins compare a message's date with the wall clock, so they are shown the date on that clock.
+    async fn check_expiry(&self, from: &From, publish: &mut Publish, skew: Millis) -> MessageExpiryCheckResult {
+        let created = publish.create_time;
+        publish.create_time = created.map(|time| time.saturating_add(skew));
+        let remaining = self.hooks.message_expiry_check(from.clone(), publish).await;
+        publish.create_time = created;
+        remaining
+    }
+
     /// Encodes one PUBLISH, or says why the message is dropped.
-    async fn send(&mut self, next: &Outbound, now: i64) -> Result<(), Box<DropCause>> {
+    async fn send(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Box<DropCause>> {
         let &Outbound { ref delivery, packet_id, dup } = next;
         let (from, mut publish) = delivery.to_publish(packet_id);
         publish.dup = dup;
-        let remaining = self.hooks.message_expiry_check(from.clone(), &publish).await;
+        let mut remaining = self.check_expiry(&from, &mut publish, skew).await;
+        if remaining.is_expiry()
+            && let current = self.broker.replica().log.clock_skew()
+            && (current - skew).abs() >= SKEW_TOLERATED
+        {
+            // The wall clock has jumped during this batch.
+            remaining = Box::pin(self.check_expiry(&from, &mut publish, current)).await;
+        }
         // A QoS 2 exchange that has begun is completed (MQTT-4.3.3-7).
         let has_begun = dup && delivery.qos == QoS::ExactlyOnce;
         if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {

@@ -10,7 +10,6 @@ use ciqadamq_session_state::{Audience, CloseReason, Command, Inbound, Request, R
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::session::SessionState;
 use rmqtt::types::{CodecPublish, From, Publish, PublishResult, QoS, Reason};
-use rmqtt::utils::timestamp_millis;
 
 use super::pipeline::{Ack, Response};
 use super::{Client, Flow, THROTTLE_MAX};
@@ -45,7 +44,8 @@ impl Refused {
 impl Client {
     pub(super) async fn on_publish(&mut self, packet: Box<CodecPublish>) -> Flow {
         // A node that was paused learns here that it has lost the connection.
-        if self.broker.replica().hold().await == Availability::Excluded || self.session.mailbox.is_superseded() {
+        let availability = self.broker.replica().hold().await;
+        if availability == Availability::Excluded || self.session.mailbox.is_superseded() {
             return Err(self
                 .session
                 .mailbox
@@ -53,7 +53,10 @@ impl Client {
                 .unwrap_or_else(|| Close::by_log(CloseReason::NodeDown)));
         }
         let ack = packet.packet_id.map(|packet_id| Ack { packet_id, qos: packet.qos, code: code::SUCCESS });
-        let mut publish = Publish::from(packet).create_time(timestamp_millis());
+        let mut publish = Publish::from(packet).create_time(self.broker.replica().log.now());
+        if ack.is_some() && !self.broker.replica().may_acknowledge(availability) {
+            return Box::pin(self.refuse_without_lease(publish, ack)).await;
+        }
         if publish.topic.starts_with('$') {
             let delayed = self.broker.scx().extends.delayed_sender().await;
             if delayed.enable() {
@@ -99,6 +102,19 @@ impl Client {
         .await
     }
 
+    /// Comes before the hooks, so that no bridge takes a message that the client will send again.
+    async fn refuse_without_lease(&mut self, publish: Publish, ack: Option<Ack>) -> Flow {
+        let message = Message::new(From::from_custom(self.engine.id.clone()), publish);
+        if message.publish.dup {
+            // Its first copy may be in the log, so the client must get no verdict.
+            self.broker.env().report_unstored(&message, &Failure::NoQuorum);
+            return Err(Failure::NoQuorum.into());
+        }
+        let response = self.refuse_unstored(&message, ack, &Failure::NoQuorum).await?;
+        self.respond(None, response);
+        Ok(())
+    }
+
     async fn authorize(&self, publish: &Publish) -> Result<(), Refused> {
         let verdict = self.hooks.message_publish_check_acl(publish).await.pub_res();
         if !verdict.is_success() {
@@ -129,9 +145,9 @@ impl Client {
         let inbound =
             exchange.map(|ack| Inbound { packet_id: ack.packet_id, fingerprint: (fingerprint(publish) >> 32) as u32 });
         let is_repeat = inbound.is_some_and(|inbound| {
-            broker.replica().read(|state| {
-                state.session_by_id(self.session.handle.session).is_some_and(|session| session.has_unreleased(inbound))
-            })
+            broker
+                .replica()
+                .read(|state| self.session.logged(state).is_some_and(|session| session.has_unreleased(inbound)))
         });
         if is_repeat || publish.delay_interval.is_some() {
             // The first copy of a repeat may be in memory only.
@@ -193,15 +209,9 @@ impl Client {
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             broker.replica().check_disk()?;
         }
-        let flush = plan.flush;
-        replica
-            .request(
-                self.session.connection,
-                Request::Publish(encode(broker.config(), message, retain, plan)?, inbound),
-                flush,
-            )
-            .await
-            .map(Some)
+        let (flush, addressee) = (plan.flush, plan.addressee);
+        let request = Request::Publish(encode(broker.config(), message, retain, plan)?, inbound);
+        replica.request_checked(self.session.connection, request, addressee, flush).await.map(Some)
     }
 
     /// Hands a `$delayed/` message to rmqtt-delayed. It has no recipients yet, so the log records only its exchange.

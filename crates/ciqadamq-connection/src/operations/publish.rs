@@ -6,7 +6,6 @@ use ciqadamq_core::{ApplicationMessage, OperationError};
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{Command, Retain};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
-use rmqtt::utils::timestamp_millis;
 
 use super::unavailable;
 use crate::broker::Broker;
@@ -15,7 +14,7 @@ use crate::failure::{COMMIT_WAIT, Failure};
 use crate::message::{Message, validate};
 use crate::notices::BEHIND;
 use crate::replica::{Commit, Flush};
-use crate::routing::{Logging, Routed};
+use crate::routing::{Logging, Plan, Routed};
 use crate::session::EngineSession;
 use crate::view::View;
 
@@ -69,7 +68,7 @@ fn check(
         () if topic.starts_with("$delayed/") => ("topic", "asks for a delay, which only MQTT clients can"),
         () if is_too_large => ("payload", "makes the message larger than mqtt.max_packet_size"),
         () if retain && !can_retain => ("retain", "cannot be set, because retained messages are disabled"),
-        () => return Ok(publish.create_time(timestamp_millis())),
+        () => return Ok(publish.create_time(broker.replica().log.now())),
     })
 }
 
@@ -117,8 +116,8 @@ async fn stage(
     publish: Publish,
     logging: Logging,
 ) -> Result<(Routed, Option<Commit>), Failure> {
-    // Without a quorum the replica may lack subscriptions. The caller can use another node.
-    if matches!(broker.replica().hold().await, Availability::NoQuorum | Availability::Excluded) {
+    // Without a lease the replica may lack subscriptions. The caller can use another node.
+    if broker.replica().hold().await != Availability::Leased {
         return Err(Failure::NoQuorum);
     }
     let from = publisher(broker);
@@ -130,6 +129,7 @@ async fn stage(
     let logging = if matches!(retain, Retain::Set { .. } | Retain::Clear) { Logging::Always } else { logging };
     let (routed, plan) = broker.routing().route(message.clone(), msg_id, logging).await;
     broker.routing().report_if_unrouted(&routed).await;
+    let identities = plan.as_ref().map(Plan::identities).unwrap_or_default();
     let (flush, command) = match plan {
         Some(plan) => {
             broker.replica().check_disk()?;
@@ -138,5 +138,5 @@ async fn stage(
         None if routed.must_follow_log => (Flush::Later, Command::Beat),
         None => return Ok((routed, None)),
     };
-    Ok((routed, Some(broker.replica().propose(command, flush).await?)))
+    Ok((routed, Some(broker.replica().propose_checked(command, identities, flush).await?)))
 }

@@ -21,7 +21,7 @@ pub(super) async fn list(
 ) -> Result<Vec<RetainedInfo>> {
     if broker.retention().logs_retained() {
         calls.refresh().await;
-        let now = timestamp_millis();
+        let now = broker.replica().log.now();
         return Ok(broker
             .replica()
             .read(|state| state.retained_after(filter, after, now).take(limit).map(info).collect()));

@@ -2,27 +2,31 @@
 
 use std::sync::atomic::Ordering;
 
-use ciqadamq_session_log::{Batch, Driver};
-use ciqadamq_session_state::{Ack, Command, Effects, Event, Notice, Record, Refusal, Reply, Request, State};
+use ciqadamq_session_log::{Batch, Changes, Driver};
+use ciqadamq_session_state::{Ack, Change, Command, Effects, Event, Notice, Record, Refusal, Reply, Request, State};
 
 use super::{Attached, Committed, Inner, Replica, Sending};
 use crate::notices;
 
 impl Driver for Replica {
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
+        self.poll_changes(state, bytes_max).into()
+    }
+
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
         let mut inner = self.inner.lock();
         if inner.sending == Sending::Deferred {
-            return Batch::default();
+            return Changes::default();
         }
-        let records = inner.node.poll_records(state, self.started.elapsed().as_millis() as u64, bytes_max);
-        inner.sending = if records.len() < inner.node.pending() { Sending::AtOnce } else { Sending::WhenAsked };
-        let needs_sync = records.iter().any(|record| match record {
+        let changes = inner.node.poll_changes(state, self.started.elapsed().as_millis() as u64, bytes_max);
+        inner.sending = if changes.len() < inner.node.pending() { Sending::AtOnce } else { Sending::WhenAsked };
+        let needs_sync = changes.iter().filter_map(Change::record).any(|record| match record {
             Record::Proposal { sequence, command, .. } => {
                 *sequence <= inner.sync_until || must_be_synced(state, command)
             }
             _ => true,
         });
-        Batch { records, needs_sync }
+        Changes::new(changes, needs_sync)
     }
 
     fn retry(&self) {
@@ -41,6 +45,12 @@ impl Driver for Replica {
     fn installed(&self, state: &State) {
         let mut inner = self.inner.lock();
         let events = inner.node.installed(state);
+        self.dispatch(&mut inner, state, events, true);
+    }
+
+    fn replaced(&self, state: &State) {
+        let mut inner = self.inner.lock();
+        let events = inner.node.replaced(state);
         self.dispatch(&mut inner, state, events, true);
     }
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ciqadamq_session_state::{Audience, Command, Millis};
 use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
-use rmqtt::utils::{StatsMergeMode, timestamp_millis};
+use rmqtt::utils::StatsMergeMode;
 
 use crate::content::Stored;
 use crate::delivery::encode;
@@ -37,7 +37,8 @@ impl RetainedMessages {
 
     /// The matching messages, each with the time that it has left.
     async fn page(&self, filter: &str, offset: usize, limit: usize) -> Result<Vec<Listed>, Failure> {
-        let (replica, now) = (self.sessions.replica(), timestamp_millis());
+        let replica = self.sessions.replica();
+        let now = replica.log.now();
         let found: Vec<Stored> = replica.read(|state| {
             let page = state.retained(filter, now).skip(offset).take(limit);
             page.map(|(_, retained)| Stored::new(&replica.log, retained.delivery.clone())).collect()
@@ -67,7 +68,7 @@ impl RetainStorage for RetainedMessages {
     async fn set(&self, topic: &TopicName, mut retained: Retain, expiry: Option<Duration>) -> rmqtt::Result<()> {
         retained.publish.topic = topic.clone();
         let replica = self.sessions.replica();
-        let message = Message::new(retained.from, retained.publish);
+        let message = Message::new(retained.from, replica.in_log_time(retained.publish));
         if !message.publish.payload.is_empty() {
             replica.check_disk()?;
         }
