@@ -46,6 +46,7 @@ impl Running {
     pub async fn drain(self) -> anyhow::Result<()> {
         // `/ready` says no from here on; a load balancer sends nobody any more.
         self.health.set("running", Condition::Unmet("shutting down".into()));
+        self.log.hand_over().await;
         if let Some(cluster) = &self.cluster {
             cluster.leave();
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ciqadamq_auth::HashPool;
 use ciqadamq_config::{Config, settings};
-use ciqadamq_core::{ClusterParts, Condition, Health, InternalServices, Principals};
+use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
 use ciqadamq_gate::Gate;
 use ciqadamq_peers::HttpPeers;
-use ciqadamq_session_log::{Durability, SessionLog};
+use ciqadamq_session_log::{Durability, LogOptions, SessionLog};
 use ciqadamq_session_store::migration::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
@@ -34,7 +34,6 @@ impl<'a> Node<'a> {
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone())?;
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
         let auth = settings::auth(config, secrets.pepper());
-        let (log, old_store) = open_sessions(config, health.clone()).await?;
         let pool = HashPool::start(auth.hash_concurrency, auth.hash_queue, auth.hash_deadline, auth.params);
         let pool = Arc::new(pool.context("threads for password hashing")?);
         let users =
@@ -43,6 +42,8 @@ impl<'a> Node<'a> {
         ciqadamq_user_store::register_metrics(&users, &metrics)?;
         parts.enter("users", users.clone());
 
+        let voters = users.raft().voters;
+        let (log, old_store) = open_sessions(config, &voters, health.clone()).await?;
         log.register_metrics(&metrics)?;
         parts.enter("sessions", log.clone());
         let scx = engine::context(config).await?;
@@ -67,14 +68,21 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Opens the session stores off the network threads.
-async fn open_sessions(config: &Config, health: Arc<Health>) -> anyhow::Result<(Arc<SessionLog>, Option<OldStore>)> {
+/// Opens the session stores off the network threads. `voters` are those of the user directory.
+async fn open_sessions(
+    config: &Config,
+    voters: &[NodeId],
+    health: Arc<Health>,
+) -> anyhow::Result<(Arc<SessionLog>, Option<OldStore>)> {
     let (settings, expiry) =
         (settings::session_log(config), Duration::from_secs(config.mqtt.message_expiry_secs.into()));
+    let mut options = LogOptions::default();
+    options.version_max = config.cluster.version_max;
+    options.is_only_member = voters == [settings.node];
     let opening = tokio::task::spawn_blocking(move || {
         let old_dir = settings.path.parent().filter(|_| settings.durability != Durability::Memory);
         let old = old_dir.map(|dir| OldStore::open(dir, settings.node, expiry, &health)).transpose()?.flatten();
-        Ok((SessionLog::open(settings, health)?, old))
+        Ok((SessionLog::open_with(settings, options, health)?, old))
     });
     opening.await?
 }

@@ -36,7 +36,10 @@ impl Node<'_> {
             health: self.health.clone(),
             principals: self.principals.clone(),
         };
-        ciqadamq_connection::register(&self.scx, settings::connection(self.config), deps, &self.metrics).await
+        let connections =
+            ciqadamq_connection::register(&self.scx, settings::connection(self.config), deps, &self.metrics).await?;
+        connections.set_ack_without_quorum(self.config.cluster.ack_without_quorum);
+        Ok(connections)
     }
 
     /// Registers all others but the API and the cluster's plugins, which run already.

@@ -10,6 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
 use crate::remote::{SessionsCommand, TraceArgs};
+use crate::store::StoreCommand;
 
 const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
  required secret is unavailable";
@@ -133,6 +134,12 @@ pub enum Command {
         check: bool,
         #[command(flatten)]
         api: ApiArgs,
+    },
+    /// Check or repair the session store of a stopped node; run it as the node's user, with the node's configuration
+    #[command(after_help = EXIT_CODES)]
+    Store {
+        #[command(subcommand)]
+        command: StoreCommand,
     },
     /// Check whether a node is running; needs no token
     #[command(after_help = EXIT_CODES)]

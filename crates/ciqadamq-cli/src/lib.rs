@@ -11,6 +11,7 @@ mod print;
 mod reference;
 mod remote;
 mod secrets_check;
+mod store;
 
 use std::process::ExitCode;
 
@@ -67,6 +68,7 @@ impl Tool {
             Command::Cluster { api, command } => remote::cluster(&global, &api, &command),
             Command::Backup { file, api } => remote::backup(&global, &api, &file),
             Command::Restore { file, check, api } => remote::restore(&global, &api, &file, check),
+            Command::Store { command } => store::run(&global, command),
             Command::Health { ready, api } => remote::health(&global, api.as_deref(), ready),
             Command::Secrets { command: SecretsCommand::Check } => secrets_check::run(&global),
             Command::Man { dir } => manual::man(definition(version), &dir),

@@ -112,6 +112,14 @@ pub(crate) struct RaftState {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(required = false))]
     bytes: Option<u64>,
+    /// the version of the log's format that is in force; only for `sessions`
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(required = false))]
+    cluster_version: Option<u16>,
+    /// ids of the nodes that do not accept the next cluster version or do not respond; only for `sessions`
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(required = false))]
+    upgrade_waits_for: Option<Vec<u64>>,
     /// ids of the nodes that vote, whether they answer or not
     voters: Vec<u64>,
     /// ids of the nodes that follow without a vote
@@ -159,6 +167,7 @@ pub(crate) struct UsersState {
 impl RaftState {
     fn of(part: &dyn ClusterPart) -> Self {
         let view = part.raft();
+        let version = part.cluster_version();
         let peers = view.peers.into_iter().map(|peer| PeerState {
             id: peer.node,
             url: peer.url,
@@ -174,6 +183,8 @@ impl RaftState {
             committed_index: view.committed_index,
             applied_index: view.applied_index,
             bytes: part.log_bytes(),
+            cluster_version: version.as_ref().map(|version| version.current),
+            upgrade_waits_for: version.map(|version| version.waiting_for),
             voters: view.voters,
             learners: view.learners,
             problem: view.problem,

@@ -98,6 +98,7 @@ fn raft_lines(name: &str, raft: &Value, nodes: &[Value]) -> Vec<String> {
         list(&raft["learners"])
     )];
     lines.extend(raft["problem"].as_str().map(|problem| format!("  {problem}")));
+    lines.extend(version_line(raft));
     let newest = nodes.iter().filter_map(|node| node["rafts"][name]["applied_index"].as_u64()).max().unwrap_or(0);
     for node in nodes {
         let own = &node["rafts"][name];
@@ -128,6 +129,16 @@ fn raft_lines(name: &str, raft: &Value, nodes: &[Value]) -> Vec<String> {
         }
     }
     lines
+}
+
+fn version_line(raft: &Value) -> Option<String> {
+    let mut line = format!("  cluster version {}", raft["cluster_version"].as_u64()?);
+    let waiting: Vec<u64> =
+        raft["upgrade_waits_for"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
+    if !waiting.is_empty() {
+        line += &format!(", waiting for nodes {waiting:?} to accept the next one");
+    }
+    Some(line)
 }
 
 fn uptime(secs: u64) -> String {

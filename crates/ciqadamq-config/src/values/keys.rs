@@ -198,6 +198,8 @@ keys! {
     cluster.node_grpc_addrs = NodeList { scheme: "" };
     cluster.raft_peer_addrs = NodeList { scheme: "" };
     cluster.node_api_addrs = NodeList { scheme: "http://" };
+    cluster.ack_without_quorum = Bool;
+    cluster.version_max = Int::<u16>(1, u16::MAX);
     cluster.join_max_retries = Int::<u32>(0, 1_000_000);
     cluster.join_retry_secs = Int::<u32>(1, 3600);
     cluster.check_quorum = Bool;

@@ -606,6 +606,10 @@ pub struct Cluster {
     /// `id@http://host:port` of each node's API, as other nodes reach `/internal/` there; empty = beside the gRPC, see
     /// [`Cluster::api_urls`]
     pub node_api_addrs: Vec<String>,
+    /// a node without a lease acknowledges the messages that it need not store
+    pub ack_without_quorum: bool,
+    /// the highest cluster version that this node agrees to
+    pub version_max: u16,
     /// tries to join before giving up; 0 = for ever
     pub join_max_retries: u32,
     /// pause between them. Seconds.
@@ -673,6 +677,8 @@ impl Default for Cluster {
             node_grpc_addrs: Vec::new(),
             raft_peer_addrs: Vec::new(),
             node_api_addrs: Vec::new(),
+            ack_without_quorum: false,
+            version_max: u16::MAX,
             join_max_retries: 0,
             join_retry_secs: 5,
             check_quorum: true,
