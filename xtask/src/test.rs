@@ -16,7 +16,7 @@ const NOT_CHECKS: [&str; 5] =
     ["rabbitmq::live::", "rabbitmq::benchmark::", "::process_that_", "alone::throughput", "concurrency::throughput"];
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
-const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "ownership::", "qos::", "withdrawal::"];
+const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
 
 /// What to run.
 #[derive(Debug, Default, clap::Args)]
