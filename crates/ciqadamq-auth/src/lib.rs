@@ -11,7 +11,6 @@ mod brake;
 mod config;
 mod fast;
 mod hooks;
-mod host;
 mod imported;
 mod login;
 mod metrics;

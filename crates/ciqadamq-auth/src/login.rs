@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_core::{
     AUDIT, AccessRules, Command, DirectoryError, HashError, LogBudget, PASSWORD_BYTES_MAX, PasswordHash,
     PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User, UserDirectory, Username,
-    excerpt,
+    excerpt, host_key,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -21,7 +21,6 @@ use tracing::{debug, warn};
 use crate::brake::{Attempt, Brake};
 use crate::config::{AuthConfig, LoginOptions};
 use crate::fast::FastVerdicts;
-use crate::host::host;
 use crate::imported;
 use crate::metrics::AuthMetrics;
 use crate::phc;
@@ -380,7 +379,7 @@ impl Judge {
     /// Takes a place at both brakes, always in this order: who has one of both waits for nobody who has not.
     async fn attempt(&self, username: &str, address: Option<IpAddr>) -> Option<[Attempt<'_>; 2]> {
         let by_name = self.users.attempt(username).await?;
-        let address = address.map(|a| host(a).to_string()).unwrap_or_default();
+        let address = address.map(|a| host_key(a).to_string()).unwrap_or_default();
         Some([by_name, self.addresses.attempt(&address).await?])
     }
 

@@ -40,6 +40,7 @@ mod directory;
 mod excerpt;
 mod forwarding;
 mod health;
+mod host;
 mod internal;
 mod meter;
 mod operations;
@@ -83,6 +84,7 @@ pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory
 pub use excerpt::excerpt;
 pub use forwarding::{Forwarding, FrameHandler};
 pub use health::{Condition, Health};
+pub use host::host_key;
 pub use internal::{
     INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers, Reachability,
     ServiceError,

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ciqadamq_core::host_key;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::config::GateConfig;
 use crate::metrics::Refusal;
-use crate::pending::network;
 
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -55,7 +55,7 @@ impl Eviction {
     /// Returns the exceeded limit when the connection must close. The connection counts until this future is dropped.
     pub(crate) async fn evicted(&self, accepted_at: Instant, ip: IpAddr) -> Refusal {
         sleep_until(accepted_at + self.grace).await;
-        let mut entry = self.insert(accepted_at, network(ip));
+        let mut entry = self.insert(accepted_at, host_key(ip));
         // The sender is dropped unused only when the entry is.
         (&mut entry.evicted).await.unwrap_or(Refusal::Total)
     }

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use ciqadamq_core::host_key;
 use parking_lot::Mutex;
 
 use crate::metrics::Refusal;
@@ -39,7 +40,7 @@ impl Pending {
         if self.max != 0 && counts.total >= self.max {
             return Err(Refusal::Total);
         }
-        let ip = ip.map(network);
+        let ip = ip.map(host_key);
         if let Some(ip) = ip {
             self.count_ip(&mut counts, ip)?;
         }
@@ -78,7 +79,7 @@ impl Permit {
     /// Tells the client's address of a connection that was admitted without.
     pub(crate) fn assign(&mut self, ip: IpAddr) -> Result<(), Refusal> {
         if self.ip.is_none() {
-            let ip = network(ip);
+            let ip = host_key(ip);
             self.pending.count_ip(&mut self.pending.counts.lock(), ip)?;
             self.ip = Some(ip);
         }
@@ -111,17 +112,6 @@ impl Drop for Permit {
                 entry.remove();
             }
         }
-    }
-}
-
-/// What one host is known by: its IPv4 address, or the /64 network from which it can choose IPv6 addresses at will.
-pub(crate) fn network(ip: IpAddr) -> IpAddr {
-    match ip.to_canonical() {
-        IpAddr::V6(v6) if !v6.is_loopback() => {
-            let [a, b, c, d, ..] = v6.segments();
-            IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
-        }
-        other => other,
     }
 }
 

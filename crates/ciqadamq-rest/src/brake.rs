@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use ciqadamq_core::host_key;
 use parking_lot::Mutex;
 
 /// Wrong tokens one source may present in [`WINDOW`].
@@ -24,7 +25,7 @@ pub(crate) struct Brake {
 impl Brake {
     /// Counts a wrong token. `Some` is how long the source should wait.
     pub(crate) fn wrong(&self, source: IpAddr, now: Instant) -> Option<Duration> {
-        let source = network(source);
+        let source = host_key(source);
         let mut sources = self.sources.lock();
         if sources.len() >= SOURCES_MAX && !sources.contains_key(&source) {
             sources.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);
@@ -40,17 +41,6 @@ impl Brake {
         }
         *count = count.saturating_add(1);
         (*count > WRONG_MAX).then(|| WINDOW - age)
-    }
-}
-
-/// What one host is known by: its IPv4 address, or its IPv6 /64 network.
-pub(crate) fn network(source: IpAddr) -> IpAddr {
-    match source.to_canonical() {
-        IpAddr::V6(v6) => {
-            let [a, b, c, d, ..] = v6.segments();
-            IpAddr::from([a, b, c, d, 0, 0, 0, 0])
-        }
-        v4 => v4,
     }
 }
 
@@ -80,7 +70,6 @@ mod tests {
         let now = Instant::now();
         let braked = (0..=WRONG_MAX).map(|i| brake.wrong(format!("2001:db8::{i:x}").parse().unwrap(), now)).last();
         assert!(braked.unwrap().is_some());
-        assert_eq!(network("::ffff:192.0.2.1".parse().unwrap()), "192.0.2.1".parse::<IpAddr>().unwrap());
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use ciqadamq_core::host_key;
 use ciqadamq_gate::{Duplex, ProxyProtocol, ServerTls, skip_proxy_header};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -34,7 +35,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Sleep;
 
-use crate::brake::network;
 use crate::config::{RestConfig, RestTransport};
 
 /// Longest request head, and the read buffer of a connection. The buffer alone bounds a head only at twice as much: a head
@@ -150,7 +150,7 @@ struct OfAddress(Arc<Addresses>, IpAddr);
 
 impl Addresses {
     fn enter(self: &Arc<Self>, ip: IpAddr) -> Option<OfAddress> {
-        let ip = network(ip);
+        let ip = host_key(ip);
         let mut counts = self.counts.lock();
         let count = counts.entry(ip).or_insert(0);
         if self.max > 0 && *count >= self.max {

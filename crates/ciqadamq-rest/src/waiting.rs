@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
 
+use ciqadamq_core::host_key;
 use parking_lot::Mutex;
-
-use crate::brake::network;
 
 /// Requests of one source that may wait. A secret has places for four times as many.
 pub(crate) const WAITING_MAX: usize = 64;
@@ -25,7 +24,7 @@ pub(crate) struct Place<'a> {
 impl Waiting {
     /// A place for one more, unless the source has them all.
     pub(crate) fn place(&self, source: Option<IpAddr>) -> Option<Place<'_>> {
-        let source = source.map(network);
+        let source = source.map(host_key);
         let mut waiting = self.0.lock();
         let count = waiting.entry(source).or_default();
         if *count >= WAITING_MAX {

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ciqadamq_core::{DirectoryError, Principal, Revision, USER_PROPERTIES_MAX, UserId, UserQuery, Username};
+use ciqadamq_core::{DirectoryError, Principal, Revision, USER_PROPERTIES_MAX, UserId, UserQuery, Username, host_key};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{Judge, Login, Refusal};
 use crate::brake::Attempt;
 use crate::config::ExternalUserid;
-use crate::host::host;
 
 /// The longest wait for the other plugins.
 const PLUGIN_WAIT: Duration = Duration::from_secs(30);
@@ -60,7 +59,7 @@ impl Judge {
         let username = login.username.unwrap_or_default();
         // No cache lets an external user past throttling, so a limit on the name alone would let anybody lock it out.
         let name = &username[..username.floor_char_boundary(Username::MAX)];
-        let attempts = self.throttle(&format!("{name}/{:?}", login.address.map(host)), login).await?;
+        let attempts = self.throttle(&format!("{name}/{:?}", login.address.map(host_key)), login).await?;
         match timeout(PLUGIN_WAIT, plugins).await {
             Ok(ExternalVerdict::Accepted { superuser }) => {
                 attempts.into_iter().for_each(Attempt::succeed);
