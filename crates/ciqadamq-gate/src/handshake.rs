@@ -15,8 +15,7 @@ use crate::first_packet;
 use crate::gate::{Stage, reached};
 use crate::io::{ClientIo, finish};
 use crate::metrics::{Failure, OpenGuard};
-use crate::peers::canonical;
-use crate::proxy::{self, Announced};
+use crate::proxy::{self, Announced, canonical};
 use crate::stream::{Accepted, CloseReason, Stream};
 use crate::ws::{self, WebSocket, code};
 

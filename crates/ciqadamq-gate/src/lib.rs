@@ -32,7 +32,7 @@ mod ws;
 pub use config::{GateConfig, GateListener, ProxyProtocol, Transport};
 pub use gate::{Gate, GateError, GateHandle};
 pub use peers::EnginePeers;
-pub use proxy::skip_proxy_header;
+pub use proxy::{read_proxy_source, skip_proxy_header};
 pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::pinned::pinned_tls_config;
 pub use tls::shared::{ClientTls, Duplex, ServerTls};

@@ -52,11 +52,6 @@ impl Drop for PeerGuard {
     }
 }
 
-/// Writes an IPv4 address that came through a dual-stack socket as what it is.
-pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
-    SocketAddr::new(addr.ip().to_canonical(), addr.port())
-}
-
 fn key(addr: SocketAddr) -> Key {
     (addr.ip().to_canonical(), addr.port())
 }

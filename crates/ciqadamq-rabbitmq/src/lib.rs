@@ -16,4 +16,4 @@ mod plugin;
 mod userid;
 
 pub use fields::InputError;
-pub use plugin::{RabbitmqConfig, RabbitmqDeps, register};
+pub use plugin::{ManagementListener, RabbitmqConfig, RabbitmqDeps, register, register_with};

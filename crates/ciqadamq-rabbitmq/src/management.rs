@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use self::permissions::Table;
 use self::reply::{Reply, Response};
-pub(crate) use self::server::serve;
+pub(crate) use self::server::{bind, serve};
 use crate::accounts::Order;
 use crate::fields::{self, Input};
 use crate::plugin::App;

@@ -9,12 +9,12 @@ use ciqadamq_core::{
     AccessRules, ClusterParts, Health, InternalServices, PasswordHashing, PasswordLogins, Pattern,
     RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory,
 };
+use ciqadamq_gate::{ProxyProtocol, ServerTls};
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
 use rmqtt::hook::Register;
 use rmqtt::macros::Plugin;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -46,6 +46,26 @@ pub struct RabbitmqConfig {
     pub version: &'static str,
 }
 
+/// The transport and limits of the management API, for [`register_with`].
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct ManagementListener {
+    /// With this, the API serves only HTTPS.
+    pub tls: Option<ServerTls>,
+    /// The addresses that must send a PROXY header, which names the client.
+    pub proxy_protocol: ProxyProtocol,
+    /// `rabbitmq.management_max_connections`
+    pub max_connections: usize,
+    /// `rabbitmq.management_max_connections_per_address`
+    pub max_connections_per_address: usize,
+}
+
+impl Default for ManagementListener {
+    fn default() -> Self {
+        Self { tls: None, proxy_protocol: ProxyProtocol::Off, max_connections: 1024, max_connections_per_address: 0 }
+    }
+}
+
 /// What the plugin works with.
 pub struct RabbitmqDeps {
     /// The users.
@@ -68,6 +88,7 @@ pub struct RabbitmqDeps {
 pub(crate) struct App {
     pub(crate) scx: ServerContext,
     pub(crate) config: RabbitmqConfig,
+    pub(crate) listener: ManagementListener,
     pub(crate) deps: RabbitmqDeps,
     pub(crate) accounts: Accounts,
 }
@@ -79,8 +100,20 @@ pub async fn register(
     deps: RabbitmqDeps,
     services: &InternalServices,
 ) -> Result<()> {
+    register_with(scx, config, ManagementListener::default(), deps, services).await
+}
+
+/// Registers and starts the plugin, with TLS, PROXY protocol or other limits for the management API.
+#[doc(hidden)]
+pub async fn register_with(
+    scx: &ServerContext,
+    config: RabbitmqConfig,
+    listener: ManagementListener,
+    deps: RabbitmqDeps,
+    services: &InternalServices,
+) -> Result<()> {
     let accounts = Accounts::new(&deps, config.userid_pattern.clone());
-    let app = Arc::new(App { scx: scx.clone(), config, deps, accounts });
+    let app = Arc::new(App { scx: scx.clone(), config, listener, deps, accounts });
     services.offer(RABBITMQ_IMPORT_SERVICE, app.clone());
     let factory = move || -> DynPluginResult {
         let hooks = app.scx.extends.hook_mgr().register();
@@ -108,9 +141,9 @@ impl Plugin for RabbitmqPlugin {
 
     async fn start(&mut self) -> Result<()> {
         if let Some(addr) = self.app.config.management_addr {
-            let listener = TcpListener::bind(addr).await;
+            let listener = management::bind(addr, &self.app.listener).await;
             let listener = listener.with_context(|| format!("rabbitmq.management_addr: cannot listen on {addr}"))?;
-            info!(addr = %listener.local_addr()?, "RabbitMQ management API listens");
+            info!(addr = %listener.local_addr(), "RabbitMQ management API listens");
             self.server.spawn(management::serve(self.app.clone(), listener));
         }
         self.hooks.start().await;

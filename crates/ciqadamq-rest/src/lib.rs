@@ -4,7 +4,7 @@
 //! [`SessionControl`], [`AccessRules`], [`Health`], [`Peers`]) out. It decides nothing about users or topics and keeps
 //! nothing but counters. Every node has one, and each takes every request.
 //!
-//! **A request's way.** `connection` gives it a place and a pace; `service` finds its route in the table of
+//! **A request's way.** The listener of `ciqadamq-http` limits its connection; `service` finds its route in the table of
 //! `routes`, checks the token, and only then lets a handler read the body (`body`, `json`: strict, bounded). The
 //! handler answers with a `reply` or an `error`; both have one shape, which the OpenAPI document is made from too.
 //!
@@ -28,7 +28,6 @@ mod body;
 mod brake;
 mod cluster;
 mod config;
-mod connection;
 mod console;
 mod diagnosis;
 mod docs;

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::LogBudget;
+use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
 use parking_lot::RwLock;
 use salvo::Service;
+use salvo::http::uri::Scheme;
 use thiserror::Error;
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use crate::app::{App, CHANGES_MAX, RestDeps};
 use crate::brake::Brake;
 use crate::config::{RestConfig, RestTransport};
-use crate::connection::{Gate, serve};
 use crate::docs;
 use crate::metrics::Metrics;
 use crate::routes;
@@ -116,24 +116,19 @@ impl Server {
 
     pub(crate) async fn open(app: Arc<App>) -> Result<Self, RestError> {
         let addr = app.config.addr;
-        let bind = |source| RestError::Bind { addr, source };
-        let listener = TcpListener::bind(addr).await.map_err(bind)?;
-        let gate = Gate::new(listener, &app.config, &app.transport, app.metrics.connections.clone()).map_err(bind)?;
-        let local_addr = gate.local_addr();
+        let listener = bind(&app, addr).await.map_err(|source| RestError::Bind { addr, source })?;
+        let local_addr = listener.local_addr();
         *app.this.local_addr.write() = Some(local_addr);
 
         let internal = match app.config.internal_addr {
-            Some(addr) => Some(internal_gate(&app, addr).await?),
+            Some(addr) => Some(bind(&app, addr).await.map_err(|source| RestError::BindInternal { addr, source })?),
             None => None,
         };
         let (stop, stopped) = watch::channel(false);
-        let run = |gate, scope| {
-            let service = Service::new(routes::router()).hoop(Pipeline { app: app.clone(), scope });
-            tokio::spawn(serve(gate, service, app.config.shutdown_grace, stopped.clone()))
-        };
+        let run = |listener, scope| tokio::spawn(serve(listener, app.clone(), scope, stopped.clone()));
         let scope = if internal.is_some() { Scope::Public } else { Scope::All };
-        let task = run(gate, scope);
-        let internal = internal.map(|gate| (gate.local_addr(), run(gate, Scope::Internal)));
+        let task = run(listener, scope);
+        let internal = internal.map(|listener| (listener.local_addr(), run(listener, Scope::Internal)));
         if let Some((addr, _)) = &internal {
             tracing::info!(%addr, "internal REST API listens");
         }
@@ -198,8 +193,30 @@ impl Drop for Server {
     }
 }
 
-async fn internal_gate(app: &App, addr: SocketAddr) -> Result<Gate, RestError> {
-    let bind = |source| RestError::BindInternal { addr, source };
-    let listener = TcpListener::bind(addr).await.map_err(bind)?;
-    Gate::new(listener, &app.config, &app.transport, app.metrics.connections.clone()).map_err(bind)
+async fn bind(app: &App, addr: SocketAddr) -> io::Result<Listener> {
+    let config = ListenerConfig {
+        name: "api",
+        max_connections: app.config.max_connections,
+        max_connections_per_address: app.config.max_connections_per_address,
+        header_timeout: app.config.header_timeout,
+        write_timeout: app.config.write_timeout,
+        age_max: None,
+        proxy_protocol: app.transport.proxy_protocol.clone(),
+        proxy_header: ProxyHeader::Skipped,
+        tls: app.transport.tls.clone(),
+        connections: Some(app.metrics.connections.clone()),
+    };
+    Listener::bind(addr, config).await
+}
+
+async fn serve(listener: Listener, app: Arc<App>, scope: Scope, mut stopped: watch::Receiver<bool>) {
+    let grace = app.config.shutdown_grace;
+    let service = Service::new(routes::router()).hoop(Pipeline { app, scope });
+    let service_for = move |peer: Peer| {
+        let scheme = if peer.is_tls { Scheme::HTTPS } else { Scheme::HTTP };
+        service.hyper_handler(peer.local_addr.into(), peer.addr.into(), scheme, None, None)
+    };
+    // An error means that the server was dropped, which is a stop too.
+    let stop = async move { drop(stopped.wait_for(|is_stopped| *is_stopped).await) };
+    listener.serve(service_for, stop, grace).await;
 }

@@ -11,7 +11,7 @@ mod read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 pub(crate) use read::read_header;
-pub use read::skip_proxy_header;
+pub use read::{read_proxy_source, skip_proxy_header};
 
 /// The first bytes of a version 2 header.
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
@@ -33,6 +33,11 @@ pub(crate) enum Announced {
 /// A header that is not one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Malformed;
+
+/// Writes an IPv4 address that came through a dual-stack socket as what it is.
+pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
 
 /// A version 2 header: 28 bytes for an IPv4 source, 52 for IPv6. A destination of the other family is adapted to it.
 pub(crate) fn encode_v2(source: SocketAddr, destination: SocketAddr) -> Vec<u8> {

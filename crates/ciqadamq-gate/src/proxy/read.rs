@@ -1,12 +1,13 @@
 //! Takes exactly the header from a socket, in whatever pieces it comes.
 
 use std::io;
+use std::net::SocketAddr;
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use super::parse::{self, V1_BYTES_MAX, V1_PREFIX, V2_ADDRESSES_MAX};
-use super::{Announced, Malformed, V2_SIGNATURE};
+use super::{Announced, Malformed, V2_SIGNATURE, canonical};
 use crate::metrics::Failure;
 
 impl From<Malformed> for Failure {
@@ -29,11 +30,29 @@ pub(crate) async fn read_header(stream: &mut TcpStream) -> Result<Announced, Fai
 /// # Errors
 /// If the header is malformed or the connection ends.
 pub async fn skip_proxy_header(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    match read_start(stream).await {
-        Ok(Start::Header(_)) => Ok(Vec::new()),
-        Ok(Start::Other(bytes)) => Ok(bytes),
-        Err(Failure::Closed) => Err(io::ErrorKind::UnexpectedEof.into()),
-        Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "malformed PROXY header")),
+    match read_start(stream).await.map_err(to_io_error)? {
+        Start::Header(_) => Ok(Vec::new()),
+        Start::Other(bytes) => Ok(bytes),
+    }
+}
+
+/// Reads a required header, and returns the client's address. `None` if the sender speaks for itself. The caller sets
+/// the time limit.
+///
+/// # Errors
+/// If the header is missing or malformed, or the connection ends.
+#[doc(hidden)]
+pub async fn read_proxy_source(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
+    match read_header(stream).await.map_err(to_io_error)? {
+        Announced::Proxied { source, .. } => Ok(Some(canonical(source))),
+        Announced::Own => Ok(None),
+    }
+}
+
+fn to_io_error(failure: Failure) -> io::Error {
+    match failure {
+        Failure::Closed => io::ErrorKind::UnexpectedEof.into(),
+        _ => io::Error::new(io::ErrorKind::InvalidData, "malformed PROXY header"),
     }
 }
 

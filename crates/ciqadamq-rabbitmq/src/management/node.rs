@@ -118,7 +118,8 @@ impl Call {
 
     fn listeners(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let config = &self.app.config;
-        config.listeners.iter().copied().chain(config.management_addr.map(|addr| ("http", addr)))
+        let protocol = if self.app.listener.tls.is_some() { "https" } else { "http" };
+        config.listeners.iter().copied().chain(config.management_addr.map(|addr| (protocol, addr)))
     }
 }
 

@@ -1,89 +1,79 @@
 //! The HTTP listener: its limits, and Basic authentication. A body is read only after its sender is authorised.
 
 use std::convert::Infallible;
+use std::future::pending;
+use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ciqadamq_core::{AUDIT, LogBudget, Profile, Secret, User, excerpt};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, ORIGIN};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use percent_encoding::percent_decode_str;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
+use tokio::time::timeout;
+use tracing::warn;
 
 use super::reply::{Reply, Response};
 use super::{Call, Role};
-use crate::plugin::App;
+use crate::plugin::{App, ManagementListener};
 
-/// Further connections wait in the listener's backlog.
-const CONNECTIONS_MAX: usize = 1024;
-const HEAD_BYTES_MAX: usize = 64 * 1024;
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 const DEFINITIONS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// For a request's head. It also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// A connection takes no new request after this long, and is cut after twice as long. That limits a slow reader.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 struct Server {
     app: Arc<App>,
     log: LogBudget,
 }
 
+pub(crate) async fn bind(addr: SocketAddr, settings: &ManagementListener) -> io::Result<Listener> {
+    let config = ListenerConfig {
+        name: "rabbitmq",
+        max_connections: settings.max_connections,
+        max_connections_per_address: settings.max_connections_per_address,
+        header_timeout: HEAD_TIMEOUT,
+        write_timeout: WRITE_TIMEOUT,
+        age_max: Some(CONNECTION_AGE_MAX),
+        proxy_protocol: settings.proxy_protocol.clone(),
+        // Login throttling and the rule for `guest` need the client's address.
+        proxy_header: ProxyHeader::Required,
+        tls: settings.tls.clone(),
+        connections: None,
+    };
+    Listener::bind(addr, config).await
+}
+
 /// Serves until it is dropped, which also closes the connections.
-pub(crate) async fn serve(app: Arc<App>, listener: TcpListener) {
-    let (server, mut connections) = (Arc::new(Server { app, log: LogBudget::default() }), JoinSet::new());
-    loop {
-        while connections.try_join_next().is_some() {}
-        if connections.len() >= CONNECTIONS_MAX {
-            connections.join_next().await;
-        }
-        match listener.accept().await {
-            Ok((stream, peer)) => drop(connections.spawn(server.clone().connection(stream, peer))),
-            Err(error) => {
-                if let Some(suppressed) = server.log.spend() {
-                    warn!(%error, suppressed, "RabbitMQ management API cannot accept a connection");
-                }
-                sleep(ACCEPT_RETRY).await;
-            }
-        }
-    }
+pub(crate) async fn serve(app: Arc<App>, listener: Listener) {
+    let server = Arc::new(Server { app, log: LogBudget::default() });
+    let service_for = move |peer: Peer| {
+        let server = server.clone();
+        service_fn(move |request| server.clone().respond(request, peer.addr))
+    };
+    listener.serve(service_for, pending(), Duration::ZERO).await;
 }
 
 impl Server {
-    async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
-        let service = service_fn(move |request| {
-            let server = self.clone();
-            async move {
-                let late =
-                    |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
-                let (Ok(reply) | Err(reply)) =
-                    timeout(REQUEST_TIMEOUT, server.handle(request, peer)).await.unwrap_or_else(late);
-                Ok::<_, Infallible>(reply.into_http())
-            }
-        });
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
-        let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-        let mut outcome = timeout(CONNECTION_AGE_MAX, &mut connection).await;
-        if outcome.is_err() {
-            connection.as_mut().graceful_shutdown();
-            outcome = timeout(CONNECTION_AGE_MAX, connection).await;
-        }
-        debug!(%peer, ?outcome, "management connection closed");
+    async fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        peer: SocketAddr,
+    ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
+        let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
+        let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
+        Ok(reply.into_http())
     }
 
     async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response {

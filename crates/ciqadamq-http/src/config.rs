@@ -1,0 +1,41 @@
+//! The settings of a listener.
+
+use std::time::Duration;
+
+use ciqadamq_gate::{ProxyProtocol, ServerTls};
+use prometheus::IntGauge;
+
+/// The limits and transport of one listener.
+#[derive(Debug, Clone)]
+pub struct ListenerConfig {
+    /// Names the listener in logs.
+    pub name: &'static str,
+    /// Connections served at once, at least 1. Further ones wait in the kernel's queue.
+    pub max_connections: usize,
+    /// Connections of one IPv4 address or IPv6 /64 network. A further one is closed. 0 means no limit.
+    pub max_connections_per_address: usize,
+    /// The time for each of the PROXY header, the TLS handshake and a request head. It also closes idle connections.
+    pub header_timeout: Duration,
+    /// How long a client may read nothing of a response.
+    pub write_timeout: Duration,
+    /// A connection takes no new request after this long, and is closed after twice as long. That limits a slow reader.
+    pub age_max: Option<Duration>,
+    /// The addresses of the proxies.
+    pub proxy_protocol: ProxyProtocol,
+    /// What those proxies send.
+    pub proxy_header: ProxyHeader,
+    /// With this, the listener serves only HTTPS.
+    pub tls: Option<ServerTls>,
+    /// Counts the open connections.
+    pub connections: Option<IntGauge>,
+}
+
+/// How a listener treats the connections of a proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProxyHeader {
+    /// A header is optional. A client behind the proxy could therefore forge one, so its address is ignored.
+    Skipped,
+    /// A header is required, and names the client.
+    Required,
+}

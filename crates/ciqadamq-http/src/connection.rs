@@ -1,0 +1,170 @@
+//! One connection: its PROXY header, its TLS handshake and its requests.
+
+use std::error::Error;
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ciqadamq_gate::{Duplex, read_proxy_source, skip_proxy_header};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use hyper::body::{Body, Incoming};
+use hyper::header::CONNECTION;
+use hyper::server::conn::http1;
+use hyper::service::Service;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use crate::config::{ListenerConfig, ProxyHeader};
+use crate::slots::Slot;
+use crate::wire::Wire;
+
+/// Longest request head, and the read buffer of a connection. The buffer alone bounds a head only at twice as much: a head
+/// that is complete with the next read passes.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+
+/// The two ends of a connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer {
+    /// The client's address. It comes from the PROXY header only with [`ProxyHeader::Required`].
+    pub addr: SocketAddr,
+    /// The listener's address.
+    pub local_addr: SocketAddr,
+    /// Whether the requests come over TLS.
+    pub is_tls: bool,
+}
+
+pub(crate) struct Accepted {
+    pub(crate) tcp: TcpStream,
+    pub(crate) peer: Peer,
+    pub(crate) slot: Slot,
+}
+
+/// A connection that is ready for its first request.
+struct Opened {
+    stream: Box<dyn Duplex>,
+    peer: Peer,
+    linger: Arc<AtomicBool>,
+}
+
+pub(crate) async fn serve<F, S, B>(
+    accepted: Accepted,
+    config: Arc<ListenerConfig>,
+    service_for: Arc<F>,
+    mut stopping: watch::Receiver<bool>,
+) where
+    F: Fn(Peer) -> S,
+    S: Service<Request<Incoming>, Response = Response<B>>,
+    S::Future: Send + 'static,
+    S::Error: Into<Box<dyn Error + Send + Sync>>,
+    B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
+{
+    let opened = tokio::select! {
+        opened = open(accepted, &config) => opened,
+        () = stopped(&mut stopping) => return,
+    };
+    let Opened { stream, peer, linger } = match opened {
+        Ok(opened) => opened,
+        Err(error) => return debug!(listener = config.name, %error, "HTTP connection closed before its first request"),
+    };
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(config.header_timeout)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_header_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), Watched { handler: service_for(peer), linger });
+    let mut connection = pin!(connection);
+    tokio::select! {
+        outcome = connection.as_mut() => return report(&config, outcome),
+        () = stopped(&mut stopping) => {}
+        () = elapsed(config.age_max) => {}
+    }
+    // The request in progress gets its response, and an idle connection ends at once.
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        outcome = connection => report(&config, outcome),
+        () = elapsed(config.age_max) => debug!(listener = config.name, "HTTP connection closed at its age limit"),
+    }
+}
+
+async fn open(accepted: Accepted, config: &ListenerConfig) -> io::Result<Opened> {
+    let Accepted { mut tcp, mut peer, mut slot } = accepted;
+    let header = config.proxy_protocol.expects(peer.addr.ip()).then_some(config.proxy_header);
+    if header == Some(ProxyHeader::Required) {
+        let source = timeout(config.header_timeout, read_proxy_source(&mut tcp)).await??;
+        peer.addr = source.unwrap_or(peer.addr);
+    }
+    if !slot.assign(peer.addr.ip()) {
+        return Err(io::Error::other("too many connections from this address"));
+    }
+    let read_ahead = match header {
+        Some(ProxyHeader::Skipped) => timeout(config.header_timeout, skip_proxy_header(&mut tcp)).await??,
+        _ => Vec::new(),
+    };
+    // Responses are small and written whole. A connection works without the option too.
+    if let Err(error) = tcp.set_nodelay(true) {
+        debug!(listener = config.name, %error, "TCP_NODELAY could not be set");
+    }
+    let wire = Wire::new(tcp, read_ahead, config.write_timeout, slot);
+    let linger = wire.linger_flag();
+    let stream: Box<dyn Duplex> = match &config.tls {
+        Some(tls) => Box::new(timeout(config.header_timeout, tls.accept(wire)).await??),
+        None => Box::new(wire),
+    };
+    Ok(Opened { stream, peer, linger })
+}
+
+async fn stopped(stopping: &mut watch::Receiver<bool>) {
+    // An error means that the listener is gone, which is a stop too.
+    drop(stopping.wait_for(|is_stopping| *is_stopping).await);
+}
+
+async fn elapsed(limit: Option<Duration>) {
+    match limit {
+        Some(limit) => sleep(limit).await,
+        None => pending().await,
+    }
+}
+
+fn report(config: &ListenerConfig, outcome: hyper::Result<()>) {
+    if let Err(error) = outcome {
+        debug!(listener = config.name, %error, "HTTP connection ended early");
+    }
+}
+
+/// Notices answers that end their connection while the client may still be sending.
+struct Watched<H> {
+    handler: H,
+    linger: Arc<AtomicBool>,
+}
+
+impl<H, B> Service<Request<Incoming>> for Watched<H>
+where
+    H: Service<Request<Incoming>, Response = Response<B>>,
+    H::Future: Send + 'static,
+{
+    type Response = Response<B>;
+    type Error = H::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let answer = self.handler.call(request);
+        let linger = self.linger.clone();
+        async move {
+            let response = answer.await?;
+            if response.headers().contains_key(CONNECTION) {
+                linger.store(true, Ordering::Relaxed);
+            }
+            Ok(response)
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,18 @@
+//! The HTTP/1 listener of the broker's APIs: connection limits, PROXY protocol, TLS, and an orderly stop.
+//!
+//! The REST API uses salvo's routing, but not its server. That server accepts connections without a limit, spins when
+//! the process is out of file descriptors, and lets a client stay silent before its first byte. It also speaks HTTP/2 as
+//! soon as any crate enables that, and then one connection carries many requests past these limits.
+//!
+//! This crate is wiring between our plugins, and its API may change in any release.
+#![doc(hidden)]
+
+mod config;
+mod connection;
+mod listener;
+mod slots;
+mod wire;
+
+pub use config::{ListenerConfig, ProxyHeader};
+pub use connection::Peer;
+pub use listener::Listener;
