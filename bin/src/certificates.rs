@@ -20,6 +20,8 @@ const POLL: Duration = Duration::from_secs(1);
 pub struct Certificates {
     /// For the API, and for links from other nodes.
     pub api: Option<ServerTls>,
+    /// For RabbitMQ's management API.
+    pub rabbitmq: Option<ServerTls>,
     /// For links to other nodes.
     pub links: Option<ClientTls>,
     mqtt: Vec<ServerTls>,
@@ -32,6 +34,7 @@ pub struct Certificates {
 enum Group {
     Mqtt,
     Api,
+    Rabbitmq,
     PeerCa,
 }
 
@@ -46,12 +49,12 @@ struct Watched {
 impl Certificates {
     /// Also starts the thread that watches the files.
     pub fn open(config: &Config, gate: Option<&Gate>, peers: Arc<HttpPeers>) -> anyhow::Result<Arc<Self>> {
-        let api = config.api.tls_cert.as_ref().zip(config.api.tls_key.as_ref());
-        let api = api.map(|(cert, key)| tls_config(cert, key, None)).transpose()?.map(ServerTls::new);
+        let api = Group::Api.server(config)?;
+        let rabbitmq = Group::Rabbitmq.server(config)?;
         let links = config.cluster.peer_ca.as_deref().filter(|_| api.is_some()).map(ClientTls::new).transpose()?;
         let mqtt = gate.map(Gate::tls).unwrap_or_default();
-        let this = Arc::new(Self { api, links, mqtt, peers, watched: Mutex::default() });
-        for group in [Group::Mqtt, Group::Api, Group::PeerCa] {
+        let this = Arc::new(Self { api, rabbitmq, links, mqtt, peers, watched: Mutex::default() });
+        for group in [Group::Mqtt, Group::Api, Group::Rabbitmq, Group::PeerCa] {
             let paths = group.paths(config);
             if !paths.is_empty() {
                 // The files may have been renewed since the listeners read them.
@@ -97,6 +100,7 @@ impl Certificates {
         let servers = match group {
             Group::Mqtt => &self.mqtt[..],
             Group::Api => self.api.as_slice(),
+            Group::Rabbitmq => self.rabbitmq.as_slice(),
             Group::PeerCa => return self.load_peer_ca(path(0)?),
         };
         let config = tls_config(path(0)?, path(1)?, path(2).ok())?;
@@ -111,18 +115,27 @@ impl Certificates {
 }
 
 impl Group {
+    /// `None` if the group has no certificate and key.
+    fn server(self, config: &Config) -> anyhow::Result<Option<ServerTls>> {
+        let paths = self.paths(config);
+        let [cert, key] = &paths[..] else { return Ok(None) };
+        Ok(Some(ServerTls::new(tls_config(cert, key, None)?)))
+    }
+
     fn keys(self) -> &'static [&'static str] {
         match self {
             Self::Mqtt => &["mqtt.tls_cert", "mqtt.tls_key", "mqtt.tls_client_ca"],
             Self::Api => &["api.tls_cert", "api.tls_key"],
+            Self::Rabbitmq => &["rabbitmq.management_tls_cert", "rabbitmq.management_tls_key"],
             Self::PeerCa => &["cluster.peer_ca"],
         }
     }
 
-    fn paths(self, Config { mqtt, api, cluster, .. }: &Config) -> Vec<PathBuf> {
+    fn paths(self, Config { mqtt, api, rabbitmq, cluster, .. }: &Config) -> Vec<PathBuf> {
         let paths: &[_] = match self {
             Self::Mqtt => &[&mqtt.tls_cert, &mqtt.tls_key, &mqtt.tls_client_ca],
             Self::Api => &[&api.tls_cert, &api.tls_key],
+            Self::Rabbitmq => &[&rabbitmq.management_tls_cert, &rabbitmq.management_tls_key],
             Self::PeerCa => &[&cluster.peer_ca],
         };
         paths.iter().copied().map_while(Option::clone).collect()

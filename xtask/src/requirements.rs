@@ -21,6 +21,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::MQTT_JS), &["clients::mqtt_js_", "clients::documented_examples_"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::", "vault_lockout::openbao_"]),
     (Requirement::Programs(&["redis-server", "redis-cli"]), &["official_plugins::redis::"]),
+    (Requirement::Programs(&["curl"]), &["rabbitmq::listener::the_management_api_serves_https"]),
     (Requirement::Programs(&["mosquitto"]), &["bridge::mosquitto_"]),
     (
         Requirement::Programs(&["mosquitto_sub", "mosquitto_pub"]),

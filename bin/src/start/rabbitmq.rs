@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ciqadamq_auth::HttpLogins;
 use ciqadamq_core::{Pattern, SessionControl};
-use ciqadamq_rabbitmq::{RabbitmqConfig, RabbitmqDeps};
+use ciqadamq_gate::ProxyProtocol;
+use ciqadamq_rabbitmq::{ManagementListener, RabbitmqConfig, RabbitmqDeps};
 
 use super::{Node, has_acl};
 
@@ -33,6 +34,12 @@ impl Node<'_> {
             allow_control_characters: mqtt.allow_control_characters,
             version: env!("CARGO_PKG_VERSION"),
         };
+        let listener = ManagementListener {
+            tls: self.certificates.rabbitmq.clone(),
+            proxy_protocol: ProxyProtocol::Networks(rabbitmq.management_proxy_protocol_from.clone()),
+            max_connections: rabbitmq.management_max_connections,
+            max_connections_per_address: rabbitmq.management_max_connections_per_address,
+        };
         let deps = RabbitmqDeps {
             directory: self.users.clone(),
             passwords: self.pool.clone(),
@@ -42,6 +49,6 @@ impl Node<'_> {
             health: self.health.clone(),
             cluster: self.parts.clone(),
         };
-        ciqadamq_rabbitmq::register(&self.scx, config, deps, &self.internal).await
+        ciqadamq_rabbitmq::register_with(&self.scx, config, listener, deps, &self.internal).await
     }
 }

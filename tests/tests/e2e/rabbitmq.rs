@@ -4,6 +4,7 @@
 mod benchmark;
 mod compatible;
 mod import;
+mod listener;
 mod live;
 mod management;
 mod recordings;

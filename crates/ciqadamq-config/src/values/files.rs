@@ -80,6 +80,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
         reading.complain("mqtt.tls_cert", error.to_string());
     }
     check_api_tls(reading);
+    check_management_tls(reading);
     if let Some(dir) = reading.config.plugins.dir.clone() {
         match std::fs::read_dir(&dir) {
             Err(error) => {
@@ -118,5 +119,21 @@ fn check_api_tls(reading: &mut Reading) {
     };
     if let Some((key, text)) = problem {
         reading.complain(key, text);
+    }
+}
+
+fn check_management_tls(reading: &mut Reading) {
+    const CERT: &str = "rabbitmq.management_tls_cert";
+    const KEY: &str = "rabbitmq.management_tls_key";
+    let rabbitmq = &reading.config.rabbitmq;
+    match (&rabbitmq.management_tls_cert, &rabbitmq.management_tls_key) {
+        (None, None) => {}
+        (Some(_), None) => reading.complain(CERT, format!("needs {KEY}; set both or neither")),
+        (None, Some(_)) => reading.complain(KEY, format!("needs {CERT}; set both or neither")),
+        (Some(cert), Some(key)) => {
+            if let Err(error) = ciqadamq_gate::tls_config(cert, key, None) {
+                reading.complain(CERT, error.to_string());
+            }
+        }
     }
 }

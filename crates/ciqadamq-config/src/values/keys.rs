@@ -220,6 +220,11 @@ keys! {
     rabbitmq.compatible = Bool;
     rabbitmq.default_vhost = Checked(|name| if name.is_empty() { Err("is empty; name a vhost".into()) } else { Ok(()) });
     rabbitmq.management_addr = Opt(Addr);
+    rabbitmq.management_tls_cert = Opt(FilePath);
+    rabbitmq.management_tls_key = Opt(FilePath);
+    rabbitmq.management_proxy_protocol_from = Networks;
+    rabbitmq.management_max_connections = Int::<usize>(1, 1_000_000);
+    rabbitmq.management_max_connections_per_address = Int::<usize>(0, 1_000_000);
     rabbitmq.userid_pattern = Opt(Checked(|regex| ciqadamq_core::Pattern::with_one_group(regex).map(drop)));
 
     plugins.dir = Opt(FilePath);

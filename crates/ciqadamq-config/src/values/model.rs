@@ -259,13 +259,33 @@ pub struct Rabbitmq {
     pub default_vhost: String,
     /// The listener of the management API. `None` turns it off.
     pub management_addr: Option<SocketAddr>,
+    /// The certificate chain in PEM format. With it, the management API serves only HTTPS.
+    pub management_tls_cert: Option<PathBuf>,
+    /// The key of that certificate.
+    pub management_tls_key: Option<PathBuf>,
+    /// The addresses that must send a PROXY header to the management API.
+    pub management_proxy_protocol_from: Vec<IpNet>,
+    /// Connections that the management API serves at once.
+    pub management_max_connections: usize,
+    /// The same for one client address. 0 means no limit.
+    pub management_max_connections_per_address: usize,
     /// A regex that finds the userid in a user's read regex.
     pub userid_pattern: Option<String>,
 }
 
 impl Default for Rabbitmq {
     fn default() -> Self {
-        Self { compatible: false, default_vhost: "/".into(), management_addr: None, userid_pattern: None }
+        Self {
+            compatible: false,
+            default_vhost: "/".into(),
+            management_addr: None,
+            management_tls_cert: None,
+            management_tls_key: None,
+            management_proxy_protocol_from: Vec::new(),
+            management_max_connections: 1024,
+            management_max_connections_per_address: 0,
+            userid_pattern: None,
+        }
     }
 }
 

@@ -542,6 +542,7 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#secret_id",
         "#kubernetes_role",
         "#management_addr",
+        "#management_tls_",
         "#userid_pattern",
     ];
     let active: Vec<_> = SAMPLE
@@ -570,4 +571,18 @@ fn a_full_queue_leaves_packet_identifiers_for_what_is_in_flight() {
 fn a_plugin_that_is_not_compiled_in_names_its_cargo_feature() {
     assert!(problem("[plugins]\nenable = ['rmqtt-bridge-ingress-kafka']\n").contains("--features bridge-kafka`"));
     assert!(problem("[plugins]\nenable = ['rmqtt-bridge-ingress-reductstore']\n").contains("unknown plugin"));
+}
+
+#[test]
+fn the_management_port_needs_a_usable_certificate_and_its_key() {
+    for (keys, expected) in [
+        ("management_tls_cert = \"missing.pem\"", "needs rabbitmq.management_tls_key"),
+        ("management_tls_key = \"missing.key\"", "needs rabbitmq.management_tls_cert"),
+        ("management_tls_cert = \"missing.pem\"\nmanagement_tls_key = \"missing.key\"", "cannot be read"),
+    ] {
+        let mut reading = read(&format!("[rabbitmq]\n{keys}\n"), &[]);
+        super::files::check(&mut reading, &[]);
+        let found = Problems(reading.problems).to_string();
+        assert!(found.contains(expected), "{found}");
+    }
 }

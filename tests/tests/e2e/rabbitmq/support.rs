@@ -87,7 +87,7 @@ pub fn start_cluster() -> (Cluster, [Management; 3]) {
     (cluster, apis.map(Management))
 }
 
-fn import_admin(broker: &Broker) {
+pub fn import_admin(broker: &Broker) {
     let mut file = definitions([(ADMIN, "", "")]);
     file["users"][0]["tags"] = "administrator".into();
     file["topic_permissions"] = json!([]);
