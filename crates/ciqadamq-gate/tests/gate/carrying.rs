@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use ciqadamq_gate::{GateConfig, Transport};
+use ciqadamq_gate::{Accepted, GateConfig, Transport};
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 use tokio_tungstenite::{WebSocketStream, connect_async};
 
-use super::support::{
-    CONNECT, EngineSide, Site, frame, listener, read, read_close, read_frame, read_to_end, site, site_with, soon,
-};
+use super::support::{CONNECT, Site, frame, listener, read, read_frame, read_to_end, send, site, site_with, soon};
 
 /// Bytes without a pattern that could hide a mix-up.
-fn noise(len: usize, seed: u64) -> Vec<u8> {
+pub fn noise(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
     let mut byte = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -23,29 +21,28 @@ fn noise(len: usize, seed: u64) -> Vec<u8> {
     (0..len).map(|_| byte()).collect()
 }
 
-async fn established(site: &Site) -> (TcpStream, EngineSide) {
+async fn established(site: &Site) -> (TcpStream, Accepted) {
     let mut client = site.websocket().await;
     client.write_all(&frame(0x82, CONNECT)).await.unwrap();
-    let engine = site.engine.accept_client().await;
-    (client, engine)
+    let server = site.client().await;
+    (client, server)
 }
 
-async fn established_tcp(site: &Site) -> (TcpStream, EngineSide) {
+async fn established_tcp(site: &Site) -> (TcpStream, Accepted) {
     let mut client = site.connect().await;
     client.write_all(CONNECT).await.unwrap();
-    let engine = site.engine.accept_client().await;
-    (client, engine)
+    let server = site.client().await;
+    (client, server)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_payloads_both_ways_at_once_arrive_intact_over_websocket() {
     use futures::{SinkExt, StreamExt};
-    let site = site(Transport::WebSocket, false).await;
+    let site = site(Transport::WebSocket, false);
     let url = format!("ws://{}/", site.addr("door"));
     let (mut client, _): (WebSocketStream<_>, _) = soon(connect_async(url)).await.unwrap();
     client.send(Message::binary(CONNECT)).await.unwrap();
-    let engine = site.engine.accept_client().await;
-    let (mut from_gate, mut to_gate) = engine.stream.into_split();
+    let server = site.client().await;
     let (up, down) = (noise(20_000_000, 1), noise(20_000_000, 2));
     let (up_hash, down_hash) = (Sha256::digest(&up), Sha256::digest(&down));
 
@@ -60,12 +57,19 @@ async fn large_payloads_both_ways_at_once_arrive_intact_over_websocket() {
         }
         sink
     };
-    let engine_receives = async move { Sha256::digest(read(&mut from_gate, 20_000_000).await) };
-    let engine_sends = async move {
-        for piece in down.chunks(77_777) {
-            to_gate.write_all(piece).await.unwrap();
-        }
-        to_gate
+    // One task reads and writes, as the stream requires.
+    let serves = async move {
+        let (mut from_gate, mut to_gate) = split(server.stream);
+        let sends = async {
+            for piece in down.chunks(77_777) {
+                to_gate.write_all(piece).await.unwrap();
+            }
+            to_gate.flush().await.unwrap();
+        };
+        let mut received = vec![0; 20_000_000];
+        let (read, ()) = tokio::join!(from_gate.read_exact(&mut received), sends);
+        read.unwrap();
+        (Sha256::digest(received), to_gate)
     };
     let client_receives = async move {
         let (mut hash, mut len) = (Sha256::new(), 0);
@@ -76,77 +80,48 @@ async fn large_payloads_both_ways_at_once_arrive_intact_over_websocket() {
         }
         hash.finalize()
     };
-    let all = futures::future::join4(
-        tokio::spawn(client_sends),
-        tokio::spawn(engine_receives),
-        tokio::spawn(engine_sends),
-        tokio::spawn(client_receives),
-    );
-    let (_sink, received_up, _writer, received_down) =
-        tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
-    assert_eq!(received_up.unwrap(), up_hash);
+    let all = futures::future::join3(tokio::spawn(client_sends), tokio::spawn(serves), tokio::spawn(client_receives));
+    let (_sink, served, received_down) = tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
+    assert_eq!(served.unwrap().0, up_hash);
     assert_eq!(received_down.unwrap(), down_hash);
 }
 
 #[tokio::test]
-async fn message_right_before_the_engines_end_is_delivered() {
-    let last = noise(300_000, 3);
-    let site_tcp = site(Transport::Tcp, false).await;
-    let (mut client, mut engine) = established_tcp(&site_tcp).await;
-    engine.stream.write_all(&last).await.unwrap();
-    drop(engine);
-    assert_eq!(read_to_end(&mut client).await, last);
-
-    let site_ws = site(Transport::WebSocket, false).await;
-    let (mut client, mut engine) = established(&site_ws).await;
-    engine.stream.write_all(&last).await.unwrap();
-    drop(engine);
-    let mut received = Vec::new();
-    while received.len() < last.len() {
-        received.extend(read_frame(&mut client).await.1);
-    }
-    assert_eq!(received, last);
-    // Input that nobody wants any more must not turn the end into a reset.
-    client.write_all(&frame(0x82, &[0xc0; 100_000])).await.unwrap();
-    assert_eq!(read_close(&mut client).await, 1000);
+async fn reset_by_the_client_ends_the_stream() {
+    let site = site(Transport::WebSocket, false);
+    let (mut client, mut server) = established(&site).await;
+    client.write_all(&frame(0x82, b"\xc0\0")).await.unwrap();
+    assert_eq!(read(&mut server.stream, 2).await, b"\xc0\0");
+    client.set_zero_linger().unwrap();
     drop(client);
-    site_ws.wait_for_open(0.0).await;
+    assert_eq!(read_to_end(&mut server.stream).await, b"");
+    drop(server);
+    site.wait_for_open(0.0).await;
 }
 
 #[tokio::test]
 async fn message_right_before_the_clients_end_is_delivered_and_so_is_the_answer() {
-    let site = site(Transport::Tcp, false).await;
-    let (mut client, mut engine) = established_tcp(&site).await;
+    let site = site(Transport::Tcp, false);
+    let (mut client, mut server) = established_tcp(&site).await;
     let last = noise(300_000, 4);
-    let (received, ()) = tokio::join!(read_to_end(&mut engine.stream), async {
+    let (received, ()) = tokio::join!(read_to_end(&mut server.stream), async {
         client.write_all(&last).await.unwrap();
         client.shutdown().await.unwrap();
     });
     assert_eq!(received, last);
     // The client has only closed its half.
-    engine.stream.write_all(b"\xe0\0").await.unwrap();
-    drop(engine);
+    send(&mut server.stream, b"\xe0\0").await;
+    drop(server);
     assert_eq!(read_to_end(&mut client).await, b"\xe0\0");
     site.wait_for_open(0.0).await;
 }
 
-#[tokio::test]
-async fn reset_by_the_client_ends_the_engines_connection_without_a_disconnect() {
-    let site = site(Transport::WebSocket, false).await;
-    let (mut client, mut engine) = established(&site).await;
-    client.write_all(&frame(0x82, b"\xc0\0")).await.unwrap();
-    assert_eq!(read(&mut engine.stream, 2).await, b"\xc0\0");
-    client.set_zero_linger().unwrap();
-    drop(client);
-    assert_eq!(read_to_end(&mut engine.stream).await, b"");
-    drop(engine);
-    site.wait_for_open(0.0).await;
-}
-
-/// Writes until nothing has been taken for a while, and says how much was.
-async fn fill(stream: &mut TcpStream, chunk: &[u8]) -> usize {
+/// Repeats `chunk` until nothing has been taken for a while, and says how much was. Fails without back-pressure.
+pub async fn fill(stream: &mut (impl AsyncWrite + Unpin), chunk: &[u8]) -> usize {
     let mut taken = 0;
-    while let Ok(n) = tokio::time::timeout(Duration::from_millis(300), stream.write(chunk)).await {
+    while let Ok(n) =
+        tokio::time::timeout(Duration::from_millis(300), stream.write(&chunk[taken % chunk.len()..])).await
+    {
         taken += n.unwrap();
         assert!(taken < 200_000_000, "no back-pressure");
     }
@@ -154,72 +129,45 @@ async fn fill(stream: &mut TcpStream, chunk: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn client_that_takes_nothing_stops_the_engine_and_loses_nothing() {
-    let site = site(Transport::WebSocket, false).await;
-    let (mut client, mut engine) = established(&site).await;
-    let taken = fill(&mut engine.stream, &[0xab; 64 * 1024]).await;
+async fn client_that_takes_nothing_stops_the_server_and_loses_nothing() {
+    let site = site(Transport::WebSocket, false);
+    let (mut client, mut server) = established(&site).await;
+    let taken = fill(&mut server.stream, &[0xab; 64 * 1024]).await;
     // The other direction is not stopped by it.
     client.write_all(&frame(0x82, b"\xc0\0")).await.unwrap();
-    assert_eq!(read(&mut engine.stream, 2).await, b"\xc0\0");
+    assert_eq!(read(&mut server.stream, 2).await, b"\xc0\0");
     client.write_all(&frame(0x89, b"?")).await.unwrap();
-    let (mut received, mut pong) = (0, false);
-    while received < taken || !pong {
-        match read_frame(&mut client).await {
-            (0x82, payload) => received += payload.len(),
-            (0x8a, payload) => pong = payload == b"?",
-            (first, _) => panic!("unexpected frame {first:#x}"),
+    let receives = async {
+        let mut received = 0;
+        let mut has_pong = false;
+        while received < taken || !has_pong {
+            match read_frame(&mut client).await {
+                (0x82, payload) => received += payload.len(),
+                (0x8a, payload) => has_pong = payload == b"?",
+                (first, _) => panic!("unexpected frame {first:#x}"),
+            }
         }
-    }
+        received
+    };
+    let serves = async {
+        server.stream.flush().await.unwrap();
+        server.stream.read_u8().await
+    };
+    let received = tokio::select! {
+        result = serves => panic!("the server read {result:?}"),
+        received = receives => received,
+    };
     assert_eq!(received, taken);
 }
 
 #[tokio::test]
-async fn engine_that_takes_nothing_stops_the_client_and_loses_nothing() {
-    let site = site(Transport::Tcp, false).await;
-    let (mut client, mut engine) = established_tcp(&site).await;
+async fn server_that_takes_nothing_stops_the_client_and_loses_nothing() {
+    let site = site(Transport::Tcp, false);
+    let (mut client, mut server) = established_tcp(&site).await;
     let taken = fill(&mut client, &[0xcd; 64 * 1024]).await;
-    engine.stream.write_all(b"\xd0\0").await.unwrap();
+    send(&mut server.stream, b"\xd0\0").await;
     assert_eq!(read(&mut client, 2).await, b"\xd0\0");
-    assert_eq!(read(&mut engine.stream, taken).await, vec![0xcd; taken]);
-}
-
-#[tokio::test]
-async fn client_that_takes_nothing_for_too_long_is_cut() {
-    let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
-    config.stall_timeout = Duration::from_millis(500);
-    let site = site_with(config).await;
-    let (client, mut engine) = established(&site).await;
-    let sender = tokio::spawn(async move { while engine.stream.write_all(&[0xab; 64 * 1024]).await.is_ok() {} });
-    site.wait_for_open(0.0).await;
-    soon(sender).await.unwrap();
-    drop(client);
-}
-
-#[tokio::test]
-async fn client_that_takes_little_is_not_cut() {
-    let mut config = GateConfig::new(vec![listener("door", Transport::Tcp, false)]);
-    config.stall_timeout = Duration::from_millis(200);
-    let site = site_with(config).await;
-    let (mut client, mut engine) = established_tcp(&site).await;
-    let sender = tokio::spawn(async move { while engine.stream.write_all(&[0xab; 64 * 1024]).await.is_ok() {} });
-    // Enough at a time for the kernel to announce room; it does not for every byte.
-    for _ in 0..10 {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        read(&mut client, 3_000_000).await;
-    }
-    assert_eq!(site.metric("ciqadamq_gate_connections", &[]), 1.0);
-    sender.abort();
-}
-
-#[tokio::test]
-async fn client_that_ignores_the_engines_end_is_given_up() {
-    let site = site(Transport::Tcp, false).await;
-    let (mut client, engine) = established_tcp(&site).await;
-    drop(engine);
-    let mut byte = [0];
-    assert_eq!(soon(client.read(&mut byte)).await.unwrap(), 0, "the client is told at once");
-    // It keeps its side open all the same.
-    site.wait_for_open(0.0).await;
+    assert_eq!(read(&mut server.stream, taken).await, vec![0xcd; taken]);
 }
 
 /// The gate's end of a connection, found among this process's sockets by the client's address.
@@ -244,8 +192,8 @@ async fn packets_wait_for_nothing_unless_they_are_allowed_to() {
     for nodelay in [true, false] {
         let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
         config.nodelay = nodelay;
-        let site = site_with(config).await;
-        let (client, _engine) = established(&site).await;
+        let site = site_with(config);
+        let (client, _server) = established(&site).await;
         assert_eq!(other_end(&client).nodelay().unwrap(), nodelay);
     }
 }

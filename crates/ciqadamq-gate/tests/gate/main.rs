@@ -1,10 +1,11 @@
-//! The gate between real sockets: clients of every kind on one side, a recording engine on the other.
+//! The gate between real sockets: clients of every kind on one side, a recording handler on the other.
 #![allow(clippy::unwrap_used, missing_docs)]
-#![allow(deprecated, reason = "`Gate::serve` connects the recording engine")]
 
 mod binding;
 mod carrying;
 mod limits;
+#[cfg(feature = "compat")]
+mod loopback;
 mod plain_tcp;
 mod proxy;
 mod shutdown;

@@ -8,8 +8,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::support::{
-    CONNACK, CONNECT, Inbox, Site, frame, in_process, large_publish, listener, read, read_close, read_frame,
-    read_to_end, soon, upgrade,
+    CONNACK, CONNECT, Site, frame, large_publish, listener, read, read_close, read_frame, read_to_end, site_with, soon,
+    upgrade,
 };
 use super::tls::Files;
 
@@ -46,10 +46,10 @@ impl Client {
 }
 
 /// A gate and a client that has not sent its CONNECT. `prepare` sets the client's socket options.
-async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Site<Inbox>, Client) {
+async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Site, Client) {
     let files = Files::new();
     let door = GateListener { tls: Some(files.server(false)), ..listener("door", transport, proxy) };
-    let site = in_process(GateConfig::new(vec![door]));
+    let site = site_with(GateConfig::new(vec![door]));
     let mut socket = site.connect().await;
     prepare(&socket);
     if proxy {
@@ -63,8 +63,8 @@ async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Si
     (site, Client { io, websocket: transport.is_websocket() })
 }
 
-async fn established(transport: Transport, proxy: bool) -> (Site<Inbox>, Client, Accepted) {
-    let (mut site, mut client) = open(transport, proxy, |_| {}).await;
+async fn established(transport: Transport, proxy: bool) -> (Site, Client, Accepted) {
+    let (site, mut client) = open(transport, proxy, |_| {}).await;
     client.send(CONNECT).await;
     let accepted = site.accepted().await;
     (site, client, accepted)
@@ -110,7 +110,7 @@ fn stream_is_small_and_thread_safe() {
 #[tokio::test]
 async fn oversized_connect_is_handed_over_with_its_protocol_version() {
     let start = b"\x10\xff\xff\xff\x7f\0\x04MQTT\x05\x02\0\x3c\0";
-    let (mut site, mut client) = open(Transport::WebSocket, false, |_| {}).await;
+    let (site, mut client) = open(Transport::WebSocket, false, |_| {}).await;
     // The pong shows that the gate has seen the length on its own.
     client.io.write_all(&[frame(0x82, &start[..5]), frame(0x89, b"")].concat()).await.unwrap();
     assert_eq!(read_frame(&mut client.io).await.0, 0x8a);
@@ -158,7 +158,7 @@ async fn pings_are_answered_while_the_owner_only_reads() {
 #[tokio::test]
 async fn data_stays_readable_after_a_reset_and_a_failed_write() {
     for transport in TRANSPORTS {
-        let (mut site, mut client) = open(transport, false, |socket| socket.set_zero_linger().unwrap()).await;
+        let (site, mut client) = open(transport, false, |socket| socket.set_zero_linger().unwrap()).await;
         client.send(CONNECT).await;
         let mut stream = site.accepted().await.stream;
         client.send(b"\xe0\0").await;

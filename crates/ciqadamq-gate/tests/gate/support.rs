@@ -1,4 +1,4 @@
-//! A gate on free ports, an engine that records, and clients that speak in bytes.
+//! A gate on free ports, a handler that records, and clients that speak in bytes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use ciqadamq_gate::{Accepted, Gate, GateConfig, GateHandle, GateListener, ProxyProtocol, Transport};
 use prometheus::Registry;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, mpsc};
 
 /// A CONNECT of MQTT 3.1.1 with the client id `test`.
 pub const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04test";
@@ -27,10 +27,10 @@ pub async fn soon<T>(step: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), step).await.expect("takes too long")
 }
 
-/// A gate that serves, and the engine behind it.
-pub struct Site<E = Engine> {
+/// A gate that serves, and what takes its clients.
+pub struct Site<H = Inbox> {
     pub gate: GateHandle,
-    pub engine: E,
+    pub handler: H,
     pub registry: Registry,
     addrs: Vec<(&'static str, SocketAddr)>,
 }
@@ -42,42 +42,54 @@ pub fn listener(name: &'static str, transport: Transport, proxy_protocol: bool) 
 }
 
 /// A gate with one listener called `door`.
-pub async fn site(transport: Transport, proxy_protocol: bool) -> Site {
-    site_with(GateConfig::new(vec![listener("door", transport, proxy_protocol)])).await
+pub fn site(transport: Transport, proxy_protocol: bool) -> Site {
+    site_with(GateConfig::new(vec![listener("door", transport, proxy_protocol)]))
 }
 
-pub async fn site_with(config: GateConfig) -> Site {
-    let engine = Engine::start().await;
-    let registry = Registry::new();
-    let gate = Gate::bind(config, &registry).unwrap();
-    let addrs = gate.local_addrs();
-    Site { gate: gate.serve(engine.addr()), engine, registry, addrs }
+/// A gate that serves in process, as the broker's does.
+pub fn site_with(config: GateConfig) -> Site {
+    let (report, tcp_closed) = mpsc::channel(16);
+    let (hand_over, accepted) = mpsc::channel(16);
+    Site::new(config, Inbox { accepted: Mutex::new(accepted), tcp_closed }, |mut gate| {
+        gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
+        gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()))
+    })
 }
 
-/// Records the callbacks of a gate that serves in process.
+/// Records the callbacks of the gate.
 pub struct Inbox {
-    accepted: mpsc::Receiver<Accepted>,
+    accepted: Mutex<mpsc::Receiver<Accepted>>,
     pub tcp_closed: mpsc::Receiver<&'static str>,
 }
 
-pub fn in_process(config: GateConfig) -> Site<Inbox> {
-    let registry = Registry::new();
-    let mut gate = Gate::bind(config, &registry).unwrap();
-    let addrs = gate.local_addrs();
-    let (report, tcp_closed) = mpsc::channel(16);
-    gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
-    let (hand_over, accepted) = mpsc::channel(16);
-    let gate = gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()));
-    Site { gate, engine: Inbox { accepted, tcp_closed }, registry, addrs }
-}
+impl Site {
+    /// The next connection that the gate hands over.
+    pub async fn accepted(&self) -> Accepted {
+        soon(self.handler.accepted.lock().await.recv()).await.unwrap()
+    }
 
-impl Site<Inbox> {
-    pub async fn accepted(&mut self) -> Accepted {
-        soon(self.engine.accepted.recv()).await.unwrap()
+    /// The next connection, which must have sent [`CONNECT`] and nothing else.
+    pub async fn client(&self) -> Accepted {
+        let accepted = self.accepted().await;
+        assert_eq!(accepted.first_bytes, CONNECT);
+        accepted
+    }
+
+    /// Whether no connection waits for [`Self::accepted`].
+    pub async fn has_no_client(&self) -> bool {
+        self.handler.accepted.lock().await.is_empty()
     }
 }
 
-impl<E> Site<E> {
+impl<H> Site<H> {
+    /// Binds a gate, which `serve` starts.
+    pub fn new(config: GateConfig, handler: H, serve: impl FnOnce(Gate) -> GateHandle) -> Self {
+        let registry = Registry::new();
+        let gate = Gate::bind(config, &registry).unwrap();
+        let addrs = gate.local_addrs();
+        Self { gate: serve(gate), handler, registry, addrs }
+    }
+
     pub fn addr(&self, listener: &str) -> SocketAddr {
         self.addrs.iter().find(|(name, _)| *name == listener).unwrap().1
     }
@@ -124,61 +136,17 @@ impl<E> Site<E> {
     }
 }
 
-/// Accepts as the engine's internal listener does.
-pub struct Engine(TcpListener);
-
-/// One connection, its PROXY header taken off.
-pub struct EngineSide {
-    pub stream: TcpStream,
-    /// The client's address according to the header.
-    pub source: SocketAddr,
-    pub header: Vec<u8>,
-    /// The gate's end.
-    pub peer: SocketAddr,
+/// Writes and flushes.
+pub async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
+    soon(stream.write_all(bytes)).await.unwrap();
+    soon(stream.flush()).await.unwrap();
 }
 
-impl Engine {
-    async fn start() -> Self {
-        Self(TcpListener::bind("127.0.0.1:0").await.unwrap())
-    }
-
-    pub fn addr(&self) -> SocketAddr {
-        self.0.local_addr().unwrap()
-    }
-
-    /// The next connection, whose header must be there with the first bytes.
-    pub async fn accept(&self) -> EngineSide {
-        let (mut stream, peer) = soon(self.0.accept()).await.unwrap();
-        let mut seen = [0; 1024];
-        let n = soon(stream.peek(&mut seen)).await.unwrap();
-        let len = match seen[13] {
-            0x11 => 28,
-            0x21 => 52,
-            other => panic!("unexpected family {other:#x}"),
-        };
-        assert!(n >= len, "the header came in pieces");
-        assert_eq!(&seen[..13], b"\r\n\r\n\0\r\nQUIT\n\x21");
-        let mut header = vec![0; len];
-        stream.read_exact(&mut header).await.unwrap();
-        let port = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        let source = if len == 28 {
-            SocketAddr::new(<[u8; 4]>::try_from(&header[16..20]).unwrap().into(), port(24))
-        } else {
-            SocketAddr::new(<[u8; 16]>::try_from(&header[16..32]).unwrap().into(), port(48))
-        };
-        EngineSide { stream, source, header, peer }
-    }
-
-    /// The next connection, whose first packet must be [`CONNECT`].
-    pub async fn accept_client(&self) -> EngineSide {
-        let mut side = self.accept().await;
-        assert_eq!(read(&mut side.stream, CONNECT.len()).await, CONNECT);
-        side
-    }
-
-    /// Whether nobody has connected.
-    pub async fn is_unbothered(&self) -> bool {
-        tokio::time::timeout(Duration::from_millis(20), self.0.accept()).await.is_err()
+/// Runs `step` while the server reads, which is when it answers pings. No data may arrive meanwhile.
+pub async fn while_reading<T>(server: &mut Accepted, step: impl Future<Output = T>) -> T {
+    tokio::select! {
+        result = server.stream.read_u8() => panic!("the server read {result:?}"),
+        outcome = step => outcome,
     }
 }
 

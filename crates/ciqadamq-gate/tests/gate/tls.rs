@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::support::{
-    CONNECT, Site, frame, listener, read, read_close, read_frame, read_to_end, site_with, soon, upgrade,
+    CONNECT, Site, frame, listener, read, read_close, read_frame, read_to_end, send, site_with, soon, upgrade,
 };
 
 /// An authority, and a certificate it signed, in files.
@@ -61,12 +61,12 @@ impl Files {
         tls_config(&self.path("server.pem"), &self.path("server.key"), client_ca.then_some(&ca)).unwrap()
     }
 
-    async fn site(&self, transport: Transport, client_ca: bool) -> Site {
+    fn site(&self, transport: Transport, client_ca: bool) -> Site {
         let tls = self.server(client_ca);
         let door = GateListener { tls: Some(tls), ..listener("door", transport, false) };
         let mut config = GateConfig::new(vec![door]);
         config.connect_timeout = Duration::from_secs(3);
-        site_with(config).await
+        site_with(config)
     }
 
     /// A client that trusts the authority, and shows the certificate called `identity`.
@@ -97,60 +97,61 @@ impl Files {
 #[tokio::test]
 async fn mqtt_over_tls_is_carried_and_ended_in_order() {
     let files = Files::new();
-    let site = files.site(Transport::Tls, false).await;
+    let site = files.site(Transport::Tls, false);
     let mut client = files.connect(&site, None).await.unwrap();
     client.write_all(CONNECT).await.unwrap();
-    let mut engine = site.engine.accept_client().await;
-    assert_eq!(engine.source, client.get_ref().0.local_addr().unwrap());
+    let mut server = site.client().await;
+    assert_eq!(server.peer, client.get_ref().0.local_addr().unwrap());
 
     let large: Vec<u8> = (0..3_000_000u32).map(|i| (i.wrapping_mul(i) >> 7) as u8).collect();
     let (received, ()) = tokio::join!(read(&mut client, large.len()), async {
-        engine.stream.write_all(&large).await.unwrap();
+        send(&mut server.stream, &large).await;
     });
     assert!(received == large);
-    let (received, ()) = tokio::join!(read(&mut engine.stream, large.len()), async {
+    let (received, ()) = tokio::join!(read(&mut server.stream, large.len()), async {
         client.write_all(&large).await.unwrap();
         client.flush().await.unwrap();
     });
     assert!(received == large);
 
-    engine.stream.write_all(b"\xe0\0").await.unwrap();
-    drop(engine);
+    send(&mut server.stream, b"\xe0\0").await;
+    server.stream.shutdown().await.unwrap();
     // With a missing close_notify, reading to the end would fail.
     let mut last = Vec::new();
     soon(tokio::io::AsyncReadExt::read_to_end(&mut client, &mut last)).await.unwrap();
     assert_eq!(last, b"\xe0\0");
     drop(client);
+    drop(server);
     site.wait_for_open(0.0).await;
 }
 
 #[tokio::test]
 async fn websocket_over_tls_is_carried() {
     let files = Files::new();
-    let site = files.site(Transport::WebSocketTls, false).await;
+    let site = files.site(Transport::WebSocketTls, false);
     let mut client = files.connect(&site, None).await.unwrap();
     upgrade(&mut client).await;
     client.write_all(&frame(0x89, b"")).await.unwrap();
     assert_eq!(read_frame(&mut client).await, (0x8a, vec![]));
     client.write_all(&frame(0x82, CONNECT)).await.unwrap();
-    let mut engine = site.engine.accept_client().await;
-    engine.stream.write_all(b"\xd0\0").await.unwrap();
+    let mut server = site.client().await;
+    send(&mut server.stream, b"\xd0\0").await;
     assert_eq!(read_frame(&mut client).await, (0x82, b"\xd0\0".to_vec()));
-    drop(engine);
+    server.stream.shutdown().await.unwrap();
     assert_eq!(read_close(&mut client).await, 1000);
 }
 
 #[tokio::test]
-async fn client_that_leaves_without_close_notify_ends_the_engines_connection() {
+async fn client_that_leaves_without_close_notify_ends_the_stream() {
     let files = Files::new();
-    let site = files.site(Transport::Tls, false).await;
+    let site = files.site(Transport::Tls, false);
     let mut client = files.connect(&site, None).await.unwrap();
     client.write_all(CONNECT).await.unwrap();
     client.flush().await.unwrap();
-    let mut engine = site.engine.accept_client().await;
+    let mut server = site.client().await;
     drop(client);
-    assert_eq!(read_to_end(&mut engine.stream).await, b"");
-    drop(engine);
+    assert_eq!(read_to_end(&mut server.stream).await, b"");
+    drop(server);
     site.wait_for_open(0.0).await;
 }
 
@@ -158,22 +159,22 @@ async fn client_that_leaves_without_close_notify_ends_the_engines_connection() {
 async fn client_certificates_are_required_when_an_authority_is_set() {
     let files = Files::new();
     files.issue("device", "device");
-    let site = files.site(Transport::Tls, true).await;
+    let site = files.site(Transport::Tls, true);
     let mut known = files.connect(&site, Some("device")).await.unwrap();
     known.write_all(CONNECT).await.unwrap();
-    site.engine.accept_client().await;
+    site.client().await;
 
     // In TLS 1.3 the client learns of it only when it reads.
     let mut unknown = files.connect(&site, None).await.unwrap();
     assert_eq!(read_to_end(&mut unknown).await, b"");
     site.wait_for_failures("tls", 1.0).await;
-    assert!(site.engine.is_unbothered().await);
+    assert!(site.has_no_client().await);
 }
 
 #[tokio::test]
 async fn plain_and_silent_clients_of_a_tls_listener_are_closed() {
     let files = Files::new();
-    let site = files.site(Transport::Tls, false).await;
+    let site = files.site(Transport::Tls, false);
     let mut silent = site.connect().await;
     let mut plain = site.connect().await;
     plain.write_all(CONNECT).await.unwrap();
