@@ -82,7 +82,7 @@ pub struct GateConfig {
     /// How long a client may take none of the bytes that wait for it before its connection is cut. Its buffers and the
     /// kernels' are full then, and the engine is stopped by back-pressure; that the engine gives it up cannot be seen from
     /// here, as it would come after those bytes. Should not be below the engine's send timeout.
-    /// Only [`Gate::serve`](crate::Gate::serve) uses it.
+    /// Only the deprecated `Gate::serve` uses it.
     pub stall_timeout: Duration,
     /// Connections that have not sent their CONNECT yet, over all listeners. `0` is unlimited. One more is closed at once.
     ///

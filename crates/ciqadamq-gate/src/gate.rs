@@ -16,8 +16,10 @@ use tracing::{error, info, warn};
 use crate::ServerTls;
 use crate::config::{GateConfig, GateListener};
 use crate::connection::{Door, NewConnection, Shared, TcpClosed, serve};
+#[cfg(feature = "compat")]
 use crate::loopback::Loopback;
 use crate::metrics::Metrics;
+#[cfg(feature = "compat")]
 use crate::peers::EnginePeers;
 use crate::stream::Handler;
 
@@ -92,6 +94,7 @@ pub struct Gate {
     metrics: Arc<Metrics>,
     stage: watch::Sender<Stage>,
     on_tcp_closed: Option<TcpClosed>,
+    #[cfg(feature = "compat")]
     peers: EnginePeers,
 }
 
@@ -137,7 +140,15 @@ impl Gate {
             })
             .collect();
         let stage = watch::Sender::new(Stage::Open);
-        Ok(Self { config, listeners, metrics, stage, on_tcp_closed: None, peers: EnginePeers::default() })
+        Ok(Self {
+            config,
+            listeners,
+            metrics,
+            stage,
+            on_tcp_closed: None,
+            #[cfg(feature = "compat")]
+            peers: EnginePeers::default(),
+        })
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.
@@ -155,6 +166,7 @@ impl Gate {
     }
 
     /// The table behind [`GateHandle::engine_peer`], for those who are set up before the gate serves.
+    #[cfg(feature = "compat")]
     #[deprecated(note = "use `serve_with`, which needs no second socket")]
     pub fn engine_peers(&self) -> EnginePeers {
         self.peers.clone()
@@ -175,10 +187,15 @@ impl Gate {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
             tokio::spawn(accept(listener, door, shared.clone(), self.stage.subscribe()));
         }
-        GateHandle { stage: Arc::new(self.stage), peers: self.peers }
+        GateHandle {
+            stage: Arc::new(self.stage),
+            #[cfg(feature = "compat")]
+            peers: self.peers,
+        }
     }
 
     /// Starts accepting, and copies each stream to the rmqtt listener at `upstream`, which must expect a PROXY header.
+    #[cfg(feature = "compat")]
     #[deprecated(note = "use `serve_with` and ciqadamq-connection")]
     pub fn serve(self, upstream: SocketAddr) -> GateHandle {
         let (config, peers, metrics) = (self.config.clone(), self.peers.clone(), self.metrics.clone());
@@ -193,6 +210,7 @@ impl Gate {
 #[must_use = "the gate ends when its last handle is dropped"]
 pub struct GateHandle {
     stage: Arc<watch::Sender<Stage>>,
+    #[cfg(feature = "compat")]
     peers: EnginePeers,
 }
 
@@ -218,6 +236,7 @@ impl GateHandle {
 
     /// The local address of the gate's loopback socket towards the engine for the connection whose client address is
     /// `client`, see [`EnginePeers::engine_peer`].
+    #[cfg(feature = "compat")]
     pub fn engine_peer(&self, client: SocketAddr) -> Option<SocketAddr> {
         self.peers.engine_peer(client)
     }

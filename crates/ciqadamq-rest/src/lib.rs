@@ -60,7 +60,9 @@ mod waiting;
 
 pub use app::RestDeps;
 pub use config::{RestConfig, RestTransport};
-pub use plugin::{PLUGIN_NAME, RestHandle, register, register_with};
+#[cfg(feature = "compat")]
+pub use plugin::register;
+pub use plugin::{PLUGIN_NAME, RestHandle, register_with};
 pub use server::{RestError, Server};
 pub use state::{NodeView, PluginView};
 pub use token_file::{TokenFileError, load_or_create_token_file};

@@ -47,11 +47,12 @@ impl RestHandle {
 ///
 /// When it returns, the listener is open. An address that cannot be had is an error that names it. The plugin can be
 /// stopped and started again through the manager.
+#[cfg(feature = "compat")]
 pub async fn register(scx: &ServerContext, config: RestConfig, deps: RestDeps) -> rmqtt::Result<RestHandle> {
     register_with(scx, config, RestTransport::default(), deps).await
 }
 
-/// Like [`register`], with TLS or PROXY headers.
+/// Like `register`, with TLS or PROXY headers.
 pub async fn register_with(
     scx: &ServerContext,
     config: RestConfig,

@@ -12,6 +12,10 @@ use crate::metrics::Failure;
 /// The largest request head taken: browsers send cookies, and proxies add their own.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 100;
+/// The headers of a refusal.
+const CLOSE: &str = "Connection: close\r\n";
+const CLOSE_AND_OFFER_UPGRADE: &str =
+    "Connection: close, Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n";
 /// The subprotocols of MQTT: the registered one, and that of MQTT 3.1.
 const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
@@ -42,14 +46,14 @@ pub(crate) async fn upgrade(io: &mut (impl AsyncRead + Unpin)) -> Result<Upgrade
         }
         // Whoever speaks MQTT or TLS here waits for an answer; it need not wait for the timeout.
         if !input[0].is_ascii_uppercase() {
-            return Err(not_upgrade("400 Bad Request", "", "this is a WebSocket listener"));
+            return Err(not_upgrade("400 Bad Request", CLOSE, "this is a WebSocket listener"));
         }
         if let Some(end) = head_end(&input, before) {
             let rest = input.split_off(end);
             return Ok(Upgrade { answer: judge(&input)?, rest });
         }
         if input.len() >= HEAD_BYTES_MAX {
-            return Err(not_upgrade("431 Request Header Fields Too Large", "", "the request head is over 16 KiB"));
+            return Err(not_upgrade("431 Request Header Fields Too Large", CLOSE, "the request head is over 16 KiB"));
         }
     }
 }
@@ -62,7 +66,7 @@ fn head_end(input: &[u8], before: usize) -> Option<usize> {
 }
 
 fn judge(head: &[u8]) -> Result<Vec<u8>, Refused> {
-    let bad = |why| not_upgrade("400 Bad Request", "", why);
+    let bad = |why| not_upgrade("400 Bad Request", CLOSE, why);
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = Request::new(&mut headers);
     match request.parse(head) {
@@ -96,7 +100,7 @@ fn judge(head: &[u8]) -> Result<Vec<u8>, Refused> {
     if offered.peek().is_some() {
         let chosen = offered.find(|token| SUBPROTOCOLS.contains(token)).ok_or_else(|| Refused {
             reason: Failure::Subprotocol,
-            answer: http_answer("400 Bad Request", "", "offer the subprotocol mqtt or mqttv3.1"),
+            answer: http_answer("400 Bad Request", CLOSE, "offer the subprotocol mqtt or mqttv3.1"),
         })?;
         answer.push_str(&format!("Sec-WebSocket-Protocol: {chosen}\r\n"));
     }
@@ -127,7 +131,7 @@ fn is_key(key: &str) -> bool {
 }
 
 fn upgrade_required(text: &str) -> Refused {
-    not_upgrade("426 Upgrade Required", "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n", text)
+    not_upgrade("426 Upgrade Required", CLOSE_AND_OFFER_UPGRADE, text)
 }
 
 fn not_upgrade(status: &str, headers: &str, text: &str) -> Refused {
@@ -135,9 +139,8 @@ fn not_upgrade(status: &str, headers: &str, text: &str) -> Refused {
 }
 
 fn http_answer(status: &str, headers: &str, text: &str) -> Vec<u8> {
-    let connection = if headers.contains("Upgrade:") { "close, Upgrade" } else { "close" };
     format!(
-        "HTTP/1.1 {status}\r\nConnection: {connection}\r\n{headers}Content-Type: text/plain\r\nContent-Length: {}\r\n\r\n{text}\n",
+        "HTTP/1.1 {status}\r\n{headers}Content-Type: text/plain\r\nContent-Length: {}\r\n\r\n{text}\n",
         text.len() + 1
     )
     .into_bytes()
