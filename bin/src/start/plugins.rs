@@ -125,7 +125,8 @@ impl Node<'_> {
         }
         let acl = settings::acl(self.config);
         let (rules, principals) = (self.rules.clone(), self.principals.clone());
-        ciqadamq_topic_acl::register(&self.scx, acl, rules, principals, retained, &self.metrics)
+        let egress = official::egress(self.config);
+        ciqadamq_topic_acl::register_with(&self.scx, acl, egress, rules, principals, retained, &self.metrics)
             .await
             .context("ciqadamq-topic-acl")
     }

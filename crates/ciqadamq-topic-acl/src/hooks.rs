@@ -15,7 +15,7 @@ use rmqtt::types::{
 };
 
 use crate::metrics::AclMetrics;
-use crate::plugin::{Limits, OnDeny};
+use crate::plugin::{Egress, Limits, OnDeny};
 
 /// Before `rmqtt-auth-http` (100), `rmqtt-auth-jwt` (50) and `rmqtt-acl` (10).
 pub const PRIORITY: Priority = 200;
@@ -35,11 +35,13 @@ pub(crate) struct Acl {
     pub(crate) metrics: AclMetrics,
 }
 
-pub(crate) async fn add(register: &dyn Register, acl: &Arc<Acl>) {
+pub(crate) async fn add(register: &dyn Register, acl: &Arc<Acl>, egress: Egress) {
     for hook in [Type::ClientSubscribeCheckAcl, Type::MessagePublishCheckAcl, Type::MessagePublish] {
         register.add_priority(hook, PRIORITY, Box::new(Hooks(acl.clone()))).await;
     }
-    register.add_priority(Type::MessagePublish, EGRESS_PRIORITY, Box::new(EgressFilter(acl.clone()))).await;
+    if egress == Egress::Possible {
+        register.add_priority(Type::MessagePublish, EGRESS_PRIORITY, Box::new(EgressFilter(acl.clone()))).await;
+    }
 }
 
 /// Plugins forward a message from MessagePublish, which fires before the ACL hook. This hides what the ACL will refuse.

@@ -20,4 +20,4 @@ mod metrics;
 mod plugin;
 
 pub use hooks::{PRIORITY, may_subscribe};
-pub use plugin::{AclConfig, Limits, OnDeny, register};
+pub use plugin::{AclConfig, Egress, Limits, OnDeny, register, register_with};

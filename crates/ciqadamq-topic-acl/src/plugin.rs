@@ -28,6 +28,17 @@ pub enum OnDeny {
     Drop,
 }
 
+/// Whether a plugin may take messages from the MessagePublish hook, as egress bridges and webhooks do.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Egress {
+    /// Such a plugin runs, or can be started later. Each message is checked a second time, to hide refused ones from it.
+    Possible,
+    /// No such plugin can run in this process.
+    Impossible,
+}
+
 /// Settings of the plugin.
 #[derive(Debug, Clone, Copy)]
 pub struct AclConfig {
@@ -60,6 +71,20 @@ pub async fn register(
     retained: Option<Arc<dyn RetainedQuota>>,
     registry: &Registry,
 ) -> Result<()> {
+    register_with(scx, config, Egress::Possible, rules, principals, retained, registry).await
+}
+
+/// Like [`register`], for a caller that knows which other plugins can run.
+#[doc(hidden)]
+pub async fn register_with(
+    scx: &ServerContext,
+    config: AclConfig,
+    egress: Egress,
+    rules: Arc<AccessRules>,
+    principals: Arc<Principals>,
+    retained: Option<Arc<dyn RetainedQuota>>,
+    registry: &Registry,
+) -> Result<()> {
     let metrics = AclMetrics::new(registry)?;
     let acl = Arc::new(Acl { rules, principals, on_deny: config.on_deny, limits: config.limits, retained, metrics });
     let scx1 = scx.clone();
@@ -68,7 +93,7 @@ pub async fn register(
             let (scx, acl) = (scx1.clone(), acl.clone());
             Box::pin(async move {
                 let register = scx.extends.hook_mgr().register();
-                Ok(Box::new(AclPlugin { scx, acl, config, register }) as DynPlugin)
+                Ok(Box::new(AclPlugin { scx, acl, config, egress, register }) as DynPlugin)
             })
         })
         .await
@@ -79,13 +104,14 @@ struct AclPlugin {
     scx: ServerContext,
     acl: Arc<Acl>,
     config: AclConfig,
+    egress: Egress,
     register: Box<dyn Register>,
 }
 
 #[async_trait]
 impl Plugin for AclPlugin {
     async fn init(&mut self) -> Result<()> {
-        hooks::add(&*self.register, &self.acl).await;
+        hooks::add(&*self.register, &self.acl, self.egress).await;
         Ok(())
     }
 

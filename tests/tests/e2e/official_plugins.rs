@@ -6,6 +6,7 @@ mod events;
 mod external;
 mod http_api;
 mod kafka;
+mod late_bridge;
 mod redis;
 mod routing;
 mod samples;

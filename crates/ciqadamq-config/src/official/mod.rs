@@ -16,6 +16,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use anyhow::Context as _;
+use ciqadamq_topic_acl::Egress;
 use rmqtt::context::ServerContext;
 
 use crate::values::Config;
@@ -104,6 +105,32 @@ official! {
     "rmqtt-bridge-egress-reductstore" rmqtt_bridge_egress_reductstore off file;
     // Last: it shows and steers all the others.
     "rmqtt-http-api"             rmqtt_http_api             off built_in;
+}
+
+/// Plugins that have no late MessagePublish hook, and cannot start a plugin that has one.
+const WITHOUT_EGRESS: &[&str] = &[
+    "rmqtt-counter",
+    "rmqtt-retainer",
+    "rmqtt-shared-subscription",
+    "rmqtt-message-storage",
+    "rmqtt-session-storage",
+    "rmqtt-delayed",
+    ACL,
+    AUTH_HTTP,
+    AUTH_JWT,
+    "rmqtt-auto-subscription",
+    "rmqtt-sys-topic",
+    "rmqtt-bridge-ingress-mqtt",
+    "rmqtt-bridge-ingress-kafka",
+    "rmqtt-bridge-ingress-nats",
+    "rmqtt-bridge-ingress-pulsar",
+];
+
+/// Whether a plugin may see a message before the ACL has refused it. Only rmqtt-http-api starts plugins later, so it
+/// counts as one. So does any plugin that is not known to be harmless.
+pub fn egress(config: &Config) -> Egress {
+    let is_possible = PLUGINS.iter().any(|plugin| plugin.starts(config) && !WITHOUT_EGRESS.contains(&plugin.name));
+    if is_possible { Egress::Possible } else { Egress::Impossible }
 }
 
 /// The names of all of them.

@@ -263,3 +263,13 @@ fn the_sample_nodes_serve_http_api_on_different_addresses() {
         assert!(settings[HTTP_API].contains(&format!("\"127.0.0.{node}:6060\"")));
     }
 }
+
+#[test]
+fn refused_messages_are_hidden_only_if_a_plugin_could_get_them() {
+    let with = |enable: &[&str]| egress(&config(None, Path::new("data"), enable));
+    assert_eq!(with(&[]), Egress::Impossible);
+    assert_eq!(with(&["rmqtt-retainer", "rmqtt-sys-topic", "rmqtt-bridge-ingress-mqtt"]), Egress::Impossible);
+    for name in ["rmqtt-web-hook", "rmqtt-bridge-egress-mqtt", "rmqtt-http-api", "rmqtt-p2p-messaging"] {
+        assert_eq!(with(&[name]), Egress::Possible, "{name}");
+    }
+}
