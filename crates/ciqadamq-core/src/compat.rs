@@ -17,3 +17,12 @@ pub use outbox::{Filed, LeftOver, Letter, Outbox, Remembered};
 pub use retained::{RetainedCopies, RetainedCopy};
 pub use sessions::{LocalOwners, Waiting};
 pub use turn::{behind, turn};
+
+// Version 2.0 had this by default. The only field that now prevents it is a lock around an `Arc` that is replaced whole,
+// so a panic cannot leave it half changed.
+impl std::panic::RefUnwindSafe for crate::Principal {}
+
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe>() {}
+    is_unwind_safe::<crate::Principals>();
+};
