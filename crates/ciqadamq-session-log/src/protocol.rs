@@ -98,6 +98,8 @@ pub(crate) struct Report {
     /// Its log time.
     pub(crate) time: Option<Millis>,
     pub(crate) digest: Option<Digest>,
+    /// The first entry that it has applied in each of the last terms.
+    pub(crate) term_starts: Vec<Position>,
     /// The highest index at which each other node had the same digest.
     pub(crate) agreed: BTreeMap<NodeId, u64>,
     pub(crate) may_have_forgotten: bool,

@@ -1,5 +1,6 @@
 //! The state and its payloads: applies entries, tells the driver, and takes checkpoints.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -17,10 +18,11 @@ use crate::lease::Lease;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
 use crate::store::{Payloads, Run, Store};
-use crate::types::{Applied, Entry, GROUP, weight};
+use crate::types::{Applied, Entry, GROUP, LogId, weight};
 
 /// The approximate space that an ended session frees in the next checkpoint.
 const SESSION_BYTES: u64 = 128;
+const TERM_STARTS_MAX: usize = 16;
 
 /// Records for the leader.
 #[derive(Debug, Default)]
@@ -110,6 +112,8 @@ pub(crate) struct Replica {
     /// Rises whenever a snapshot replaces the state.
     pub(crate) generation: AtomicU64,
     pub(crate) digests: Mutex<Digests>,
+    /// The first applied entry of each recent term. They outlast the log, which is purged.
+    pub(crate) term_starts: Mutex<VecDeque<LogId>>,
     pub(crate) applies: Stopwatch,
     /// [`State::version`] and [`State::time`], readable without the lock.
     version: AtomicU16,
@@ -137,6 +141,7 @@ impl Replica {
             checkpoints: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             digests: Mutex::default(),
+            term_starts: Mutex::default(),
             applies: Stopwatch::default(),
             version: AtomicU16::new(0),
             time: AtomicI64::new(Millis::MIN),
@@ -165,7 +170,11 @@ impl Replica {
                     self.apply_one(id.index, &data.bytes.0, store.is_durable(id.index))?;
                 }
             }
-            position.last_log_id = Some(id);
+            if position.last_log_id.replace(id).is_none_or(|last| last.leader_id != id.leader_id) {
+                let mut starts = self.term_starts.lock();
+                starts.push_front(id);
+                starts.truncate(TERM_STARTS_MAX);
+            }
         }
         self.announce(position);
         Ok(())
@@ -219,6 +228,7 @@ impl Replica {
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
         self.generation.fetch_add(1, SeqCst);
         *self.digests.lock() = Digests::default();
+        self.term_starts.lock().clear();
         self.note_history(&state);
         if let Some(driver) = self.driver() {
             driver.installed(&state);

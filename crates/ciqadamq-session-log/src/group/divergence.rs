@@ -78,10 +78,15 @@ impl Contacts {
 }
 
 impl Group {
-    /// Compares the digests in the latest responses with this node's.
+    /// Compares this node's replica with the latest responses.
     pub(super) fn compare_replicas(&self, contacts: &mut Contacts, members: &Membership, leader: Option<NodeId>) {
         let store = self.store();
         let lineage = store.identity().lineage;
+        if let Some(leader) = leader.and_then(|leader| contacts.recent(leader)) {
+            // An append would not show this if the leader has purged the entries and sends a snapshot.
+            let starts = leader.report.iter().flat_map(|report| &report.term_starts);
+            self.find_conflict(&store, leader.vote, starts.rev().map(|start| (*start).into()));
+        }
         if !Safeguard::Digests.is_on() || lineage.is_none() {
             return;
         }
@@ -103,17 +108,27 @@ impl Group {
         }
     }
 
-    /// Whether a current leader has another entry at an index that this node has committed. openraft would accept it.
+    /// Whether an append contradicts an entry that this node has committed. openraft would accept it.
     pub(super) fn conflicts(&self, store: &Store, request: &AppendEntriesRequest<Types>) -> bool {
+        let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        self.find_conflict(store, request.vote.leader_id.into(), ids)
+    }
+
+    /// Whether a snapshot may replace the replica: not before the two histories have been compared.
+    pub(super) fn may_take_snapshot(&self) -> bool {
+        let own = self.status(None);
+        self.replica.lease.applied().is_none() || (own.is_active && self.contacts.lock().leader(&own).is_some())
+    }
+
+    /// Notes a divergence if a current leader's log, of which `ids` is an ascending sample, lacks a committed entry.
+    fn find_conflict(&self, store: &Store, leader: Vote, ids: impl Iterator<Item = LogId>) -> bool {
         let conflict = {
             let entries = store.entries.lock();
             let Some(committed) = entries.committed.max(self.replica.lease.applied()) else { return false };
-            let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
             let is_other = |id: &LogId| *id > committed || entries.id_at(id.index).is_some_and(|own| own != *id);
             ids.take_while(|id| id.index <= committed.index).find(is_other)
         };
         // A replaced leader may well have other entries. The vote is read last, because it only rises.
-        let leader = Vote::from(request.vote.leader_id);
         let Some(conflict) = conflict.filter(|_| leader >= store.vote() && Safeguard::ConflictCheck.is_on()) else {
             return false;
         };

@@ -122,6 +122,7 @@ impl Group {
             wall: self.clock.wall(),
             time: self.clock.known(),
             digest: self.replica.digests.lock().last(),
+            term_starts: self.replica.term_starts.lock().iter().map(|id| (*id).into()).collect(),
             agreed: agreed.collect(),
             may_have_forgotten: store.identity().may_have_forgotten,
             is_unable_to_lead: self.is_stopping.load(SeqCst) || store.faults.damage().is_some() || !self.has_room(),

@@ -16,7 +16,7 @@ use super::Group;
 use super::proposer::Queue;
 use super::transfer::ABANDONED_AFTER;
 use crate::Changes;
-use crate::protocol::{Call, MemberCall, Reply};
+use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
 use crate::runtime::blocking;
 use crate::store::Store;
 use crate::types::{GROUP, Lineage, Raft, Types, Vote};
@@ -122,6 +122,9 @@ impl Service {
             // These run as tasks, because a caller that gives up cancels this future.
             MemberCall::Resign => {
                 tokio::spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
+            }
+            MemberCall::Snapshot(_, SnapshotStep::Begin) if !group.may_take_snapshot() => {
+                Err(unavailable("this node has not yet compared its sessions with the leader's"))
             }
             MemberCall::Snapshot(transfer, step) => {
                 tokio::spawn(group.receive(store, transfer, step)).await.map_err(unavailable)?.map_err(unavailable)

@@ -38,6 +38,8 @@ pub enum Fault {
     ForgottenEntry,
     /// The same with a rewound disk, which the follower cannot notice.
     MajorityForgets,
+    /// The same for so long that the old leader needs a snapshot.
+    MajorityForgetsAndPurges,
     PowerCutEverywhere,
     /// The leader dies while another voter's syncs take a second.
     SlowVoter,
@@ -47,7 +49,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -64,6 +66,7 @@ impl Fault {
         Self::OneLinkCut,
         Self::ForgottenEntry,
         Self::MajorityForgets,
+        Self::MajorityForgetsAndPurges,
         Self::PowerCutEverywhere,
         Self::SlowVoter,
         Self::DamagedSnapshot,
@@ -76,7 +79,7 @@ impl Fault {
     }
 
     pub fn loses_entries(self) -> bool {
-        self == Self::MajorityForgets
+        matches!(self, Self::MajorityForgets | Self::MajorityForgetsAndPurges)
     }
 
     /// Returns the faulty nodes: one of three, or two of five.
@@ -142,19 +145,20 @@ impl Fault {
     async fn inject_several(self, world: &Arc<World>, [a, b, c]: [NodeId; 3]) {
         let store = |node: NodeId| &world.machines[&node].store;
         match self {
-            Self::ForgottenEntry | Self::MajorityForgets => {
+            Self::ForgottenEntry | Self::MajorityForgets | Self::MajorityForgetsAndPurges => {
                 world.cut(a, c);
                 let image = Image::take(store(b));
                 world.broker(a).unwrap().store(workload::retained()).await.unwrap();
                 world.cut(a, b);
                 world.kill(b).await;
-                if self == Self::MajorityForgets {
+                if self.loses_entries() {
                     image.restore(store(b))
                 } else {
                     disk::damage_last_frame(store(b))
                 }
                 world.start(b);
-                sleep(world.duration(2500..5000)).await;
+                let millis = if self == Self::MajorityForgetsAndPurges { 10_000..12_000 } else { 2500..5000 };
+                sleep(world.duration(millis)).await;
             }
             Self::PowerCutEverywhere => {
                 join_all([a, b, c].map(|node| world.kill(node))).await;
