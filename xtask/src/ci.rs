@@ -10,19 +10,19 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Context as _, bail, ensure};
 
 use crate::cargo::{is_there, target_directory};
-use crate::{fuzz, test};
+use crate::{fuzz, simulate, test};
 
-/// Builds the tests and runs them. They wait most of the time, so lint and the remaining builds use the idle processors.
+/// Builds the tests and runs them. They wait most of the time, so lint, the simulation and the remaining builds use the idle processors.
 /// The fuzzers run last, because their time limits need a processor. A failed step does not hide the others.
 pub fn run() -> anyhow::Result<()> {
     // Asked for before the build, which may put a new file in its place: the name of a file that has gone is of no use.
     let program = env::current_exe().context("this program has no name")?;
     let tests = test::Built::all(false)?;
-    let background = beside(program, &[&["lint"], &["fuzz", "--build-only"]])?;
+    let background = beside(program, &[&["lint"], &["simulate"], &["fuzz", "--build-only"]])?;
     let steps = [
         ("tests", tests.run()),
         ("benchmark and documentation tests", test::run_perf_and_doc_tests()),
-        ("lint and fuzz build", background.join().unwrap_or_else(|_| bail!("a check has panicked"))),
+        ("lint, simulation and fuzz build", background.join().unwrap_or_else(|_| bail!("a check has panicked"))),
         ("fuzz", fuzz::run(&fuzz::Args::short())),
     ];
     let failures: Vec<_> =

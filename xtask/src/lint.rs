@@ -5,16 +5,17 @@ use std::process::Command;
 use anyhow::bail;
 
 use crate::cargo::{cargo, execute, is_there, locate, root};
-use crate::{features, licences, perf, tools};
+use crate::{features, licences, perf, simulate, tools};
 
 type Check = fn() -> anyhow::Result<()>;
 
 /// Runs every check, whatever the others say, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
-    let checks: [(&str, Check); 8] = [
+    let checks: [(&str, Check); 9] = [
         ("formatting", formatting),
         ("clippy", clippy),
         ("clippy without compat", features::lint_broker),
+        ("clippy on the simulation", simulate::lint),
         ("console", console),
         ("documentation", documentation),
         ("licences", licences::check),

@@ -21,6 +21,7 @@ mod quick_start;
 mod rabbitmq;
 mod requirements;
 mod run;
+mod simulate;
 mod targets;
 mod test;
 mod tools;
@@ -44,6 +45,8 @@ enum Task {
     Test(test::Args),
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
+    /// Run the session log under simulated faults
+    Simulate(simulate::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),
     /// Formatting, clippy, documentation, licences
@@ -108,6 +111,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Run(args) => run::run(&args),
         Task::Test(args) => test::run(&args),
         Task::Dist(args) => dist::run(&args),
+        Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),
         Task::Api(args) => api::run(&args),

@@ -74,7 +74,9 @@ impl<'a> Target<'a> {
     fn all_of(package: &'a Value) -> impl Iterator<Item = Self> {
         let name = text(&package["name"]);
         let uses_test_support = list(&package["dependencies"]).any(|dependency| dependency["name"] == "ciqadamq-tests");
-        list(&package["targets"]).filter(|target| target["test"] == true).map(move |target| Self {
+        // `cargo xtask simulate` builds the test that needs a feature.
+        let is_test = |target: &&Value| target["test"] == true && target["required-features"].is_null();
+        list(&package["targets"]).filter(is_test).map(move |target| Self {
             package: name,
             kind: text(&target["kind"][0]),
             name: text(&target["name"]),

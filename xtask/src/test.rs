@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, cargo, execute, is_there, target_directory};
-use crate::perf;
 use crate::requirements::{KAFKA_TESTS, Setup};
 use crate::targets::Selection;
+use crate::{perf, simulate};
 
 /// Ignored tests that check nothing: entry points of child processes, and benchmarks.
 const NOT_CHECKS: [&str; 5] =
@@ -44,7 +44,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         return Built::some(selection, &args.filter, args.long)?.run();
     }
     let tested = Built::all(args.long)?.run();
-    if args.long { tested } else { tested.and(run_perf_and_doc_tests()) }
+    if args.long { tested } else { tested.and(run_perf_and_doc_tests()).and(simulate::run(&simulate::Args::default())) }
 }
 
 fn quick() -> anyhow::Result<()> {
