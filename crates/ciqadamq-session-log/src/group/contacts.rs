@@ -36,6 +36,8 @@ pub(super) struct Contacts {
     pub(super) is_leader: bool,
     /// This node has asked another to take over.
     pub(super) has_resigned: bool,
+    /// When this node last stepped down for lack of progress.
+    pub(super) stalled: Option<Uptime>,
     pub(super) candidacy: Candidacy,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,

@@ -9,7 +9,8 @@ use ciqadamq_core::NodeId;
 use openraft::LogIdOptionExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::succession::{Situation, StepDown};
+use super::contacts::Contacts;
+use super::succession::{STALLED_WRITE, Situation, StepDown};
 use super::{Group, TICK};
 use crate::protocol::MemberCall;
 
@@ -21,6 +22,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after an attempt. It doubles while attempts fail.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+const STALL_REMEMBERED: Duration = Duration::from_secs(60);
 
 /// Lets the leader write and announce itself again when it is dropped.
 struct HandingOver<'a>(&'a Group);
@@ -96,7 +98,7 @@ impl Group {
             tracing::warn!(cause, successor, "stepping down as the leader of the sessions");
         }
         self.counters.step_downs.with_label_values(&[reason.label()]).inc();
-        self.contacts.lock().has_resigned = true;
+        self.contacts.lock().resign(reason);
         self.review.notify_one();
         let takeover = async {
             // Without this call the others hold an ordinary election a little later.
@@ -118,6 +120,22 @@ impl Group {
             }
             sleep(DRAIN_POLL).await;
         }
+    }
+}
+
+impl Contacts {
+    fn resign(&mut self, reason: StepDown) {
+        self.has_resigned = true;
+        if reason == StepDown::Stalled {
+            self.stalled = Some(self.now);
+        }
+    }
+
+    /// The delay that a node reports for a while after it has stalled as the leader. If the cause was a load on all
+    /// nodes, its successor then finds no faster quorum, and the leadership does not go round.
+    pub(super) fn remembered_delay(&self) -> Duration {
+        let is_recent = self.stalled.is_some_and(|at| self.now - at < STALL_REMEMBERED);
+        if is_recent { STALLED_WRITE } else { Duration::ZERO }
     }
 }
 

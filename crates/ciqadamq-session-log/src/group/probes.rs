@@ -126,7 +126,7 @@ impl Group {
             agreed: agreed.collect(),
             may_have_forgotten: store.identity().may_have_forgotten,
             is_unable_to_lead: self.is_stopping.load(SeqCst) || store.faults.damage().is_some() || !self.has_room(),
-            delay: self.delay(),
+            delay: self.delay().max(contacts.remembered_delay()),
             reaches: contacts.reached(),
         }
     }

@@ -10,7 +10,7 @@ use crate::protocol::{Report, SLOW, Status};
 /// One append that takes this long counts as a slow disk.
 const HUNG_APPEND: Duration = Duration::from_secs(1);
 /// An entry that takes this long from its proposal to its effect shows a leader without progress.
-const STALLED_WRITE: Duration = Duration::from_millis(1500);
+pub(super) const STALLED_WRITE: Duration = Duration::from_millis(1500);
 /// The others must be this many times faster.
 const SPEED_RATIO: u32 = 4;
 
