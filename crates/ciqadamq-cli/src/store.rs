@@ -1,6 +1,7 @@
 //! `ciqadamq store`: checks and repairs the session store of a stopped node.
 
 use std::process::ExitCode;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ciqadamq_config::{load, settings};
 use ciqadamq_session_log::inspect::{self, Findings};
@@ -11,6 +12,8 @@ use crate::args::Global;
 use crate::print::{failed, said};
 
 const IN_A_CLUSTER: &str = "If the cluster has other members, just start the node: it copies the sessions from them.";
+const NOTHING_LEFT: &str = "Nothing can be salvaged. Run `ciqadamq store discard` to start without sessions. To load a \
+                            backup with `ciqadamq restore`, move users/ aside too.";
 
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum StoreCommand {
@@ -30,7 +33,7 @@ pub fn run(global: &Global, command: StoreCommand) -> ExitCode {
     if !config.path.exists() {
         let path = config.path.display();
         return failed(&format!(
-            "there is no session store at {path}; use the node's configuration and working directory"
+            "there is no session store at {path}; if the node has one, use its configuration and working directory"
         ));
     }
     let done = match command {
@@ -51,8 +54,8 @@ fn check(config: &LogConfig) -> Result<ExitCode, OpenError> {
     lines.extend(findings.damage.iter().map(|damage| format!("  {damage}")));
     lines.push(match (findings.needs_salvage, findings.is_salvageable) {
         (false, _) => "The node can start. It drops the unreadable messages and keeps the rest.".into(),
-        (true, true) => format!("`ciqadamq store salvage` would keep {}.", contents(&findings)),
-        (true, false) => "Nothing can be salvaged. Run `ciqadamq store discard` to start without sessions.".into(),
+        (true, true) => format!("`ciqadamq store salvage` would keep {}. Later changes are lost.", contents(&findings)),
+        (true, false) => NOTHING_LEFT.into(),
     });
     lines.extend(config.is_clustered.then(|| IN_A_CLUSTER.into()));
     said(&lines.join("\n"));
@@ -66,9 +69,7 @@ fn salvage(config: &LogConfig) -> Result<ExitCode, OpenError> {
     }
     if !findings.is_salvageable {
         let damage = findings.damage.join("; ");
-        return Ok(failed(&format!(
-            "nothing can be salvaged: {damage}; run `ciqadamq store discard` to start without sessions"
-        )));
+        return Ok(failed(&format!("{damage}\n{NOTHING_LEFT}")));
     }
     let (findings, aside) = inspect::salvage(config)?;
     Ok(said(&format!("Kept {}.\nThe damaged store is now {}.", contents(&findings), aside.display())))
@@ -76,11 +77,16 @@ fn salvage(config: &LogConfig) -> Result<ExitCode, OpenError> {
 
 fn discard(config: &LogConfig) -> Result<ExitCode, OpenError> {
     let aside = inspect::discard(config)?;
-    Ok(said(&format!("The store is now {}. The node will start with an empty one.", aside.display())))
+    let (aside, path) = (aside.display(), config.path.display());
+    Ok(said(&format!("The node will start with an empty store. To undo this before then, rename {aside} to {path}.")))
 }
 
 fn contents(findings: &Findings) -> String {
-    let Findings { sessions, entries, .. } = findings;
-    let messages = findings.messages.saturating_sub(findings.unreadable_messages as u64);
-    format!("{sessions} sessions and {messages} messages in the checkpoint, and {entries} later log entries")
+    let mut text = format!("{} sessions and {} messages", findings.sessions, findings.messages);
+    let changed =
+        findings.time.and_then(|millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis.try_into().ok()?)));
+    if let Some(age) = changed.and_then(|changed| changed.elapsed().ok()) {
+        text += &format!(", as they were {} s ago", age.as_secs());
+    }
+    text
 }

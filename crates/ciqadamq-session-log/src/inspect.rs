@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use ciqadamq_session_state::Millis;
+
 use crate::error::damaged;
 use crate::store::{Remains, set_aside};
 use crate::{LogConfig, OpenError};
@@ -17,14 +19,14 @@ pub struct Findings {
     pub needs_salvage: bool,
     /// [`salvage`] would keep something.
     pub is_salvageable: bool,
-    /// Sessions in the checkpoint.
+    /// Sessions after the last entry before any damage.
     pub sessions: usize,
-    /// Messages in the checkpoint, including the unreadable ones.
+    /// Their readable messages, and Retained Messages.
     pub messages: u64,
     /// Messages in the checkpoint whose content cannot be read.
     pub unreadable_messages: usize,
-    /// Log entries after the checkpoint and before any damage.
-    pub entries: usize,
+    /// The log time of that entry, if it is known.
+    pub time: Option<Millis>,
 }
 
 /// Verifies all files of the store and changes none. Blocks for the disk.
@@ -47,6 +49,8 @@ pub fn salvage(config: &LogConfig) -> Result<(Findings, PathBuf), OpenError> {
             std::fs::remove_dir_all(&new.path)?;
         }
         let _lock = remains.copy_to(&new)?;
+        #[cfg(unix)]
+        give_to_owner(&new.path, &std::fs::metadata(&config.path)?)?;
         let aside = set_aside(&config.path, "corrupt")?;
         std::fs::rename(&new.path, &config.path)?;
         Ok((findings, aside))
@@ -61,4 +65,14 @@ pub fn discard(config: &LogConfig) -> Result<PathBuf, OpenError> {
 
 fn with_store<T>(config: &LogConfig, work: impl FnOnce(Remains) -> io::Result<T>) -> Result<T, OpenError> {
     Remains::read(config).and_then(work).map_err(|error| OpenError::new(&config.path, error))
+}
+
+/// Root may be salvaging the store of the node's user.
+#[cfg(unix)]
+fn give_to_owner(path: &std::path::Path, like: &std::fs::Metadata) -> io::Result<()> {
+    use std::os::unix::fs::{MetadataExt as _, chown};
+    if path.is_dir() {
+        std::fs::read_dir(path)?.try_for_each(|entry| give_to_owner(&entry?.path(), like))?;
+    }
+    if path.metadata()?.uid() == like.uid() { Ok(()) } else { chown(path, Some(like.uid()), Some(like.gid())) }
 }

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use openraft::LogIdOptionExt as _;
+use ciqadamq_session_state::State;
+use openraft::{EntryPayload, LogIdOptionExt as _};
 
 use super::checkpoint::{self, Image};
 use super::disk::Disk;
@@ -82,18 +83,20 @@ impl Remains {
         covered.inspect(|covered| entries.purge(*covered));
 
         let needs_salvage = !damage.is_empty();
-        let unreadable_messages = disk.faults.unreadable.lock().len();
-        if unreadable_messages > 0 {
-            damage.push(format!("the payload files lack {unreadable_messages} messages"));
+        let unreadable = disk.faults.unreadable.lock().clone();
+        if !unreadable.is_empty() {
+            damage.push(format!("unreadable messages in the payload files: {}", unreadable.len()));
         }
+        let state = replay(&image, &entries)?;
+        let still_needed = state.payloads().filter(|id| unreadable.contains(id)).count();
         let findings = Findings {
             damage,
             needs_salvage,
             is_salvageable: entries.last().is_some(),
-            sessions: image.state.session_count(),
-            messages: image.state.usage().messages,
-            unreadable_messages,
-            entries: (entries.last().next_index() - covered.next_index()) as usize,
+            sessions: state.session_count(),
+            messages: state.usage().messages.saturating_sub(still_needed as u64),
+            unreadable_messages: unreadable.len(),
+            time: state.time(),
         };
         Ok(Self { findings, disk, lineage: meta.and_then(|meta| meta.identity.lineage), image, entries })
     }
@@ -121,4 +124,17 @@ impl Remains {
         store.close()?;
         Ok(self.disk)
     }
+}
+
+/// The state after the entries.
+fn replay(image: &Image, entries: &Entries) -> io::Result<State> {
+    let copy = image.state.encode(GROUP).and_then(|bytes| State::decode(GROUP, &bytes));
+    let mut state = copy.map_err(io::Error::other)?;
+    for slot in entries.slots(0..u64::MAX, usize::MAX) {
+        let entry = slot.read()?;
+        if let EntryPayload::Normal(data) = entry.payload {
+            drop(state.apply_encoded(entry.log_id.index, GROUP, &data.bytes.0).map_err(io::Error::other)?);
+        }
+    }
+    Ok(state)
 }

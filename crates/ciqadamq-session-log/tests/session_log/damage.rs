@@ -121,6 +121,11 @@ fn other_damage_stops_the_start_until_the_store_is_salvaged_or_discarded() {
         assert_eq!((findings.needs_salvage, findings.is_salvageable), (true, salvaged.is_some()), "{findings:?}");
         assert!(read_tree(dir.path()).unwrap() == before, "the store was changed");
 
+        if let Some(topics) = salvaged {
+            // The filler is lost only with the payload files.
+            assert_eq!(findings.messages as usize, topics.len() + usize::from(topics.contains('a')));
+        }
+
         let aside = match inspect::salvage(&config) {
             Ok((_, aside)) => aside,
             Err(_) => inspect::discard(&config).unwrap(),
