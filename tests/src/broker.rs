@@ -151,6 +151,12 @@ impl Broker {
         self.dir.path().join("ciqadamq.toml")
     }
 
+    /// Sets a key for the next start.
+    pub fn set(&mut self, key: &str, value: impl Into<Toml>) {
+        self.options.keys.insert(key.into(), value.into());
+        self.write_config();
+    }
+
     /// The working directory; the data is in `data`.
     pub fn dir(&self) -> &Path {
         self.dir.path()

@@ -1,5 +1,6 @@
 //! Several brokers as one cluster: node `n` on 127.0.0.`n`, all with the same ports.
 
+mod links;
 mod members;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,6 +13,7 @@ use crate::detour::Detour;
 use crate::options::{BrokerOptions, Toml};
 use crate::wait::eventually;
 
+pub use links::Partition;
 pub use members::Role;
 
 /// How long a cluster may take to form, or to come back. Development builds on a busy machine are slow.

@@ -9,6 +9,7 @@
 //! | [`Traffic`] | persistent clients that move between nodes and check every message |
 //! | [`Rest`] | the REST API, and raw HTTP for what no proper client sends |
 //! | [`Detour`] | a way to a port that can be closed without a word |
+//! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and syncs, its files |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
@@ -21,9 +22,13 @@
 
 mod broker;
 mod cluster;
+#[cfg(unix)]
+pub mod damage;
 mod detour;
 pub mod fixtures;
 mod haproxy;
+#[cfg(unix)]
+mod host;
 mod http;
 pub mod interface;
 pub mod mosquitto;
@@ -38,14 +43,16 @@ mod wait;
 mod watcher;
 
 pub use broker::{Account, Broker, Exit, Signal, command, free_addresses, random_token};
-pub use cluster::{Cluster, Role};
+pub use cluster::{Cluster, Partition, Role};
 pub use detour::Detour;
 pub use haproxy::{Front, Haproxy, SOURCE as HAPROXY_SOURCE};
+#[cfg(unix)]
+pub use host::Host;
 pub use http::{HttpError, Response, exchange, request};
 pub use mqtt::{Client, Connect, Link, Message, Outcome, Version};
 pub use options::{BrokerOptions, Toml};
 pub use random::{Random, env_number};
 pub use rest::Rest;
 pub use traffic::Traffic;
-pub use wait::{WAIT, eventually, eventually_within};
+pub use wait::{WAIT, eventually, eventually_within, happens_within};
 pub use watcher::Watcher;

@@ -49,9 +49,10 @@ impl Traffic {
         BrokerOptions::new().set("mqtt.max_mqueue_len", 32_000)
     }
 
-    /// Creates two users, starts the clients and waits for the first deliveries.
+    /// Creates two users, starts the clients and waits for the first deliveries. The clients use only these nodes.
     #[track_caller]
-    pub fn start(nodes: &[Broker], random: &mut Random) -> Self {
+    pub fn start<'a>(nodes: impl IntoIterator<Item = &'a Broker>, random: &mut Random) -> Self {
+        let nodes: &[&Broker] = &Vec::from_iter(nodes);
         let (root, user) = (nodes[0].superuser("numbers-backend"), nodes[0].user("numbers"));
         let mut traffic = Self { progress: Arc::default(), publishers: Vec::new(), subscribers: Vec::new() };
         for index in 0..SUBSCRIBERS {

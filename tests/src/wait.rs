@@ -17,13 +17,23 @@ pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
 
 /// [`eventually`] with another timeout.
 #[track_caller]
-pub fn eventually_within<T>(timeout: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+pub fn eventually_within<T>(timeout: Duration, what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    let Some(answer) = poll(timeout, ask) else { panic!("still not after {timeout:?}: {what}") };
+    answer
+}
+
+/// Waits for a condition, and returns whether it came true in time.
+pub fn happens_within(timeout: Duration, mut is_true: impl FnMut() -> bool) -> bool {
+    poll(timeout, || is_true().then_some(())).is_some()
+}
+
+fn poll<T>(timeout: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
     let end = Instant::now() + timeout;
     loop {
-        if let Some(answer) = ask() {
+        let answer = ask();
+        if answer.is_some() || Instant::now() >= end {
             return answer;
         }
-        assert!(Instant::now() < end, "still not after {timeout:?}: {what}");
         thread::sleep(Duration::from_millis(20));
     }
 }

@@ -26,7 +26,7 @@ impl Session {
     pub fn create(
         connect: Connect,
         filters: &[(&str, u8)],
-        nodes: &[Broker],
+        nodes: &[&Broker],
         progress: &Arc<Progress>,
         mut random: Random,
     ) -> Self {

@@ -1,0 +1,96 @@
+//! The wall clock and the disk speed of one broker, changed while it runs. Its monotonic clock stays true.
+//!
+//! The broker preloads `host/shim.c`, which needs `cc` and Linux. The two share the fields of a small file.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::{BrokerOptions, interface, programs};
+
+const LIBRARY: &str = "shim.so";
+const CONTROL: &str = "control";
+
+/// The machine as one broker sees it. It must outlive the broker's last start.
+#[derive(Debug)]
+pub struct Host {
+    dir: TempDir,
+    control: File,
+}
+
+/// The 32-bit fields of the control file, in order.
+#[derive(Clone, Copy)]
+enum Field {
+    ClockOffsetSecs,
+    SyncDelayMs,
+    DelayedSyncs,
+    Starts,
+}
+
+impl Host {
+    /// Compiles the library. The clock is right and the disk is fast.
+    ///
+    /// # Panics
+    /// If `cc` is missing or fails.
+    pub fn build() -> Self {
+        let dir = tempfile::Builder::new().prefix("ciqadamq-host-").tempdir().unwrap();
+        fs::write(dir.path().join("shim.c"), include_str!("host/shim.c")).unwrap();
+        let arguments = ["-shared", "-fPIC", "-o", LIBRARY, "shim.c", "-ldl"];
+        interface::stdout(programs::find("cc").current_dir(&dir).args(arguments));
+        let control = File::create_new(dir.path().join(CONTROL)).unwrap();
+        control.set_len(Field::Starts.offset() + 4).unwrap();
+        // The nodes of a cluster run as other users.
+        for (name, mode) in [("", 0o755), (LIBRARY, 0o755), (CONTROL, 0o666)] {
+            fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode)).unwrap();
+        }
+        Self { dir, control }
+    }
+
+    /// Makes a broker with these options run on this host.
+    pub fn run(&self, options: BrokerOptions) -> BrokerOptions {
+        let path = |name| self.dir.path().join(name).display().to_string();
+        options.env("LD_PRELOAD", &path(LIBRARY)).env("HOST_CONTROL_FILE", &path(CONTROL))
+    }
+
+    /// Steps the wall clock to this many seconds after the true time.
+    #[track_caller]
+    pub fn set_clock_offset(&self, secs: i32) {
+        self.write(Field::ClockOffsetSecs, secs);
+    }
+
+    /// Makes every sync take this long, including those that are waiting. `Duration::MAX` is a disk that hangs.
+    #[track_caller]
+    pub fn set_sync_delay(&self, delay: Duration) {
+        self.write(Field::SyncDelayMs, delay.as_millis().try_into().unwrap_or(i32::MAX));
+    }
+
+    /// How many syncs have met a delay.
+    pub fn delayed_syncs(&self) -> i32 {
+        self.read(Field::DelayedSyncs)
+    }
+
+    /// How often the binary has started, including as a command and by replacing its own process.
+    pub fn starts(&self) -> i32 {
+        self.read(Field::Starts)
+    }
+
+    #[track_caller]
+    fn write(&self, field: Field, value: i32) {
+        assert!(self.starts() > 0, "no broker has loaded {LIBRARY}, so the fault would have no effect");
+        self.control.write_all_at(&value.to_ne_bytes(), field.offset()).unwrap();
+    }
+
+    fn read(&self, field: Field) -> i32 {
+        let mut bytes = [0; 4];
+        self.control.read_exact_at(&mut bytes, field.offset()).unwrap();
+        i32::from_ne_bytes(bytes)
+    }
+}
+
+impl Field {
+    fn offset(self) -> u64 {
+        4 * self as u64
+    }
+}
