@@ -45,6 +45,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
+    (Requirement::Programs(&["cc"]), &["faulty_node::"]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
         Requirement::Probe(mount),
@@ -58,6 +59,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Probe(packet_filter),
         &[
             "failover::a_node_that_is_cut_off_",
+            "forgotten_entry::",
+            "stale_node::partitioned_",
             "membership::nodes_that_were_cut_from_each_other_",
             "retained::a_partitioned_node_",
         ],

@@ -12,8 +12,14 @@ use crate::targets::Selection;
 use crate::{perf, simulate};
 
 /// Ignored tests that check nothing: entry points of child processes, and benchmarks.
-const NOT_CHECKS: [&str; 5] =
-    ["rabbitmq::live::", "rabbitmq::benchmark::", "::process_that_", "alone::throughput", "concurrency::throughput"];
+const NOT_CHECKS: [&str; 6] = [
+    "rabbitmq::live::",
+    "rabbitmq::benchmark::",
+    "::process_that_",
+    "alone::throughput",
+    "concurrency::throughput",
+    "faulty_node::measurement::",
+];
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
@@ -145,6 +151,10 @@ impl Built {
             if std::env::var_os("CIQADAMQ_OLD_BIN").is_none() {
                 eprintln!("CIQADAMQ_OLD_BIN does not name a released binary: skipping the mixed-cluster test");
                 tests.args(skip("migration::mixed_cluster_"));
+            }
+            if std::env::var_os("CIQADAMQ_2_1_BIN").is_none() {
+                eprintln!("CIQADAMQ_2_1_BIN does not name the binary of 2.1.0: skipping the upgrade from it");
+                tests.args(skip("upgrade::released_binary_"));
             }
         }
         tests.env("CIQADAMQ_BIN", &self.broker).envs(self.setup.env.iter().cloned());

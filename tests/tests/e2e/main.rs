@@ -19,6 +19,7 @@
 //! | `audit` | who did what, in the log |
 //! | `cluster`, `failover`, `restarts` | several nodes as one broker, and what happens when some die |
 //! | `replication` | the session log: node loss, quorum, snapshots and migration |
+//! | `faulty_node` | one node with a bad disk, clock or link does no harm; rolling upgrades |
 //! | `moved`, `publisher_moves` | open exchanges and queues of clients that change nodes |
 //! | `nodes` | what they say of each other, and how they are taken out and in |
 //! | `membership` | who has a vote on the routes, and gaps of a minute |
@@ -45,6 +46,8 @@ mod durable;
 mod expiry;
 mod failover;
 mod fanout;
+#[cfg(target_os = "linux")]
+mod faulty_node;
 mod filters;
 mod flow_control;
 mod haproxy;

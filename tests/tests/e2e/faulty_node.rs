@@ -1,0 +1,13 @@
+//! One faulty node does no harm: no message reaches another user, nothing acknowledged is lost, and the others serve.
+//!
+//! The tests assert what happens, not how soon. `measurement` prints the durations.
+
+mod clock;
+mod damaged_files;
+mod forgotten_entry;
+mod leadership;
+mod measurement;
+mod site;
+mod stale_node;
+mod store;
+mod upgrade;

@@ -1,0 +1,139 @@
+//! One flipped bit in the session store costs only what it damages.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use ciqadamq_tests::damage::{self, Place};
+use ciqadamq_tests::{Broker, Version, WAIT, eventually, happens_within};
+
+use super::site::{PATIENCE, Site};
+use super::store::{self, Queue};
+
+/// The messages below this number are in a payload file, and the others in the log.
+const CHECKPOINTED: u32 = 30;
+const MESSAGES: u32 = 45;
+
+#[test]
+fn single_node_drops_only_an_unreadable_message() {
+    let (mut broker, queue) = stopped_node();
+    store::find(&broker, "payloads", 7).unwrap().flip_bit();
+    let check = command(&broker, "check");
+    broker.start_again();
+    assert_eq!(queue.read(&broker), Vec::from_iter((0..MESSAGES).filter(|number| *number != 7)));
+    assert_eq!(broker.rest.metric("ciqadamq_sessions_unreadable_messages_total", &[]), 1.0);
+    assert_eq!(check.code, Some(1), "{}", check.text);
+}
+
+#[test]
+fn single_node_with_a_damaged_log_refuses_to_start_until_it_is_salvaged() {
+    let (mut broker, queue) = stopped_node();
+    let intact = command(&broker, "check");
+    store::find(&broker, "log", 40).unwrap().flip_bit();
+    let damaged = assert_refuses_to_start(&mut broker);
+    assert_eq!(intact.code, Some(0), "{}", intact.text);
+
+    assert_command(&broker, "salvage", 0);
+    assert_kept_aside(&broker, &damaged);
+    assert_command(&broker, "check", 0);
+    broker.start_again();
+    assert_eq!(queue.read(&broker), Vec::from_iter(0..40));
+}
+
+#[test]
+fn single_node_with_a_damaged_checkpoint_refuses_to_start_until_it_is_discarded() {
+    let (mut broker, queue) = stopped_node();
+    Place::middle_of(store::path(&broker, "checkpoint")).flip_bit();
+    let damaged = assert_refuses_to_start(&mut broker);
+
+    let salvage = command(&broker, "salvage");
+    assert!(salvage.code.is_some_and(|code| code != 0), "{}", salvage.text);
+    assert!(files(&broker) == damaged, "the failed salvage changed the store");
+    assert_command(&broker, "discard", 0);
+    assert_kept_aside(&broker, &damaged);
+    broker.start_again();
+    let (_, connack) = broker.connect(&queue.session).accepted();
+    assert!(!connack.session_present);
+}
+
+/// C needs a snapshot, which the leader A cannot read. Only B has a good copy.
+#[test]
+fn leader_with_a_damaged_payload_is_repaired_from_a_peer() {
+    let (mut site, nodes @ [first, second, c]) = Site::start(store::options());
+    let queue = Queue::create(&site.cluster[first]);
+    site.cluster.kill(c);
+    Queue::publish(&mut queue.backend(&site.cluster[first]), 0..MESSAGES);
+    queue.checkpoint(&site.cluster[first], 7);
+    queue.checkpoint(&site.cluster[second], 7);
+    let a = eventually("there is a leader", || site.leader(first));
+    let session = queue.root.connect(Version::V5, "bystander").persistent(600).keep_alive(600);
+    let (mut bystander, _) = site.cluster[a].connect_when_available(&session);
+    store::find(&site.cluster[a], "payloads", 7).unwrap().flip_bit();
+
+    site.cluster[c].spawn();
+    assert!(happens_within(PATIENCE, || site.cluster[c].is_ready()), "C does not catch up");
+    bystander.expect_closed();
+    site.assert_one_state();
+    assert!(site.cluster[a].log().contains("stepping down"));
+    assert!(site.cluster[a].connect_when_available(&session).1.session_present);
+    for node in nodes {
+        assert_eq!(queue.read(&site.cluster[node]), Vec::from_iter(0..MESSAGES), "node {node}");
+    }
+}
+
+fn stopped_node() -> (Broker, Queue) {
+    let mut broker = Broker::start(store::options());
+    let queue = Queue::create(&broker);
+    let mut backend = queue.backend(&broker);
+    Queue::publish(&mut backend, 0..CHECKPOINTED);
+    queue.checkpoint(&broker, CHECKPOINTED - 1);
+    Queue::publish(&mut backend, CHECKPOINTED..MESSAGES);
+    assert_eq!(broker.sigterm().code, Some(0));
+    (broker, queue)
+}
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+fn files(broker: &Broker) -> Files {
+    damage::contents(&broker.dir().join("data/sessions"))
+}
+
+/// Returns the store's files, which neither the start nor `store check` may change.
+#[track_caller]
+fn assert_refuses_to_start(broker: &mut Broker) -> Files {
+    let before = files(broker);
+    let logged = broker.log().len();
+    broker.spawn();
+    assert!(happens_within(WAIT, || !broker.runs()), "the node runs on a damaged store");
+    assert!(broker.wait().code.is_some_and(|code| code != 0));
+    let said = &broker.log()[logged..];
+    assert!(said.contains("ciqadamq store salvage") && said.contains("ciqadamq store discard"), "{said}");
+    assert!(files(broker) == before, "the refused start changed the store");
+    assert_command(broker, "check", 1);
+    assert!(files(broker) == before, "the check changed the store");
+    before
+}
+
+#[track_caller]
+fn assert_kept_aside(broker: &Broker, damaged: &Files) {
+    let kept = store::set_aside(broker, "raft.");
+    let [kept] = kept.as_slice() else { panic!("these stores are set aside: {kept:?}") };
+    assert!(damage::contents(kept).values().eq(damaged.values()), "{} is not the old store", kept.display());
+}
+
+struct Output {
+    code: Option<i32>,
+    text: String,
+}
+
+/// Runs a `store` command with the node's configuration.
+fn command(broker: &Broker, name: &str) -> Output {
+    let output = broker.run(&["--config", "ciqadamq.toml", "store", name]);
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    Output { code: output.status.code(), text }
+}
+
+#[track_caller]
+fn assert_command(broker: &Broker, name: &str, code: i32) {
+    let output = command(broker, name);
+    assert_eq!(output.code, Some(code), "store {name}: {}", output.text);
+}
