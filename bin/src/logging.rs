@@ -50,6 +50,7 @@ const REPEATED: &[(&str, &str)] = &[
     ("handy_grpc::client", "transfer failure"),
     ("handy_grpc::client", "response stream recv failure"),
     ("rmqtt_cluster_raft", "cluster node unavailable"),
+    ("rmqtt_cluster_raft::handler", "raft mailbox send error"),
     ("rmqtt_raft::raft_server", "sending wrong leader"),
     ("rmqtt_raft::raft", "Recv other raft response"),
     ("rmqtt_raft::raft", "error sending proposal"),

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, ServiceError, SessionQuery};
@@ -96,10 +97,12 @@ impl Cluster {
         self.forwarder().await.clone()
     }
 
-    /// Waits until a majority follows one leader, this node included.
+    /// Waits until a majority follows one leader, this node included. After [`Self::take_routing`], it also returns when
+    /// the node can serve from direct announcements instead.
     pub async fn works(&self) {
+        let serves = |verdict: &Verdict| matches!(verdict, Verdict::Works { .. } | Verdict::Degraded(_));
         // The sender lives as long as `self`.
-        drop(self.member.verdict.subscribe().wait_for(|verdict| matches!(verdict, Verdict::Works { .. })).await);
+        drop(self.member.verdict.subscribe().wait_for(serves).await);
     }
 
     /// Starts exchanging frames and filters. Returns when both flow to and from every live node that serves, or after
@@ -132,6 +135,7 @@ impl Cluster {
             let scx = &self.member.scx;
             let local = Box::new(DefaultRouter::new(Some(scx.clone())));
             let table = Table::new(std::mem::replace(&mut *scx.extends.router_mut().await, local));
+            self.member.forwards.store(true, Ordering::Release);
             Arc::new(Forwarder::new(self.member.clone(), self.links.clone(), self.filters.clone(), table))
         };
         self.forwarder.get_or_init(take).await
@@ -145,7 +149,9 @@ impl Cluster {
                 Answer::State(liveness.own())
             }
             Ask::Promise { candidate, boot } => {
-                Answer::Promised(liveness.own().phase == Phase::Waiting && self.promise.give(candidate, boot))
+                let own = liveness.own();
+                let is_free = own.phase == Phase::Waiting || own.is_detached();
+                Answer::Promised(is_free && self.promise.give(candidate, boot))
             }
             Ask::Sessions(query) => {
                 let query = SessionQuery { limit: query.limit.min(LIST_MAX), ..query };
@@ -160,6 +166,6 @@ impl Cluster {
 impl InternalService for Cluster {
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
         let answer = self.answer(Ask::decode(&body)?).await;
-        postcard::to_stdvec(&answer).map_err(|error| ServiceError::Unavailable(error.to_string()))
+        answer.encode().map_err(|error| ServiceError::Unavailable(error.to_string()))
     }
 }

@@ -5,7 +5,7 @@
 //! the decision is safe:
 //!
 //! - Somebody else leads, and says so itself: **join**.
-//! - Nobody leads, a majority of all nodes is here, waits, and has promised not to follow another starter: **lead**. Two
+//! - Nobody leads, a majority of all nodes is here, waits or has detached, and has promised not to follow another starter: **lead**. Two
 //!   starters cannot both have a majority's promise.
 //! - Anything else: **wait**, and say why in `/ready`.
 //!
@@ -88,7 +88,10 @@ pub fn decide(
         .chain(alive.values().filter(|state| state.phase == Phase::Waiting).map(|state| state.node))
         .filter(|node| members.contains(node))
         .collect();
-    let (here, needed) = (waiting.len(), majority(members));
+    // A detached node cannot join, but its promise counts.
+    let detached: Vec<NodeId> = alive.values().filter(|state| state.is_detached()).map(|state| state.node).collect();
+    let here = waiting.len() + detached.iter().filter(|node| members.contains(node)).count();
+    let needed = majority(members);
     if here < needed {
         return Decision::Wait(format!("{here} of {} nodes are available, {needed} are needed", members.len()));
     }
@@ -98,7 +101,7 @@ pub fn decide(
             false => Decision::Wait(format!("waiting for node {} to start the cluster", config.starter)),
         };
     }
-    if waited < STARTER_GRACE {
+    if waited < STARTER_GRACE && !detached.contains(&config.starter) {
         return Decision::Wait(format!(
             "waiting for node {} to start the cluster; it does not respond yet",
             config.starter
@@ -300,6 +303,13 @@ mod tests {
         assert_eq!(decide(&config(1), &[1], &BTreeMap::new(), LONG), Decision::Start, "it is the only member");
         assert!(matches!(decide(&config(1), &[1, 3], &stranger, LONG), Decision::Wait(_)), "half is no majority");
         assert_eq!(decide(&config(1), &[1, 2], &stranger, LONG), Decision::Start);
+    }
+
+    #[test]
+    fn a_detached_node_counts_towards_the_majority_and_is_not_waited_for() {
+        let detached = NodeState { participation: crate::wire::Participation::Detached, ..NodeState::new(1, 1) };
+        let views = BTreeMap::from([(1, View::said(detached))]);
+        assert_eq!(decide(&config(2), ALL, &views, Duration::ZERO), Decision::Start);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::link::Links;
 use crate::member::Member;
-use crate::routes::{LocalFilters, Reconciler, RemoteFilters, Table, feed};
+use crate::routes::{LocalFilters, Match, Reconciler, RemoteFilters, Table, feed};
 
 /// How long a starting node waits for its links.
 const START_LIMIT: Duration = Duration::from_secs(5);
@@ -102,8 +102,14 @@ impl Forwarding for Forwarder {
         let mut nodes = self.live_nodes();
         // Announcements come first: a filter moves from there to the table, so the other order could miss it.
         let (now, mut parsed) = (Instant::now(), None);
-        let mut found: Vec<_> =
-            nodes.extract_if(.., |node| self.remote[node].may_match(topic, &mut parsed, now)).collect();
+        let mut found = Vec::new();
+        nodes.retain(|node| {
+            let announced = self.remote[node].matches(topic, &mut parsed, now);
+            if announced == Match::Possible {
+                found.push(*node);
+            }
+            announced == Match::AskTable
+        });
         if !nodes.is_empty() {
             self.table.retain_matching(&mut nodes, topic).await;
         }
@@ -116,8 +122,9 @@ impl Forwarding for Forwarder {
     }
 
     async fn routes(&self, topic: Option<&str>, limit: usize) -> Vec<(NodeId, String)> {
-        let nodes = self.live_nodes();
+        let mut nodes = self.live_nodes();
         let mut routes: BTreeSet<_> = nodes.iter().flat_map(|node| self.remote[node].list(topic, limit)).collect();
+        nodes.retain(|node| !self.remote[node].is_complete());
         routes.extend(self.table.list(&nodes, topic, limit));
         routes.into_iter().take(limit).collect()
     }

@@ -4,6 +4,7 @@
 //!
 //! - [`liveness`] probes the other nodes through the internal service in [`wire`].
 //! - [`formation`] decides when the plugin may start, [`watch`] whether it works, and [`voters`] removes former members.
+//! - [`fallback`] keeps the node serving while the plugin does not work.
 //! - [`routes`] keeps this node's Topic Filters in the table, and announces them until they are replicated.
 //! - [`link`] carries frames in order, over the [`port`] shared with rmqtt's gRPC. [`reach`] reports blocked links.
 //! - [`forwarder`] combines routes and links into [`ciqadamq_core::Forwarding`].
@@ -12,6 +13,7 @@ mod cluster;
 #[cfg(feature = "compat")]
 mod compat;
 mod config;
+mod fallback;
 mod formation;
 mod forwarder;
 mod link;
@@ -22,6 +24,7 @@ mod nodelay;
 mod part;
 mod plugin;
 mod port;
+mod raft_port;
 mod reach;
 mod routes;
 #[cfg(feature = "compat")]

@@ -1,6 +1,7 @@
 //! The state that all tasks of this node share, and the supervision loop that keeps it current.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{ClusterPart, Condition, Health, NodeId, Peers, Secret, SessionControl, UserDirectory};
@@ -10,9 +11,12 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::config::ClusterConfig;
+use crate::fallback::Fallback;
 use crate::liveness::Liveness;
 use crate::metrics::ClusterMetrics;
+use crate::raft_port;
 use crate::watch::{Verdict, Watch};
+use crate::wire::{Participation, Phase};
 
 /// The readiness condition of the routing cluster.
 pub(crate) const CONDITION: &str = "routes";
@@ -50,6 +54,8 @@ pub(crate) struct Member {
     pub verdict: watch::Sender<Verdict>,
     /// The reason for a restart. Unlike the verdict, it is never cleared.
     pub restart: watch::Sender<Option<String>>,
+    /// This crate forwards the messages, not the plugin, so the node can serve without the raft.
+    pub forwards: AtomicBool,
 }
 
 impl Member {
@@ -58,7 +64,18 @@ impl Member {
         let liveness = Arc::new(Liveness::new(deps.peers.clone(), deps.users.clone(), config.node, &others));
         deps.health.set(CONDITION, Condition::Unmet("cluster discovery has not started yet".into()));
         let verdict = watch::Sender::new(Verdict::Waits("starting".into()));
-        Self { scx, config, others, deps, tls: None, liveness, metrics, verdict, restart: watch::Sender::new(None) }
+        Self {
+            scx,
+            config,
+            others,
+            deps,
+            tls: None,
+            liveness,
+            metrics,
+            verdict,
+            restart: watch::Sender::new(None),
+            forwards: AtomicBool::new(false),
+        }
     }
 
     /// The voters of the user directory, or all configured nodes while those are unknown.
@@ -80,19 +97,56 @@ impl Member {
     /// Checks the routing cluster for as long as the process runs.
     pub async fn supervise(self: Arc<Self>) {
         let mut watch = Watch::default();
+        let mut fallback = Fallback::default();
         loop {
-            // The engine lends its `Shared` only under this read lock.
-            let status = self.scx.extends.shared().await.health_status().await;
-            let leader = status.ok().filter(|status| status.running).and_then(|status| status.leader_id).unwrap_or(0);
+            let leader = self.raft_leader().await;
             self.liveness.update(|state| state.leader = leader);
-            self.note(watch.look(&self.members(), leader, &self.liveness.views(), Instant::now()));
+            let members = self.members();
+            let views = self.liveness.views();
+            let mut verdict = watch.look(&members, leader, &views, Instant::now());
+            // A removed node must not go on serving.
+            if self.forwards.load(Ordering::Acquire) && members.contains(&self.config.node) {
+                if let Verdict::Restart(why) = &verdict {
+                    self.detach(why);
+                }
+                verdict = fallback.revise(verdict, &self.liveness.own(), &members, &views, Instant::now());
+            }
+            self.note(verdict);
             tokio::time::sleep(if self.has_leader() { CHECK_EVERY } else { RECHECK_EVERY }).await;
         }
+    }
+
+    /// The leader as this node's raft knows it, or 0.
+    async fn raft_leader(&self) -> NodeId {
+        if self.liveness.own().is_detached() {
+            return 0;
+        }
+        // The engine lends its `Shared` only under this read lock.
+        let status = self.scx.extends.shared().await.health_status().await;
+        status.ok().filter(|status| status.running).and_then(|status| status.leader_id).unwrap_or(0)
+    }
+
+    /// Leaves the raft for the rest of this process. If that fails, the request for a restart stands.
+    fn detach(&self, reason: &str) {
+        if self.liveness.own().phase != Phase::Running {
+            return;
+        }
+        if let Err(error) = raft_port::close(self.config.raft.laddr) {
+            warn!(error = format!("{error:#}"), "cannot leave the routing raft");
+            return;
+        }
+        warn!(reason, "left the routing raft; this node rejoins it at its next start");
+        self.liveness.update(|state| {
+            state.participation = Participation::Detached;
+            state.phase = Phase::Outside;
+            state.leader = 0;
+        });
     }
 
     fn note(&self, verdict: Verdict) {
         let condition = match &verdict {
             Verdict::Works { .. } => Condition::Met,
+            Verdict::Degraded(why) => Condition::Degraded(format!("serving from direct announcements: {why}")),
             Verdict::Waits(why) | Verdict::Restart(why) => Condition::Unmet(why.clone()),
         };
         self.deps.health.set(CONDITION, condition);
@@ -102,6 +156,7 @@ impl Member {
         }
         match verdict {
             Verdict::Works { leader } => info!(leader, "the routing cluster is available"),
+            Verdict::Degraded(why) => warn!(reason = why, "routes are degraded; serving from direct announcements"),
             Verdict::Waits(why) => warn!(reason = why, "the routing cluster is unavailable"),
             Verdict::Restart(why) => self.request_restart(why),
         }

@@ -16,6 +16,7 @@ pub struct ClusterMetrics {
     pub(crate) unrouted: IntGauge,
     leader: IntGauge,
     works: IntGauge,
+    degraded: IntGauge,
     up: IntGaugeVec,
     reached: IntGaugeVec,
 }
@@ -59,6 +60,10 @@ impl ClusterMetrics {
             )?,
             leader: gauge("ciqadamq_cluster_routes_leader", "Node that leads the routing cluster; 0 = none")?,
             works: gauge("ciqadamq_cluster_routes_works", "1 if a majority follows one leader")?,
+            degraded: gauge(
+                "ciqadamq_cluster_routes_degraded",
+                "1 if this node serves from direct announcements because the routing cluster does not work",
+            )?,
             up,
             reached,
         })
@@ -71,6 +76,7 @@ impl ClusterMetrics {
         };
         self.leader.set(leader);
         self.works.set(i64::from(leader != 0));
+        self.degraded.set(i64::from(matches!(verdict, Verdict::Degraded(_))));
     }
 
     pub(crate) fn note_nodes(&self, views: &BTreeMap<NodeId, View>, unreached: &[NodeId]) {

@@ -25,7 +25,7 @@ impl ClusterPart for RoutesPart {
         let raft = self.0.raft.lock().clone().filter(|_| own.phase == Phase::Running);
         let problem = match self.0.member.verdict() {
             Verdict::Works { .. } => None,
-            Verdict::Waits(why) | Verdict::Restart(why) => Some(why),
+            Verdict::Degraded(why) | Verdict::Waits(why) | Verdict::Restart(why) => Some(why),
         };
         let peer = |(node, view): (&NodeId, &crate::liveness::View)| RaftPeer {
             node: *node,

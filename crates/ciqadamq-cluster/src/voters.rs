@@ -76,10 +76,11 @@ impl RoutesRaft {
 }
 
 impl Member {
-    /// Looks at the voters, for ever, and takes out those that are no members, where that is this node's business.
+    /// Looks at the voters until this node detaches, and takes out those that are no members, where that is this node's business.
     pub(crate) async fn keep_voters(self: Arc<Self>, latest: Arc<Mutex<Option<RoutesRaft>>>) {
         let mut strangers: BTreeMap<NodeId, u32> = BTreeMap::new();
-        loop {
+        // The voters of a raft that this node has left do not matter.
+        while !self.liveness.own().is_detached() {
             let raft = self.look_at_raft().await;
             let seen = raft.as_ref().map(|raft| self.strangers(raft)).unwrap_or_default();
             *latest.lock() = raft.clone();

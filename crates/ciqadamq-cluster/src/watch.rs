@@ -1,8 +1,8 @@
-//! Whether the routing cluster works here, and when only a restart of the process helps.
+//! Whether the routing cluster works here, and when this node's raft cannot recover.
 //!
 //! `rmqtt-cluster-raft` cannot be restarted inside a process, and a voter that lost its memory cannot come back into a
-//! cluster without a leader. So a node that is left over when a quorum is gone **for good** ends in order and starts again
-//! as one that waits: then the nodes form anew, see [`crate::formation`]. What says "for good" is that another node waits:
+//! cluster without a leader. So a node that is left over when a quorum is gone **for good** gives its raft up: it detaches
+//! (see [`crate::fallback`]) or restarts. Then the nodes form anew, see [`crate::formation`]. What says "for good" is that another node waits:
 //! its process is a new one and remembers nothing. A quorum that is only out of reach is waited for.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,8 @@ use crate::wire::Phase;
 const LASTING: Duration = Duration::from_secs(5);
 /// The same where another cluster has a leader: nothing is gained by waiting, but a glance may be a mistake.
 const CUT_OFF_LASTING: Duration = Duration::from_secs(8);
+/// The same when so many members have restarted that no election can succeed.
+const HOPELESS_LASTING: Duration = Duration::from_secs(1);
 
 /// What the cluster is like, as seen from here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub enum Verdict {
         /// who
         leader: NodeId,
     },
+    /// It does not work, and the node serves from direct announcements. Only [`crate::fallback`] gives this verdict.
+    Degraded(String),
     /// It does not work, and may again by itself.
     Waits(String),
     /// Only a new process helps.
@@ -71,6 +75,7 @@ impl Watch {
         };
         let lasting = match trouble {
             Trouble::CutOff(_) => CUT_OFF_LASTING,
+            Trouble::QuorumLost if is_hopeless(members, views) => HOPELESS_LASTING,
             Trouble::QuorumLost | Trouble::Split(_) => LASTING,
         };
         let since = match &self.trouble {
@@ -82,6 +87,12 @@ impl Watch {
         };
         if now.duration_since(since) >= lasting { Verdict::Restart(why) } else { Verdict::Waits(why) }
     }
+}
+
+fn is_hopeless(members: &[NodeId], views: &BTreeMap<NodeId, View>) -> bool {
+    let states = views.values().filter_map(View::alive).filter(|state| members.contains(&state.node));
+    let gone = states.filter(|state| state.phase == Phase::Waiting || state.is_detached()).count();
+    members.len() - gone < majority(members)
 }
 
 fn trouble(

@@ -41,6 +41,25 @@ pub enum Answer {
     Ended(bool),
 }
 
+impl Answer {
+    pub fn encode(&self) -> postcard::Result<Vec<u8>> {
+        match self {
+            Self::State(state) => postcard::to_stdvec(&(self, state.participation)),
+            _ => postcard::to_stdvec(self),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+        let (mut answer, rest) = postcard::take_from_bytes(bytes)?;
+        if let Self::State(state) = &mut answer
+            && !rest.is_empty()
+        {
+            state.participation = postcard::from_bytes(rest)?;
+        }
+        Ok(answer)
+    }
+}
+
 /// The state that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeState {
@@ -58,12 +77,40 @@ pub struct NodeState {
     pub targets: Vec<NodeId>,
     /// The nodes that are up but acknowledge none of its messages.
     pub unreached: Vec<NodeId>,
+    /// Follows the state in a response, where version 2.1 ignores it.
+    #[serde(skip)]
+    pub participation: Participation,
+}
+
+/// Whether a node can take part in the routing raft.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Participation {
+    /// It does not say. Such a node cannot serve outside a working raft.
+    #[default]
+    OldVersion,
+    /// It takes part, or will.
+    Attached,
+    /// It has left its raft until its next start. See [`crate::fallback`].
+    Detached,
 }
 
 impl NodeState {
     pub fn new(node: NodeId, boot: u64) -> Self {
-        let (targets, unreached) = (Vec::new(), Vec::new());
-        Self { node, boot, phase: Phase::Outside, leader: 0, serves: false, out: false, targets, unreached }
+        Self {
+            node,
+            boot,
+            phase: Phase::Outside,
+            leader: 0,
+            serves: false,
+            out: false,
+            targets: Vec::new(),
+            unreached: Vec::new(),
+            participation: Participation::Attached,
+        }
+    }
+
+    pub fn is_detached(&self) -> bool {
+        self.participation == Participation::Detached
     }
 }
 
@@ -78,7 +125,7 @@ pub enum Phase {
     Running,
     /// It is about to end.
     Leaving,
-    /// It is no member of the user directory yet, or has not caught up with it, and holds no part of a cluster.
+    /// It is no member of the user directory yet, or has not caught up with it, or has detached. It holds no part of a cluster.
     Outside,
 }
 
@@ -88,6 +135,22 @@ pub async fn call(peers: &dyn Peers, node: NodeId, ask: &Ask, timeout: Duration)
     match peers.call(node, SERVICE, lane, postcard::to_extend(ask, VERSION.to_vec())?, timeout).await {
         // Version 1 words its decoding errors this way.
         Err(PeerError::Refused(reason)) if reason.contains("service routes: ") => bail!(VERSION_MISMATCH),
-        answer => Ok(postcard::from_bytes(&answer?)?),
+        answer => Ok(Answer::decode(&answer?)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_that_of_version_2_1_with_a_suffix() {
+        let state = NodeState { participation: Participation::Detached, ..NodeState::new(2, 7) };
+        let released = [0, 2, 7, 4, 0, 0, 0, 0, 0];
+        let bytes = Answer::State(state.clone()).encode().unwrap();
+        assert!(bytes.starts_with(&released), "{bytes:?}");
+        assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
+        let old = NodeState { participation: Participation::OldVersion, ..state };
+        assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == old));
     }
 }

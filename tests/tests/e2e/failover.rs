@@ -153,8 +153,9 @@ fn two_of_three_killed_and_started_again_serve_without_an_operator() {
         let node = 1 + number as u8 % 3;
         assert!(cluster[node].connect(&user.connect(Version::V5, &user.userid)).is_accepted(), "{user:?}, node {node}");
     }
-    let seen: Vec<_> = cluster.ids().map(|n| cluster.routes_leader(n)).collect();
-    assert!(seen[0].is_some() && seen.iter().all(|l| *l == seen[0]), "split: {seen:?}");
+    eventually("the returned nodes share a routing leader", || {
+        cluster.routes_leader(dead[0]).filter(|leader| cluster.routes_leader(dead[1]) == Some(*leader))
+    });
     let mut device = cluster[1].client(&ua, Version::V5, "device");
     device.subscribe(&["chat/ua/#"]);
     cluster[2].client(&root, Version::V5, "backend").publish_ok("chat/ua/x", "hello", 1);

@@ -71,6 +71,7 @@ mod protocol;
 mod publisher_moves;
 mod qos;
 mod queue;
+mod quorum_returns;
 mod rabbitmq;
 mod refusals;
 #[cfg(unix)]

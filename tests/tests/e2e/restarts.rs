@@ -2,21 +2,18 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ciqadamq_tests::{BrokerOptions, Cluster, eventually};
+use ciqadamq_tests::{BrokerOptions, Cluster, WAIT, eventually_within};
 
-/// Two of three nodes die and one comes back: the third has to start anew. It is asked to end when it has logged `line`.
+/// One of two nodes is removed and dies while the routes still need its vote, so the other restarts. It is asked to end when it has logged `line`.
 fn a_node_that_starts_anew_is_asked_to_end(line: &str) {
     // As if it had been restarted often: the pause before the next one is ten seconds.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let before = vec![now.to_string(); 8].join(",");
-    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().env("CIQADAMQ_RESTARTS", &before));
-    let survivor = 3;
-    let dead: Vec<u8> = cluster.ids().filter(|n| *n != survivor).collect();
-    for node in &dead {
-        cluster.kill(*node);
-    }
-    cluster[dead[0]].spawn();
-    eventually(line, || cluster[survivor].log().contains(line).then_some(()));
+    let mut cluster = Cluster::start(2, |_| BrokerOptions::new().env("CIQADAMQ_RESTARTS", &before));
+    let survivor = 1;
+    cluster.remove(2, survivor);
+    cluster.kill(2);
+    eventually_within(4 * WAIT, line, || cluster[survivor].log().contains(line).then_some(()));
     let exit = cluster[survivor].sigterm();
     let log = cluster[survivor].log();
     assert_eq!(exit.code, Some(0), "{exit:?}\n{log}");

@@ -11,5 +11,5 @@ mod table;
 
 pub(crate) use local::LocalFilters;
 pub(crate) use reconcile::Reconciler;
-pub(crate) use remote::RemoteFilters;
+pub(crate) use remote::{Match, RemoteFilters};
 pub(crate) use table::Table;

@@ -16,6 +16,7 @@ use super::local::LocalFilters;
 use super::table::{Route, RouteId, Table};
 use crate::liveness::View;
 use crate::member::Member;
+use crate::wire::NodeState;
 
 /// The pause between passes grows with the table, to limit the cost of scanning it.
 const PAUSE_PER_FILTER: Duration = Duration::from_micros(100);
@@ -126,11 +127,13 @@ impl Reconciler {
     }
 }
 
-/// Tests whether this node should remove another node's routes. The lowest serving node does that, once no live node
+/// Tests whether this node should remove another node's routes. The lowest serving node of the raft does that, once no live node
 /// forwards to the other one.
 fn abandoned_nodes(member: &Member) -> impl Fn(NodeId) -> bool + use<> {
     let (views, targets) = (member.liveness.views(), member.liveness.targets());
-    let is_responsible = member.has_leader() && targets.iter().all(|node| *node > member.config.node);
+    let is_detached = |node| views[node].state.as_ref().is_some_and(NodeState::is_detached);
+    let is_lowest = targets.iter().all(|node| *node > member.config.node || is_detached(node));
+    let is_responsible = member.has_leader() && is_lowest;
     let reported = views.values().filter_map(View::alive).flat_map(|state| &state.targets);
     let used: BTreeSet<_> = reported.copied().chain(targets).collect();
     move |node| is_responsible && !used.contains(&node)

@@ -26,6 +26,17 @@ pub(crate) struct RemoteFilters {
     pub reload: Notify,
 }
 
+/// What the announcements say about a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Match {
+    /// One matches, or one may be missing.
+    Possible,
+    /// None matches, but the table has replaced some.
+    AskTable,
+    /// None matches, and they are all of the node's filters.
+    No,
+}
+
 #[derive(Default)]
 struct State {
     boot: u64,
@@ -34,6 +45,8 @@ struct State {
     lease: Option<Instant>,
     /// The last generation of the initial list, and the end of its [`HOLD`].
     hold: Option<(u64, Instant)>,
+    /// The table has replaced an announcement. Until then it adds nothing, and without a leader it may be outdated.
+    is_pruned: bool,
 }
 
 impl RemoteFilters {
@@ -45,16 +58,26 @@ impl RemoteFilters {
         self.state.read().lease > Some(Instant::now())
     }
 
-    /// Whether an announcement matches, or one may be missing. `parsed` caches the topic between nodes.
-    pub fn may_match(&self, topic: &str, parsed: &mut Option<Topic>, now: Instant) -> bool {
+    /// Whether the announcements are all of the node's filters.
+    pub fn is_complete(&self) -> bool {
+        let state = self.state.read();
+        state.lease.is_some() && !state.is_pruned
+    }
+
+    /// `parsed` caches the topic between nodes.
+    pub fn matches(&self, topic: &str, parsed: &mut Option<Topic>, now: Instant) -> Match {
         let state = self.state.read();
         if state.lease <= Some(now) {
-            return true;
+            return Match::Possible;
         }
         if parsed.is_none() && !state.generations.is_empty() {
             *parsed = escape(topic).parse().ok();
         }
-        parsed.as_ref().is_some_and(|topic| state.tree.is_match(topic))
+        match parsed {
+            Some(topic) if state.tree.is_match(topic) => Match::Possible,
+            _ if state.is_pruned => Match::AskTable,
+            _ => Match::No,
+        }
     }
 
     pub fn list(&self, topic: Option<&str>, limit: usize) -> Vec<(NodeId, String)> {
@@ -80,6 +103,7 @@ impl RemoteFilters {
                     && table.contains(filter, RouteId { node: self.node, boot: state.boot, generation })
                 {
                     state.set(filter, None);
+                    state.is_pruned = true;
                 }
             }
         }

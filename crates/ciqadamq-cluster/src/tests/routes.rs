@@ -81,6 +81,7 @@ async fn an_unused_filter_lingers_and_late_proposals_do_no_harm() {
     }
     two.subscribe("kept").await;
     stops_forwarding(&one, "a").await;
+    eventually("its route is removed", async || ids(&network, "a").is_empty()).await;
     assert_eq!((ids(&network, "kept"), ids(&network, "shared").len()), (vec![kept], 1));
     two.subscribe("a").await;
     let new = route(&network, "a").await;

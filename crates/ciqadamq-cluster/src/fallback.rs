@@ -1,0 +1,114 @@
+//! Decides whether a node serves from direct announcements while the routing cluster does not work.
+//!
+//! Announcements carry every filter that the table lacks, so the table only saves memory and traffic. A node whose raft
+//! cannot recover *detaches*: it closes the raft's port and reports that it takes no part. The other nodes can then form
+//! a new raft. The detached node joins that one at its next start.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ciqadamq_core::NodeId;
+
+use crate::liveness::{View, majority};
+use crate::watch::Verdict;
+use crate::wire::{NodeState, Participation};
+
+/// How long a starting node waits for the routing cluster before it serves without it.
+const START_GRACE: Duration = Duration::from_secs(5);
+/// How long a node of version 2.1 must have been unable to start before a detached node restarts for it.
+const OLD_NODE_GRACE: Duration = Duration::from_secs(5);
+const DETACHED: &str = "this node has left the routing raft, and rejoins it at its next start";
+
+/// Revises the verdicts of [`crate::watch`] on a node that forwards by itself.
+#[derive(Debug, Default)]
+pub struct Fallback {
+    first_look: Option<Instant>,
+    old_node_stuck_since: Option<Instant>,
+}
+
+impl Fallback {
+    /// Turns a verdict that makes the node unready into [`Verdict::Degraded`] while a majority of the members responds.
+    pub fn revise(
+        &mut self,
+        verdict: Verdict,
+        own: &NodeState,
+        members: &[NodeId],
+        views: &BTreeMap<NodeId, View>,
+        now: Instant,
+    ) -> Verdict {
+        let running_for = now.duration_since(*self.first_look.get_or_insert(now));
+        let others: Vec<_> = views.values().filter_map(View::alive).filter(|s| members.contains(&s.node)).collect();
+        let why = match verdict {
+            _ if own.is_detached() => DETACHED.to_owned(),
+            Verdict::Waits(why) => why,
+            verdict => return verdict,
+        };
+        let responding = others.len() + usize::from(members.contains(&own.node));
+        let needed = majority(members);
+        let has_quorum = responding >= needed;
+
+        // Version 2.1 serves only as part of a raft that a majority has joined.
+        let attached = others.iter().filter(|state| !state.is_detached()).count();
+        let needs_this_node = own.is_detached() && has_quorum && attached < needed;
+        let stuck = others.iter().find(|state| needs_this_node && state.participation == Participation::OldVersion);
+        self.old_node_stuck_since = stuck.map(|_| self.old_node_stuck_since.unwrap_or(now));
+        if let Some((state, since)) = stuck.zip(self.old_node_stuck_since)
+            && now.duration_since(since) >= OLD_NODE_GRACE
+        {
+            return Verdict::Restart(format!("node {} runs version 2.1 and needs this node in the raft", state.node));
+        }
+
+        if !has_quorum {
+            return Verdict::Waits(format!(
+                "{responding} of {} nodes are available, {needed} are needed",
+                members.len()
+            ));
+        }
+        let is_starting = !own.serves && running_for < START_GRACE;
+        // The raft of a starting node normally gets its majority within moments.
+        if is_starting && 1 + attached >= needed { Verdict::Waits(why) } else { Verdict::Degraded(why) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Participation::{Attached, Detached, OldVersion};
+
+    const ALL: &[NodeId] = &[1, 2, 3];
+
+    /// The verdicts of node 1 while it has no leader: at once, and a minute later.
+    fn verdicts(own: Participation, serves: bool, others: &[Participation]) -> [Verdict; 2] {
+        let own = NodeState { participation: own, serves, ..NodeState::new(1, 1) };
+        let view = |(node, participation): (NodeId, &Participation)| {
+            (node, View::said(NodeState { participation: *participation, ..NodeState::new(node, 1) }))
+        };
+        let views = (2..).zip(others).map(view).collect();
+        let mut fallback = Fallback::default();
+        let start = Instant::now();
+        [start, start + Duration::from_secs(60)]
+            .map(|now| fallback.revise(Verdict::Waits("no leader".into()), &own, ALL, &views, now))
+    }
+
+    #[test]
+    fn a_serving_node_stays_ready_without_a_leader_while_a_majority_responds() {
+        for own in [Attached, Detached] {
+            assert!(matches!(verdicts(own, true, &[Attached]), [Verdict::Degraded(_), Verdict::Degraded(_)]));
+            assert!(matches!(verdicts(own, true, &[]), [Verdict::Waits(_), Verdict::Waits(_)]));
+        }
+    }
+
+    #[test]
+    fn a_starting_node_waits_only_for_a_raft_that_can_get_a_majority() {
+        assert!(matches!(verdicts(Attached, false, &[Attached]), [Verdict::Waits(_), Verdict::Degraded(_)]));
+        assert!(matches!(verdicts(Attached, false, &[Detached]), [Verdict::Degraded(_), Verdict::Degraded(_)]));
+    }
+
+    #[test]
+    fn a_detached_node_restarts_only_if_an_old_node_cannot_serve_without_it() {
+        assert!(matches!(verdicts(Detached, true, &[OldVersion]), [Verdict::Degraded(_), Verdict::Restart(_)]));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, Detached])[1], Verdict::Restart(_)));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, OldVersion])[1], Verdict::Degraded(_)));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, Attached])[1], Verdict::Degraded(_)));
+    }
+}
