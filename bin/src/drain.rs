@@ -59,7 +59,8 @@ impl Running {
         if let Some(gate) = &self.gate {
             gate.shutdown(GATE).await;
         }
-        // The log reaches the other nodes through the API.
+        // The logs reach the other nodes through the API.
+        self.users.hand_over().await;
         self.log.close().await;
         if let Some(rest) = &self.rest {
             rest.shutdown().await;

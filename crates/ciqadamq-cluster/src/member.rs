@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{ClusterPart, Condition, Health, NodeId, Peers, Secret, SessionControl, UserDirectory};
+use ciqadamq_core::{ClusterPart, Condition, Health, NodeId, Peers, RaftRole, Secret, SessionControl, UserDirectory};
 use ciqadamq_gate::{ClientTls, ServerTls};
 use rmqtt::context::ServerContext;
 use tokio::sync::watch;
@@ -84,6 +84,12 @@ impl Member {
         if voters.is_empty() { self.config.nodes.clone() } else { voters }
     }
 
+    /// Whether this node is out of the user directory, and not only waiting for its log to run again.
+    fn is_removed(&self) -> bool {
+        let users = self.deps.users.raft();
+        users.role == RaftRole::Out && users.problem.is_none()
+    }
+
     pub fn verdict(&self) -> Verdict {
         self.verdict.borrow().clone()
     }
@@ -104,8 +110,7 @@ impl Member {
             let members = self.members();
             let views = self.liveness.views();
             let mut verdict = watch.look(&members, leader, &views, Instant::now());
-            // A removed node must not go on serving.
-            if self.forwards.load(Ordering::Acquire) && members.contains(&self.config.node) {
+            if self.forwards.load(Ordering::Acquire) && !self.is_removed() {
                 if let Verdict::Restart(why) = &verdict {
                     self.detach(why);
                 }

@@ -146,6 +146,13 @@ impl Database {
         self.disk.sync(&self.db)
     }
 
+    /// Durably lowers the watermark, so that the database may go back to this revision without counting as damaged.
+    pub(crate) fn lower_watermark(&mut self, last: Revision) -> Result<(), WriteError> {
+        self.disk
+            .sync_everything(last)
+            .map_err(|error| WriteError { reason: format!("fsync: {error}"), refused: false })
+    }
+
     /// An empty tree for the users of the next generation.
     pub(crate) fn begin_generation(&self) -> Result<Tree, WriteError> {
         let name = tree_name(self.generation + 1);

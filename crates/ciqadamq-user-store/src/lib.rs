@@ -24,6 +24,7 @@
 //! | `records.rs` | what readers see |
 //! | `snapshot.rs` | all records as of one revision |
 //! | `database.rs`, `disk.rs`, `blobs.rs` | sled, opened with all its checks; directory, fsync, free space |
+//! | `digest.rs` | a digest of all records, which replicas compare |
 //! | `codec.rs` | bytes on disk |
 //! | `raft/` | the replicated log, on openraft |
 //! | `plugin.rs` | the entry in rmqtt's list of plugins |
@@ -32,6 +33,7 @@ mod blobs;
 mod codec;
 mod config;
 mod database;
+mod digest;
 mod disk;
 mod error;
 mod metrics;

@@ -23,6 +23,7 @@ pub const NAME: &str = env!("CARGO_PKG_NAME");
 /// That the registry has them already.
 pub fn register_metrics(users: &Arc<ReplicatedUsers>, registry: &Registry) -> prometheus::Result<()> {
     registry.register(Box::new(RaftGauges::new("users", users.clone())?))?;
+    registry.register(Box::new(users.fault_metrics()?))?;
     registry.register(Box::new(StoreMetrics::new(users.clone())?))
 }
 

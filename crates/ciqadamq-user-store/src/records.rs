@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use ciqadamq_core::{Revision, User, UserId, UserPage, UserQuery, Username};
 use parking_lot::RwLock;
 
+use crate::digest::Digest;
 use crate::snapshot::SnapshotState;
 
 /// All records by name.
@@ -33,6 +34,7 @@ pub(crate) struct View {
     pub(crate) users: Users,
     /// the names of each person
     people: BTreeSet<(UserId, Username)>,
+    pub(crate) digest: Digest,
     fault: Option<String>,
     snapshots: Vec<Weak<SnapshotState>>,
 }
@@ -41,7 +43,8 @@ impl Records {
     /// Readers of these records.
     pub(crate) fn new(users: Users, last: Revision) -> Self {
         let people = people(&users);
-        let view = View { users, people, fault: None, snapshots: Vec::new() };
+        let digest = Digest::of(users.values().map(Arc::as_ref));
+        let view = View { users, people, digest, fault: None, snapshots: Vec::new() };
         Self { view: RwLock::new(view), revision: AtomicU64::new(last.0), raft_state: RwLock::new(None) }
     }
 
@@ -114,10 +117,16 @@ impl Records {
         }
         for (username, after) in after {
             let userid = after.as_ref().map(|user| user.userid.clone());
+            if let Some(user) = &after {
+                view.digest.add(user);
+            }
             let before = match after {
                 Some(user) => view.users.insert(username.clone(), user),
                 None => view.users.remove(&username),
             };
+            if let Some(user) = &before {
+                view.digest.remove(user);
+            }
             if before.as_ref().map(|user| &user.userid) != userid.as_ref() {
                 if let Some(before) = before {
                     view.people.remove(&(before.userid.clone(), username.clone()));
@@ -134,11 +143,13 @@ impl Records {
     /// Shows other users instead.
     pub(crate) fn replace(&self, users: Users, last: Revision) {
         let people = people(&users);
+        let digest = Digest::of(users.values().map(Arc::as_ref));
         let mut view = self.view.write();
         for snapshot in view.snapshots.drain(..).filter_map(|snapshot| snapshot.upgrade()) {
             snapshot.give_up("all users were replaced during the read");
         }
         view.people = people;
+        view.digest = digest;
         let before = std::mem::replace(&mut view.users, users);
         self.revision.store(last.0, Ordering::Release);
         // Freeing very many records takes its time; nobody shall wait for it.

@@ -195,6 +195,16 @@ impl StateMachine {
                 self.last_applied()
             ));
         }
+        self.replace(last, records, raft_state)
+    }
+
+    /// The same for the records of another history, which may end at an earlier revision.
+    pub(crate) fn replace(
+        &mut self,
+        last: Revision,
+        records: &mut dyn Iterator<Item = Result<Arc<User>, DirectoryError>>,
+        raft_state: Option<&[u8]>,
+    ) -> Result<Changed, String> {
         if raft_state.is_some() {
             let begun = self.database()?.begin_replication();
             begun.map_err(|e| self.fail(e))?;
@@ -203,6 +213,10 @@ impl StateMachine {
         let tree = begun.map_err(|e| self.fail(e))?;
         let users = self.fill(&tree, last, records, raft_state)?;
         let changed = self.records.with_view(|view| differences(&view.users, &users, last));
+        if last < self.last_applied() {
+            let lowered = self.database()?.lower_watermark(last);
+            lowered.map_err(|e| self.fail(e))?;
+        }
         let finished = self.database()?.finish_generation(tree, last);
         finished.map_err(|e| self.fail(e))?;
         self.records.replace(users, last);

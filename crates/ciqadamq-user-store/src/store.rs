@@ -13,9 +13,10 @@ use ciqadamq_core::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
+use crate::digest::Digest;
 use crate::records::Records;
 use crate::state_machine::StateMachine;
-use crate::writer::{Job, Observers, Tally, Writer, count};
+use crate::writer::{Job, Observers, Source, Tally, Writer, count};
 use crate::{OpenError, Snapshot, StoreConfig, disk};
 
 /// Longest password hash stored, in bytes; a PHC string of argon2 has about 100.
@@ -72,6 +73,7 @@ impl UserStore {
             observers: observers.clone(),
             tally: tally.clone(),
             batch: config.batch,
+            discarded_until: Revision(0),
         };
         let handle = thread::Builder::new()
             .name("user-store".into())
@@ -141,6 +143,23 @@ impl UserStore {
         self.replicated.store(true, Ordering::Release);
         self.send(Job::Install(last_applied, Box::new(records), Some(raft_state), answer))?;
         outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+    }
+
+    /// Replaces the users of a diverged history, and revokes the logins of every user that differs.
+    pub(crate) async fn discard_history(
+        &self,
+        last_applied: Revision,
+        records: Source,
+        raft_state: Vec<u8>,
+    ) -> Result<Applied, ExecuteError> {
+        let (answer, outcome) = oneshot::channel();
+        self.send(Job::Discard(last_applied, records, raft_state, answer))?;
+        outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+    }
+
+    /// The digest of all records.
+    pub(crate) fn digest(&self) -> Digest {
+        self.records.with_view(|view| view.digest)
     }
 
     /// Applies commands of the replicated log, and notes the log's state with them. From the first call on the log alone

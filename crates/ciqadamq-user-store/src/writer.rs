@@ -18,6 +18,9 @@ use tokio::sync::oneshot;
 use crate::records::Records;
 use crate::state_machine::{AppliedBatch, Changed, StateMachine};
 
+/// The most user names in the log line about a discarded history.
+const NAMES_LOGGED: usize = 50;
+
 /// Where the outcome of a command goes.
 pub(crate) type Answer = oneshot::Sender<Result<Applied, ExecuteError>>;
 
@@ -32,6 +35,8 @@ pub(crate) enum Job {
     Agreed(Vec<Command>, Vec<u8>, AgreedAnswer),
     /// Other users instead of these, and the state of the replicated log that belongs to them.
     Install(Revision, Source, Option<Vec<u8>>, Answer),
+    /// The same from another history, because this one has diverged.
+    Discard(Revision, Source, Vec<u8>, Answer),
 }
 
 /// Where the outcomes of agreed commands go: one each, or why none could be written.
@@ -62,6 +67,8 @@ pub(crate) struct Writer {
     pub(crate) observers: Arc<Observers>,
     pub(crate) tally: Arc<Tally>,
     pub(crate) batch: usize,
+    /// The last revision of a discarded history. Logins up to it prove nothing about the present one.
+    pub(crate) discarded_until: Revision,
 }
 
 impl Writer {
@@ -91,6 +98,9 @@ impl Writer {
                 Some(Job::Agreed(commands, raft_state, answer)) => self.agreed(&commands, &raft_state, answer),
                 Some(Job::Install(last, source, raft_state, answer)) => {
                     self.install(last, source, raft_state.as_deref(), answer);
+                }
+                Some(Job::Discard(last, source, raft_state, answer)) => {
+                    reply(answer, self.discard(last, source, &raft_state).map_err(ExecuteError::Unavailable));
                 }
                 Some(Job::Execute(..)) | None => {}
             }
@@ -156,6 +166,38 @@ impl Writer {
         }
     }
 
+    fn discard(&mut self, last: Revision, mut source: Source, raft_state: &[u8]) -> Result<Applied, String> {
+        self.recover(false)?;
+        let discarded = self.machine.last_applied();
+        let changed = self.guarded(|machine| machine.replace(last, &mut source, Some(raft_state)))?;
+        count(&self.tally.commits, 1);
+        self.discarded_until = self.discarded_until.max(discarded);
+        let usernames: Vec<_> = changed.iter().take(NAMES_LOGGED).map(|(_, username)| username.as_str()).collect();
+        tracing::error!(
+            discarded_revision = discarded.0,
+            revision = last.0,
+            differing = changed.len(),
+            ?usernames,
+            "users replaced by the cluster's; acknowledged changes of the differing users may be lost"
+        );
+        for (revision, username) in changed {
+            let after = self.records.get(username.as_str());
+            let change = UserChange { revision, username, after };
+            self.revoke_discarded_logins(&change);
+            self.notify(&change);
+        }
+        Ok(Applied { revision: last })
+    }
+
+    /// Shows observers the user as valid only after the discarded history, which ends the connections from that history.
+    /// A deletion would do that too, but would also clear the user's retained messages.
+    fn revoke_discarded_logins(&self, change: &UserChange) {
+        let Some(user) = &change.after else { return };
+        let valid_from = user.valid_from.max(Revision(self.discarded_until.0 + 1));
+        let after = Some(Arc::new(User { valid_from, ..User::clone(user) }));
+        self.notify(&UserChange { after, ..change.clone() });
+    }
+
     fn recover(&mut self, agreed: bool) -> Result<(), String> {
         let changed = self.guarded(|machine| machine.recover(agreed))?;
         self.tell_all(changed);
@@ -177,6 +219,14 @@ impl Writer {
     }
 
     fn tell(&self, change: &UserChange) {
+        // By its revision alone, this change would not reach a login from the discarded history.
+        if change.after.as_ref().is_some_and(|user| user.revision <= self.discarded_until) {
+            self.revoke_discarded_logins(change);
+        }
+        self.notify(change);
+    }
+
+    fn notify(&self, change: &UserChange) {
         let observers = self.observers.read().clone();
         for observer in observers {
             if catch_unwind(AssertUnwindSafe(|| observer.user_changed(change))).is_err() {

@@ -2,22 +2,24 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
     Applied, ClusterPart, Command, DirectoryError, DirectoryStatus, ExecuteError, Health, InternalServices,
-    MembersError, NodeId, Peers, RaftView, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
+    MembersError, NodeId, Peers, RaftRole, RaftView, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::JoinHandle;
 
+use super::events::FaultMetrics;
 use super::network::SERVICE;
 use super::node::{Node, RaftConfig};
 use super::proposer::Proposer;
 use super::service::UsersService;
-use super::{formation, members};
+use super::{election, formation, handover, members, probes, rewound};
 use crate::{OpenError, UserStore, store};
 
 /// How long a node alone may take to lead itself.
@@ -86,7 +88,14 @@ impl ReplicatedUsers {
         let node = Node::start(config, store, peers, health).await?;
         services.offer(SERVICE, Arc::new(UsersService { node: node.clone() }));
         let proposer = Proposer::start(node.clone());
-        let tasks = Mutex::new(vec![tokio::spawn(formation::run(node.clone())), tokio::spawn(node.clone().beat())]);
+        let mut tasks =
+            vec![tokio::spawn(formation::run(node.clone(), proposer.clone())), tokio::spawn(node.clone().beat())];
+        if !is_alone {
+            tasks.push(tokio::spawn(probes::run(node.clone())));
+            tasks.push(tokio::spawn(election::run(node.clone())));
+            tasks.push(tokio::spawn(handover::run(node.clone())));
+            tasks.push(tokio::spawn(rewound::run(node.clone())));
+        }
         if is_alone {
             let caught_up = async {
                 while !node.has_caught_up() {
@@ -98,7 +107,7 @@ impl ReplicatedUsers {
                 return Err(StartError::Raft(problem));
             }
         }
-        Ok(Arc::new(Self { node, proposer, tasks }))
+        Ok(Arc::new(Self { node, proposer, tasks: Mutex::new(tasks) }))
     }
 
     /// Waits until this node may be asked about users. In a cluster without a quorum this does not end.
@@ -108,8 +117,26 @@ impl ReplicatedUsers {
         }
     }
 
-    /// Takes no more changes, stops the log, and closes the store; reads go on.
+    /// Prepares a stop: passes the leadership to another member if this node has it, and stands in no more elections.
+    ///
+    /// Call it while the other nodes can still call this one. It takes milliseconds, and two election timeouts at most.
+    pub async fn hand_over(&self) {
+        handover::stop(&self.node).await;
+    }
+
+    /// Makes each write of this node slower, for tests.
+    #[doc(hidden)]
+    pub fn delay_writes(&self, delay: Duration) {
+        *self.node.progress.disk.added_delay.lock() = delay;
+    }
+
+    pub(crate) fn fault_metrics(&self) -> prometheus::Result<FaultMetrics> {
+        FaultMetrics::new(self.node.clone())
+    }
+
+    /// Hands over, takes no more changes, stops the log, and closes the store; reads go on.
     pub async fn close(&self) {
+        self.hand_over().await;
         for task in self.tasks.lock().drain(..) {
             task.abort();
         }
@@ -188,7 +215,9 @@ impl ClusterPart for ReplicatedUsers {
     fn raft(&self) -> RaftView {
         let node = &self.node;
         let applied = node.progress.applied().borrow().map(|last| last.index);
-        ciqadamq_consensus::view(node.metrics().as_ref(), Some(&*node.network.peers), applied, node.problem())
+        let view =
+            ciqadamq_consensus::view(node.metrics().as_ref(), Some(&*node.network.peers), applied, node.problem());
+        if node.is_removed.load(Ordering::Acquire) { RaftView { role: RaftRole::Out, ..view } } else { view }
     }
 
     async fn add_member(&self, node: NodeId, url: &str) -> Result<(), MembersError> {

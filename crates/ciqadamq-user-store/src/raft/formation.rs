@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ciqadamq_core::{NodeId, PeerError, Reachability};
@@ -16,6 +17,8 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::{Node, is_leader};
+use super::proposer::Proposer;
+use super::recovery;
 use super::service::{hello, read_index};
 use super::types::{Call, Hello, Member, ReadIndexError, Reply};
 
@@ -33,11 +36,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const ASK_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs for ever in a cluster, and until it has caught up on a node alone.
-pub(crate) async fn run(node: Arc<Node>) {
+pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
     loop {
         let mut said = None;
         node.take_missed();
-        while let Err(reason) = catch_up(&node).await {
+        while let Err(reason) = recover(&node, &proposer).await {
             if said.as_ref() != Some(&reason) {
                 tracing::info!(%reason, "users: not ready");
                 said = Some(reason.clone());
@@ -61,6 +64,17 @@ pub(crate) async fn run(node: Arc<Node>) {
         tracing::warn!(%reason, "users: this node refuses logins until it has caught up");
         node.set_caught_up(Err(reason));
         sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn recover(node: &Node, proposer: &Proposer) -> Result<(), String> {
+    let marks = node.standing.marks();
+    match catch_up(node).await {
+        Ok(()) => recovery::finish(node, proposer, marks).await,
+        Err(reason) if marks.abstains && !marks.is_diverged => Err(format!(
+            "{reason}; this node may have forgotten entries, and until it has caught up it votes only if all members are up"
+        )),
+        Err(reason) => Err(reason),
     }
 }
 
@@ -137,8 +151,10 @@ async fn read_index_from_leader(node: &Node) -> Result<u64, ReadIndexError> {
     let mut worst = ReadIndexError::NotLeader;
     for answer in answers.await.into_iter().flatten() {
         match answer {
-            Ok(index) => return Ok(index),
-            Err(ReadIndexError::NotMember) => return Err(ReadIndexError::NotMember),
+            Ok(_) | Err(ReadIndexError::NotMember) => {
+                node.is_removed.store(answer.is_err(), Ordering::Release);
+                return answer;
+            }
             Err(ReadIndexError::NoQuorum) => worst = ReadIndexError::NoQuorum,
             Err(ReadIndexError::NotLeader) => {}
         }
@@ -235,6 +251,7 @@ async fn form(node: &Node) -> Result<(), String> {
         .collect();
     tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "users: forming the cluster");
     raft.initialize(members).await.map_err(|e| format!("could not form the cluster: {e}"))?;
+    node.probes.hurry.notify_one();
     Err("electing a leader".into())
 }
 

@@ -10,8 +10,8 @@
 //! | `log` | index, 8 bytes big endian | the entry |
 //!
 //! Every commit is one sled transaction over both trees, one flush and one fsync, and the number of commits is
-//! noted in a file beside it. A log that knows of fewer commits than the note has lost some: it is refused, because a
-//! node that forgets its votes or entries must not count as the member it was.
+//! noted in a file beside it. A log that knows of fewer commits than the note has lost some. A node with peers then
+//! abstains until it has caught up, and any other refuses to start.
 //!
 //! An entry is purged only after the users on disk include it.
 
@@ -31,6 +31,9 @@ use sled::transaction::{TransactionError, Transactional};
 use sled::{Batch, Db, Tree};
 use tokio::sync::watch;
 
+use super::disk_watch::{Database, DiskWatch};
+use super::machine::Progress;
+use super::standing::Standing;
 use super::types::{Entry, Incarnation, Types, decode, encode};
 use super::wire;
 use crate::OpenError;
@@ -58,13 +61,34 @@ struct Inner {
     applied: watch::Receiver<Option<LogId<NodeId>>>,
     /// taken for each write
     writer: Mutex<Writer>,
+    /// Apart from the writer, so that readers do not wait for the disk.
+    extent: Mutex<Extent>,
+    disk_watch: Arc<DiskWatch>,
+}
+
+/// What the log holds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Extent {
+    /// The number of commits so far.
+    pub(crate) writes: u64,
+    pub(crate) vote: Option<Vote<NodeId>>,
+    pub(crate) last: Option<LogId<NodeId>>,
+    purged: Option<LogId<NodeId>>,
+    /// A purge that waits for the state machine. It is in memory only, and hides the entries from openraft.
+    deferred_purge: Option<LogId<NodeId>>,
+    /// The last entry that openraft has committed since the log was opened.
+    committed: Option<LogId<NodeId>>,
+}
+
+impl Extent {
+    /// Whether a leader with this vote is current, as far as this node knows.
+    pub(crate) fn accepts(&self, vote: &Vote<NodeId>) -> bool {
+        self.vote.is_none_or(|own| own <= *vote)
+    }
 }
 
 struct Writer {
     disk: Disk,
-    writes: u64,
-    purged: Option<LogId<NodeId>>,
-    last: Option<LogId<NodeId>>,
     /// after a failed write nothing is known of what is on the disk: no other one is tried
     broken: Option<Broken>,
 }
@@ -85,8 +109,8 @@ impl Drop for Inner {
 }
 
 impl LogStore {
-    /// Opens the log in this directory, or makes it.
-    pub(crate) fn open(path: &Path, applied: watch::Receiver<Option<LogId<NodeId>>>) -> Result<Self, OpenError> {
+    /// Opens the log in this directory, or makes it. With `standing`, lost commits are marked there and not refused.
+    pub(crate) fn open(path: &Path, progress: &Progress, standing: Option<&Standing>) -> Result<Self, OpenError> {
         let directory = |source| OpenError::Directory { path: path.to_owned(), source };
         let corrupt = |reason: String| OpenError::Corrupt { path: path.to_owned(), reason };
         let disk_error = |e: &dyn std::fmt::Display| OpenError::Disk { path: path.to_owned(), reason: e.to_string() };
@@ -128,7 +152,12 @@ impl LogStore {
         db.flush().map_err(|e| disk_error(&e))?;
         let (mut disk, noted) = Disk::open(path).map_err(directory)?;
         if let Some(noted) = noted.filter(|noted| noted.0 > writes) {
-            return Err(corrupt(format!("it holds {writes} writes, {} were acknowledged", noted.0)));
+            let reason = format!("it holds {writes} writes, {} were acknowledged", noted.0);
+            let Some(standing) = standing else { return Err(corrupt(reason)) };
+            tracing::warn!(%reason, "users: the log has lost its end; this node does not vote until it has caught up");
+            standing.change(|marks| marks.abstains = true);
+            // The next step overwrites the evidence.
+            standing.save_blocking().map_err(|e| disk_error(&e))?;
         }
         disk.sync_everything(Revision(writes)).map_err(|e| disk_error(&e))?;
         let purged = match db.get("purged").map_err(|e| corrupt(e.to_string()))? {
@@ -141,9 +170,47 @@ impl LogStore {
             Some((_, bytes)) => Some(read_entry(&bytes).map_err(|e| corrupt(format!("the last entry {e}")))?.log_id),
             None => purged,
         };
-        let writer = Mutex::new(Writer { disk, writes, purged, last, broken: None });
-        let incarnation = Incarnation(incarnation);
-        Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), incarnation, db, log, applied, writer }) })
+        let vote = match db.get("vote").map_err(|e| corrupt(e.to_string()))? {
+            Some(bytes) => Some(decode::<wire::Ballot>(&bytes).map_err(|e| corrupt(format!("key `vote` {e}")))?.into()),
+            None => None,
+        };
+        let inner = Inner {
+            path: path.to_owned(),
+            incarnation: Incarnation(incarnation),
+            db,
+            log,
+            applied: progress.applied(),
+            writer: Mutex::new(Writer { disk, broken: None }),
+            extent: Mutex::new(Extent { writes, vote, last, purged, deferred_purge: None, committed: None }),
+            disk_watch: progress.disk.clone(),
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    pub(crate) fn extent(&self) -> Extent {
+        *self.inner.extent.lock()
+    }
+
+    /// Whether a log with this entry cannot also hold the entries that are committed here.
+    pub(crate) fn contradicts(&self, entry: &LogId<NodeId>) -> bool {
+        let extent = self.extent();
+        let Some(committed) = extent.committed.max(self.applied()) else { return false };
+        if entry.index >= committed.index {
+            return if entry.index == committed.index { *entry != committed } else { *entry < committed };
+        }
+        // Until the purge after a snapshot, the log may hold entries that were never committed.
+        let is_continuous = extent.last >= Some(committed) && extent.deferred_purge <= extent.purged;
+        // An entry that cannot be read stops the raft when it is needed.
+        let own = self.read(entry.index..=entry.index, 1).ok().and_then(|mut entries| entries.pop());
+        match own.filter(|_| is_continuous) {
+            Some(own) => own.log_id != *entry,
+            None => entry.leader_id > committed.leader_id,
+        }
+    }
+
+    /// Whether the log and the users end before this entry.
+    pub(crate) fn ends_before(&self, entry: &LogId<NodeId>) -> bool {
+        [self.last(), self.applied()].into_iter().flatten().all(|own| own.index < entry.index)
     }
 
     /// Which data directory this is.
@@ -153,12 +220,12 @@ impl LogStore {
 
     /// The last entry.
     pub(crate) fn last(&self) -> Option<LogId<NodeId>> {
-        self.inner.writer.lock().last
+        self.extent().last
     }
 
     /// The last entry that was dropped.
     pub(crate) fn purged(&self) -> Option<LogId<NodeId>> {
-        self.inner.writer.lock().purged
+        self.extent().purged
     }
 
     /// Whether entries were purged that the state machine lacks.
@@ -187,11 +254,16 @@ impl LogStore {
     }
 
     /// The last vote.
-    pub(crate) fn vote(&self) -> Result<Option<Vote<NodeId>>, String> {
-        match self.inner.db.get("vote").map_err(|e| e.to_string())? {
-            Some(bytes) => decode::<wire::Ballot>(&bytes).map(|ballot| Some(ballot.into())),
-            None => Ok(None),
+    pub(crate) fn vote(&self) -> Option<Vote<NodeId>> {
+        self.extent().vote
+    }
+
+    /// Raises the vote to the author of an entry, because raft requires a vote at least as new as the last entry. Blocks.
+    pub(crate) fn raise_vote(&self, entry: &LogId<NodeId>) -> Result<(), String> {
+        if self.vote().is_some_and(|vote| vote.leader_id >= entry.leader_id) {
+            return Ok(());
         }
+        self.save_vote_blocking(&Vote::new(entry.leader_id.term, entry.leader_id.node_id))
     }
 
     /// Whether a write failed in a way that opening it again cannot mend.
@@ -216,14 +288,14 @@ impl LogStore {
             batch.insert(&entry.log_id.index.to_be_bytes(), encode(&wire::Entry::from(entry.clone()))?);
         }
         let last = entries.last().map(|entry| entry.log_id);
-        self.write(Batch::default(), Some(batch), |writer| writer.last = last.or(writer.last))
+        self.write(Batch::default(), Some(batch), |extent| extent.last = last.or(extent.last))
     }
 
     /// Notes a vote, durably. Blocks.
     pub(crate) fn save_vote_blocking(&self, vote: &Vote<NodeId>) -> Result<(), String> {
         let mut batch = Batch::default();
         batch.insert("vote", encode(&wire::Ballot::from(*vote))?);
-        self.write(batch, None, |_| {})
+        self.write(batch, None, |extent| extent.vote = Some(*vote))
     }
 
     /// Drops the entries from `from` on: another leader's history won.
@@ -240,19 +312,28 @@ impl LogStore {
             Some(bytes) => Some(read_entry(&bytes)?.log_id),
             None => None,
         };
-        self.write(Batch::default(), Some(batch), |writer| writer.last = last.or(writer.purged))
+        self.write(Batch::default(), Some(batch), |extent| extent.last = last.or(extent.purged))
     }
 
     /// Drops the entries up to `to`: a snapshot has them.
     fn drop_until(&self, to: &LogId<NodeId>) -> Result<(), String> {
+        self.continue_after(to, to.index)
+    }
+
+    /// Drops all entries, for a snapshot of another history that ends at `to`. Blocks.
+    pub(crate) fn reset(&self, to: &LogId<NodeId>) -> Result<(), String> {
+        self.continue_after(to, u64::MAX)
+    }
+
+    fn continue_after(&self, to: &LogId<NodeId>, last_dropped: u64) -> Result<(), String> {
         let (mut default, mut batch) = (Batch::default(), Batch::default());
         default.insert("purged", encode(&wire::Position::from(*to))?);
-        for key in self.inner.log.range(..=to.index.to_be_bytes()).keys() {
+        for key in self.inner.log.range(..=last_dropped.to_be_bytes()).keys() {
             batch.remove(key.map_err(|e| e.to_string())?);
         }
-        self.write(default, Some(batch), |writer| {
-            writer.purged = Some(*to);
-            writer.last = writer.last.filter(|last| last.index > to.index).or(Some(*to));
+        self.write(default, Some(batch), |extent| {
+            extent.purged = Some(*to);
+            extent.last = extent.last.filter(|last| last.index > last_dropped).or(Some(*to));
         })
     }
 
@@ -267,12 +348,12 @@ impl LogStore {
         entries.map(|bytes| read_entry(&bytes.map_err(|e| e.to_string())?)).collect()
     }
 
-    fn write(&self, mut default: Batch, log: Option<Batch>, then: impl FnOnce(&mut Writer)) -> Result<(), String> {
+    fn write(&self, mut default: Batch, log: Option<Batch>, then: impl FnOnce(&mut Extent)) -> Result<(), String> {
         let mut writer = self.inner.writer.lock();
         if let Some(broken) = &writer.broken {
             return Err(broken.reason.clone());
         }
-        let writes = writer.writes + 1;
+        let writes = self.extent().writes + 1;
         default.insert("writes", &writes.to_be_bytes());
         let staged = (&*self.inner.db, &self.inner.log).transaction(|(default_tree, log_tree)| {
             if let Some(batch) = &log {
@@ -291,12 +372,21 @@ impl LogStore {
             writer.broken = Some(Broken { reason: reason.clone(), may_reopen: refused });
             return Err(reason);
         }
-        writer.writes = writes;
         if let Err(error) = writer.disk.acknowledge(Revision(writes)) {
             tracing::warn!(%error, "could not update the replicated log's write count file");
         }
-        then(&mut writer);
+        let mut extent = self.inner.extent.lock();
+        extent.writes = writes;
+        then(&mut extent);
         Ok(())
+    }
+
+    /// Leaves out the entries of a deferred purge.
+    fn visible(&self, mut entries: Vec<Entry>) -> Vec<Entry> {
+        if let Some(purged) = self.extent().deferred_purge {
+            entries.retain(|entry| entry.log_id.index > purged.index);
+        }
+        entries
     }
 
     /// Runs something that writes on a thread that may wait for the disk.
@@ -306,7 +396,8 @@ impl LogStore {
         f: impl FnOnce(&Self) -> Result<(), String> + Send + 'static,
     ) -> Result<(), StorageError<NodeId>> {
         let this = self.clone();
-        let done = tokio::task::spawn_blocking(move || f(&this)).await;
+        let write = async { tokio::task::spawn_blocking(move || f(&this)).await };
+        let done = self.inner.disk_watch.time(Database::Log, write).await;
         done.unwrap_or_else(|_| Err("the write panicked".into())).map_err(|e| failure(what, e))
     }
 }
@@ -325,11 +416,11 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, StorageError<NodeId>> {
-        self.read(range, usize::MAX).map_err(|e| failure(ErrorVerb::Read, e))
+        self.read(range, usize::MAX).map(|entries| self.visible(entries)).map_err(|e| failure(ErrorVerb::Read, e))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError<NodeId>> {
-        self.read(start..end, READ_MAX).map_err(|e| failure(ErrorVerb::Read, e))
+        self.read(start..end, READ_MAX).map(|entries| self.visible(entries)).map_err(|e| failure(ErrorVerb::Read, e))
     }
 }
 
@@ -337,8 +428,10 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<NodeId>> {
-        let writer = self.inner.writer.lock();
-        Ok(LogState { last_purged_log_id: writer.purged, last_log_id: writer.last })
+        let extent = self.extent();
+        let purged = extent.purged.max(extent.deferred_purge);
+        let last = extent.last.filter(|last| purged.is_none_or(|purged| last.index > purged.index));
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -355,8 +448,13 @@ impl RaftLogStorage<Types> for LogStore {
     /// It would go on where it was otherwise, without knowing up to where its quorum has had the log: that is not on the disk. Asked
     /// what was acknowledged, it would name an earlier entry, and who asked would miss a user that exists, or let in one that does not.
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, StorageError<NodeId>> {
-        let vote = self.vote().map_err(|e| failure(ErrorVerb::Read, e))?;
-        Ok(vote.map(|vote| Vote { committed: false, ..vote }))
+        Ok(self.vote().map(|vote| Vote { committed: false, ..vote }))
+    }
+
+    /// In memory only: after a start, the leader says again what is committed.
+    async fn save_committed(&mut self, committed: Option<LogId<NodeId>>) -> Result<(), StorageError<NodeId>> {
+        self.inner.extent.lock().committed = committed;
+        Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError<NodeId>>
@@ -374,12 +472,13 @@ impl RaftLogStorage<Types> for LogStore {
         self.blocking(ErrorVerb::Delete, move |this| this.cut(&log_id)).await
     }
 
-    /// Skips a purge that is ahead of the state machine.
+    /// Defers a purge that is ahead of the state machine.
     ///
     /// openraft requests one as soon as it begins to install a snapshot. The state machine repeats it when the snapshot is
     /// durable, and openraft writes nothing else to the log in between.
     async fn purge(&mut self, log_id: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
         if Some(log_id) > self.applied() {
+            self.inner.extent.lock().deferred_purge = Some(log_id);
             return Ok(());
         }
         self.blocking(ErrorVerb::Delete, move |this| this.drop_until(&log_id)).await

@@ -3,7 +3,7 @@
 //! The users and how far the log was applied are written as one sled batch, so they are always of one moment, whatever
 //! is killed when. Whoever waits for a batch of this node, or for an index, is told here.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,10 +17,16 @@ use openraft::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
+use super::disk_watch::{Database, DiskWatch};
 use super::log::LogStore;
 use super::snapshot;
+use super::status::StateAt;
 use super::types::{Applied, BatchId, Entry, Member, Outcome, Reign, Types};
+use super::wire::Position;
 use crate::UserStore;
+
+/// How many past states are kept for comparisons with members that are behind.
+const STATES_KEPT: usize = 1024;
 
 /// What others can see and wait for.
 pub(crate) struct Progress {
@@ -30,6 +36,11 @@ pub(crate) struct Progress {
     /// snapshots that were installed: entries were skipped, and what they did cannot be told
     jumps: AtomicU64,
     current: RwLock<Option<Kept>>,
+    /// The users after each of the last writes, oldest first.
+    states: Mutex<VecDeque<StateAt>>,
+    /// Why a snapshot was refused as part of another history.
+    conflict: Mutex<Option<String>>,
+    pub(crate) disk: Arc<DiskWatch>,
 }
 
 /// The last snapshot.
@@ -43,13 +54,42 @@ impl Progress {
     /// As far as the store has come.
     pub(crate) fn new(store: Arc<UserStore>) -> Result<Arc<Self>, String> {
         let last = Self::read(&store)?.last;
-        Ok(Arc::new(Self {
+        let progress = Arc::new(Self {
             store,
             applied: watch::Sender::new(last),
             waiting: Mutex::default(),
             jumps: AtomicU64::new(0),
             current: RwLock::new(None),
-        }))
+            states: Mutex::default(),
+            conflict: Mutex::default(),
+            disk: Arc::default(),
+        });
+        progress.advance(last);
+        Ok(progress)
+    }
+
+    /// Notes that the store has applied an entry. The store must not change meanwhile.
+    fn advance(&self, last: Option<LogId<NodeId>>) {
+        if let Some(last) = last {
+            let state =
+                StateAt { entry: last.into(), revision: self.store.last_applied(), digest: self.store.digest() };
+            let mut states = self.states.lock();
+            if states.len() == STATES_KEPT {
+                states.pop_front();
+            }
+            states.push_back(state);
+        }
+        self.applied.send_replace(last);
+    }
+
+    /// The users after an entry, or after the last one.
+    pub(crate) fn state_at(&self, entry: Option<Position>) -> Option<StateAt> {
+        self.states.lock().iter().rev().find(|state| entry.is_none_or(|entry| entry == state.entry)).copied()
+    }
+
+    /// Why [`Self::install`] has refused a snapshot as part of another history.
+    pub(crate) fn take_conflict(&self) -> Option<String> {
+        self.conflict.lock().take()
     }
 
     fn read(store: &UserStore) -> Result<Applied, String> {
@@ -85,19 +125,42 @@ impl Progress {
 
     /// Replaces all users with those of a snapshot, atomically and durably.
     pub(crate) async fn install(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
-        let state = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        let store = self.store.clone();
+        let received = bytes.clone();
+        let checked = tokio::task::spawn_blocking(move || snapshot::continues(received, &store)).await;
+        if !checked.map_err(|e| e.to_string())?? {
+            let reason = "a snapshot of the cluster contradicts changes that it applied".to_owned();
+            *self.conflict.lock() = Some(reason.clone());
+            return Err(reason);
+        }
         let (revision, records) = snapshot::decode(bytes.clone())?;
-        self.store.install_agreed(revision, records, state.encode()?).await.map_err(|e| e.to_string())?;
+        self.store.install_agreed(revision, records, encode_state(meta)?).await.map_err(|e| e.to_string())?;
+        self.jump(meta, bytes);
+        Ok(())
+    }
+
+    /// The same for a snapshot of another history.
+    pub(crate) async fn replace(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
+        let (revision, records) = snapshot::decode(bytes.clone())?;
+        self.store
+            .discard_history(revision, Box::new(records), encode_state(meta)?)
+            .await
+            .map_err(|e| e.to_string())?;
+        self.states.lock().clear();
+        self.jump(meta, bytes);
+        Ok(())
+    }
+
+    fn jump(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) {
         *self.current.write() = Some(Kept { meta: meta.clone(), bytes: Arc::new(bytes) });
         self.jumps.fetch_add(1, Ordering::AcqRel);
-        self.applied.send_replace(meta.last_log_id);
-        Ok(())
+        self.advance(meta.last_log_id);
     }
 
     /// Stores the first state of a new history.
     pub(crate) async fn begin(&self, state: Applied) -> Result<(), String> {
         self.store.apply_agreed(Vec::new(), state.encode()?).await?;
-        self.applied.send_replace(state.last);
+        self.advance(state.last);
         Ok(())
     }
 
@@ -123,6 +186,10 @@ impl Machine {
 pub(crate) struct Builder {
     progress: Arc<Progress>,
     begun: Result<(crate::Snapshot, Applied), String>,
+}
+
+fn encode_state(meta: &SnapshotMeta<NodeId, Member>) -> Result<Vec<u8>, String> {
+    Applied { last: meta.last_log_id, membership: meta.last_membership.clone() }.encode()
 }
 
 fn failure(subject: ErrorSubject<NodeId>, verb: ErrorVerb, reason: impl ToString) -> StorageError<NodeId> {
@@ -175,12 +242,8 @@ impl RaftStateMachine<Types> for Machine {
             });
         }
         let last = state.last;
-        let results = self
-            .progress
-            .store
-            .apply_agreed(commands, state.encode().map_err(unwritable)?)
-            .await
-            .map_err(unwritable)?;
+        let write = self.progress.store.apply_agreed(commands, state.encode().map_err(unwritable)?);
+        let results = self.progress.disk.time(Database::Users, write).await.map_err(unwritable)?;
         let mut results = results.into_iter().map(|result| result.map(|applied| applied.revision));
         let outcomes = slots.into_iter().map(|slot| match slot {
             Slot::Settled(id, outcome) => (id, outcome),
@@ -198,7 +261,7 @@ impl RaftStateMachine<Types> for Machine {
         let outcomes = outcomes.into_iter().zip(indexes).map(tell).collect();
         drop(waiting);
         // Afterwards: whoever sees an entry of a later reign here has heard of all before it.
-        self.progress.applied.send_replace(last);
+        self.progress.advance(last);
         Ok(outcomes)
     }
 

@@ -25,23 +25,41 @@
 //! | `network.rs`, `service.rs` | calls out, calls in |
 //! | `node.rs` | the raft of this node: started, watched, started again |
 //! | `repair.rs` | fetches a snapshot when the log was purged too early |
+//! | `probes.rs`, `status.rs`, `disk_watch.rs` | what members report to each other, apart from openraft |
+//! | `election.rs`, `handover.rs`, `leadership.rs` | when a node stands, votes and gives up the leadership |
+//! | `comparison.rs` | detects a history that differs from the cluster's |
+//! | `recovery.rs`, `standing.rs`, `rewound.rs` | brings back a node that has diverged or forgotten |
+//! | `events.rs` | the metrics of those faults |
 //! | `formation.rs` | how a cluster begins, and how a node learns that it has caught up |
 //! | `proposer.rs`, `proposed.rs` | from a change to its outcome; what a leader was asked to put into the log |
 //! | `members.rs` | nodes taken in and out |
 //! | `directory.rs` | the `UserDirectory` of the broker |
 
+mod comparison;
 mod directory;
+mod disk_watch;
+mod election;
+mod events;
 mod formation;
+mod handover;
+mod leadership;
 mod log;
 mod machine;
 mod members;
 mod network;
 mod node;
+mod probes;
 mod proposed;
 mod proposer;
+mod recovery;
 mod repair;
+mod rewound;
 mod service;
 mod snapshot;
+mod standing;
+mod status;
+#[cfg(test)]
+mod suite;
 mod types;
 
 pub(crate) use ciqadamq_consensus::RaftGauges;

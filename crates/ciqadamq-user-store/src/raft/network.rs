@@ -1,10 +1,12 @@
 //! Calls of openraft to other members.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use ciqadamq_consensus::Transport as Network;
 use ciqadamq_consensus::{Request, rpc_error};
 use ciqadamq_core::{Lane, NodeId, PeerError};
+use openraft::Vote;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RemoteError, SnapshotMismatch};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -12,7 +14,9 @@ use openraft::raft::{
     VoteResponse,
 };
 
-use super::types::{Call, Incarnation, Member, PROTOCOL, RaftError, Reply, Types};
+use super::leadership::Leadership;
+use super::rewound::{Followers, Stream};
+use super::types::{Call, Incarnation, Member, PROTOCOL, RaftError, Reign, Reply, Types};
 use super::wire::Taken;
 
 /// Name of the service at the other end.
@@ -31,32 +35,55 @@ impl Request for Call {
     /// Entries and heartbeats are one kind of call. There are at most as many at once as batches under way on all nodes.
     fn lane(&self) -> Lane {
         match self {
-            Call::Append(_) | Call::Vote(_) => Lane::Vital,
+            Call::Append(_) | Call::Vote(_) | Call::Status(_) => Lane::Vital,
             _ => Lane::Common,
         }
     }
 }
 
-impl RaftNetworkFactory<Types> for Network {
+/// What all lines of a node share.
+#[derive(Clone)]
+pub(crate) struct Lines {
+    pub(crate) network: Network,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) followers: Arc<Followers>,
+}
+
+impl RaftNetworkFactory<Types> for Lines {
     type Network = Line;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Line {
-        self.learn(target, member);
-        Line { network: self.clone(), target, incarnation: member.incarnation }
+        self.network.learn(target, member);
+        Line { shared: self.clone(), target, incarnation: member.incarnation }
     }
 }
 
 /// The way to one member.
 pub(crate) struct Line {
-    network: Network,
+    shared: Lines,
     target: NodeId,
     incarnation: Incarnation,
 }
 
 impl Line {
     async fn call<E: std::error::Error>(&self, call: Call, option: &RPCOption) -> Result<Reply, CallError<E>> {
-        let outcome = self.network.call(self.target, Some(self.incarnation), call, option.hard_ttl()).await;
+        let outcome = self.shared.network.call(self.target, Some(self.incarnation), call, option.hard_ttl()).await;
         outcome.map_err(rpc_error)
+    }
+
+    /// A node that has forgotten its vote can meet that vote again in a response. openraft would adopt it as its own and
+    /// lead with it, so it gets a vote of the same term that belongs to no node.
+    fn disown(&self, theirs: Vote<NodeId>, sent: &Vote<NodeId>) -> Vote<NodeId> {
+        let is_forgotten = theirs.leader_id.node_id == self.shared.network.me.0 && theirs > *sent;
+        if is_forgotten { Vote::new(theirs.leader_id.term, NodeId::MAX) } else { theirs }
+    }
+
+    /// Fails after this leader has resigned, because each request would renew the follower's lease.
+    fn stream(&self, vote: Vote<NodeId>) -> Result<Stream, PeerError> {
+        if self.shared.leadership.has_resigned(Reign::by(&vote)) {
+            return Err(PeerError::Unavailable("this leader has resigned".into()));
+        }
+        Ok(Stream { follower: self.target, incarnation: self.incarnation, vote })
     }
 }
 
@@ -70,10 +97,25 @@ impl RaftNetwork<Types> for Line {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        match self.call(Call::Append(rpc.into()), &option).await? {
-            Reply::Append(appended) => Ok(appended.into()),
-            _ => Err(nonsense()),
+        let stream = self.stream(rpc.vote).map_err(rpc_error)?;
+        let previous = rpc.prev_log_id;
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);
+        let Reply::Append(appended) = self.call(Call::Append(rpc.into()), &option).await? else {
+            return Err(nonsense());
+        };
+        let response = appended.into();
+        let followers = &self.shared.followers;
+        match (&response, previous, last) {
+            (AppendEntriesResponse::Success, _, Some(last)) => followers.note_acknowledged(stream, last),
+            (AppendEntriesResponse::Conflict, Some(previous), _) if followers.note_conflict(stream, previous) => {
+                return Err(rpc_error(PeerError::Unavailable("it has forgotten entries".into())));
+            }
+            (AppendEntriesResponse::HigherVote(theirs), ..) => {
+                return Ok(AppendEntriesResponse::HigherVote(self.disown(*theirs, &stream.vote)));
+            }
+            _ => {}
         }
+        Ok(response)
     }
 
     async fn install_snapshot(
@@ -81,8 +123,16 @@ impl RaftNetwork<Types> for Line {
         rpc: InstallSnapshotRequest<Types>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<NodeId>, CallError<RaftError<InstallSnapshotError>>> {
+        let stream = self.stream(rpc.vote).map_err(rpc_error)?;
+        let installed = rpc.meta.last_log_id.filter(|_| rpc.done);
         match self.call(Call::Snapshot(rpc.into()), &option).await? {
-            Reply::Snapshot(Taken::Yes(vote)) => Ok(InstallSnapshotResponse { vote: vote.into() }),
+            Reply::Snapshot(Taken::Yes(vote)) => {
+                let vote = self.disown(vote.into(), &stream.vote);
+                if let Some(last) = installed.filter(|_| vote <= stream.vote) {
+                    self.shared.followers.note_acknowledged(stream, last);
+                }
+                Ok(InstallSnapshotResponse { vote })
+            }
             Reply::Snapshot(Taken::Mismatch { expected, got }) => {
                 let mismatch = SnapshotMismatch { expect: expected.into(), got: got.into() };
                 let error = openraft::error::RaftError::APIError(mismatch.into());
@@ -93,8 +143,12 @@ impl RaftNetwork<Types> for Line {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<NodeId>, option: RPCOption) -> Result<VoteResponse<NodeId>, CallError> {
+        let sent = rpc.vote;
         match self.call(Call::Vote(rpc.into()), &option).await? {
-            Reply::Vote(given) => Ok(given.into()),
+            Reply::Vote(given) => {
+                let response = VoteResponse::from(given);
+                Ok(VoteResponse { vote: self.disown(response.vote, &sent), ..response })
+            }
             _ => Err(nonsense()),
         }
     }

@@ -11,16 +11,22 @@ use openraft::{
     CommittedLeaderId, EntryPayload, LogId, Membership, ServerState, SnapshotPolicy, StoredMembership, Vote,
 };
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::directory::StartError;
-use super::log::LogStore;
+use super::events::Events;
+use super::leadership::Leadership;
+use super::log::{Extent, LogStore};
 use super::machine::{Machine, Progress};
-use super::network::Network;
+use super::network::{Lines, Network};
+use super::probes::Probes;
 use super::proposed::Proposed;
 use super::proposer::VISIBLE_WAIT;
-use super::repair;
+use super::rewound::Followers;
+use super::standing::Standing;
 use super::types::{Applied, Entry, Incarnation, Member, Metrics, Raft, Reign};
+use super::{recovery, repair};
 use crate::{OpenError, UserStore};
 
 /// Directory of the log, in that of the users: they belong together.
@@ -46,8 +52,8 @@ const CONDITION: &str = "users";
 pub struct Timing {
     /// between heartbeats of the leader; also the time a member has to answer one
     pub heartbeat: Duration,
-    /// A leader that is silent is given up after the second, and the first to ask for votes does so between the first
-    /// and the second later.
+    /// A member refuses other candidates for the first after it last heard its leader, and stands itself after the second.
+    /// A write that takes the first counts as slow.
     pub election: (Duration, Duration),
 }
 
@@ -58,6 +64,23 @@ impl Default for Timing {
             heartbeat: Duration::from_millis(250),
             election: (Duration::from_millis(600), Duration::from_millis(1200)),
         }
+    }
+}
+
+impl Timing {
+    /// Between two looks at who leads.
+    pub(crate) fn tick(&self) -> Duration {
+        self.heartbeat / 5
+    }
+
+    /// A link counts as broken after this long without a probe.
+    pub(crate) fn silence(&self) -> Duration {
+        self.election.0 + self.heartbeat
+    }
+
+    /// A write that takes this long is slow.
+    pub(crate) fn slow_disk(&self) -> Duration {
+        self.election.0
     }
 }
 
@@ -118,6 +141,17 @@ pub(crate) struct Node {
     /// held while the members are being changed
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) proposed: parking_lot::Mutex<Proposed>,
+    pub(crate) probes: Probes,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) followers: Arc<Followers>,
+    pub(crate) standing: Arc<Standing>,
+    /// Signals that [`Self::diverge`] has set its mark.
+    pub(crate) diverged: Notify,
+    /// The store has been copied since it diverged.
+    pub(crate) has_kept_copy: AtomicBool,
+    pub(crate) events: Events,
+    /// The leader has said that this node is no member. Its own log never gets the entry that removes it.
+    pub(crate) is_removed: AtomicBool,
     watch: RwLock<Option<JoinHandle<()>>>,
 }
 
@@ -132,9 +166,17 @@ impl Node {
         let path = store.config().path.join(LOG_DIRECTORY);
         let corrupt = |reason: String| OpenError::Corrupt { path: store.config().path.clone(), reason };
         let progress = Progress::new(store.clone()).map_err(corrupt)?;
-        let log = LogStore::open(&path, progress.applied())?;
+        let standing = Arc::new(Standing::open(&path));
+        let members = progress.state().map_err(corrupt)?.membership;
+        let has_peers = members.nodes().count() > 1 && members.voter_ids().any(|id| id != config.node);
+        if !has_peers {
+            // Nobody could supply other users.
+            standing.change(|marks| marks.is_diverged = false);
+        }
+        let log = LogStore::open(&path, &progress, has_peers.then_some(&*standing))?;
+        let marks = standing.marks();
         let network = Network { peers, me: (config.node, log.incarnation()) };
-        let reign = log.vote().map_err(corrupt)?.map(|vote| Reign::by(&vote));
+        let reign = log.vote().map(|vote| Reign::by(&vote));
         health.set(CONDITION, Condition::Unmet("not caught up yet".into()));
         let node = Arc::new(Self {
             config,
@@ -151,11 +193,23 @@ impl Node {
             begun: Instant::now(),
             changing: tokio::sync::Mutex::default(),
             proposed: parking_lot::Mutex::new(Proposed::since(reign)),
+            probes: Probes::new(log.extent().writes),
+            leadership: Arc::new(Leadership::new()),
+            followers: Arc::default(),
+            standing,
+            diverged: Notify::new(),
+            // The revision is noted after the copy.
+            has_kept_copy: AtomicBool::new(marks.is_diverged && marks.discarded_until.0 > 0),
+            events: Events::default(),
+            is_removed: AtomicBool::new(false),
             watch: RwLock::new(None),
         });
         node.prepare(&log).await?;
-        let watch = if log.begins_after_applied() {
-            *node.problem.write() = Some(repair::WAITING.into());
+        if has_peers && !marks.is_diverged {
+            recovery::check_log(&node, &log).map_err(StartError::Raft)?;
+        }
+        let watch = if marks.is_diverged || log.begins_after_applied() {
+            *node.problem.write() = Some(if marks.is_diverged { recovery::DIVERGED } else { repair::WAITING }.into());
             drop(log);
             let node = node.clone();
             tokio::spawn(async move {
@@ -180,6 +234,9 @@ impl Node {
 
     /// The raft, or why there is none now.
     pub(crate) fn raft(&self) -> Result<Raft, String> {
+        if self.standing.marks().is_diverged {
+            return Err(self.problem().unwrap_or_else(|| recovery::DIVERGED.into()));
+        }
         match &*self.running.read() {
             Some(running) => Ok(running.raft.clone()),
             None => Err(self.problem().unwrap_or_else(|| "the replicated log is closed".into())),
@@ -188,6 +245,19 @@ impl Node {
 
     pub(crate) fn metrics(&self) -> Option<Metrics> {
         self.running.read().as_ref().map(|running| running.raft.metrics().borrow().clone())
+    }
+
+    /// The log, while the raft runs. A restart of the raft waits for it to be dropped.
+    pub(crate) fn log(&self) -> Option<LogStore> {
+        self.running.read().as_ref().map(|running| running.log.clone())
+    }
+
+    pub(crate) fn extent(&self) -> Option<Extent> {
+        self.running.read().as_ref().map(|running| running.log.extent())
+    }
+
+    pub(crate) fn membership(&self) -> Option<Membership<NodeId, Member>> {
+        self.metrics().map(|metrics| metrics.membership_config.membership().clone())
     }
 
     /// All members, as far as this node knows.
@@ -289,7 +359,7 @@ impl Node {
     async fn prepare(&self, log: &LogStore) -> Result<(), StartError> {
         let corrupt = |reason: String| OpenError::Corrupt { path: self.store.config().path.clone(), reason };
         let state = self.progress.state().map_err(corrupt)?;
-        let vote = log.vote().map_err(corrupt)?;
+        let vote = log.vote();
         if state.last.is_some_and(|last| last.index > 0) && vote.is_none() {
             return Err(corrupt("its replicated log is missing".into()).into());
         }
@@ -373,6 +443,9 @@ impl Node {
     }
 
     async fn run(&self, log: LogStore) -> Result<(), String> {
+        if self.standing.marks().is_diverged {
+            recovery::rejoin(self, &log).await?;
+        }
         repair::fill_gap(self, &log).await?;
         log.finish_purge()?;
         let timing = self.config.timing;
@@ -381,7 +454,9 @@ impl Node {
             cluster_name: "users".into(),
             heartbeat_interval: millis(timing.heartbeat),
             election_timeout_min: millis(timing.election.0),
-            election_timeout_max: millis(timing.election.1),
+            // This is also the lease, for which a voter refuses the successor of a leader that has resigned.
+            election_timeout_max: millis(timing.election.0) + 1,
+            enable_elect: !self.config.is_clustered(),
             install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: PAYLOAD_ENTRIES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.config.snapshot_every),
@@ -392,8 +467,15 @@ impl Node {
         };
         let config = Arc::new(config.validate().map_err(|e| e.to_string())?);
         let machine = Machine::new(self.progress.clone(), log.clone());
-        let raft = Raft::new(self.id(), config, self.network.clone(), log.clone(), machine).await;
+        let lines = Lines {
+            network: self.network.clone(),
+            leadership: self.leadership.clone(),
+            followers: self.followers.clone(),
+        };
+        let raft = Raft::new(self.id(), config, lines, log.clone(), machine).await;
         let raft = raft.map_err(|e| e.to_string())?;
+        // The metrics are empty until the raft has begun to work.
+        raft.with_raft_state(|_| ()).await.map_err(|e| e.to_string())?;
         let only_voter = raft.metrics().borrow().membership_config.voter_ids().eq([self.id()]);
         if only_voter {
             // Nobody else can be leading: no need to wait for an election timeout.
@@ -407,19 +489,30 @@ impl Node {
     /// Waits until the raft breaks off, and starts it again. For as long as the process runs.
     async fn watch(self: Arc<Self>) {
         loop {
-            let Ok(raft) = self.raft() else { return };
-            let mut metrics = raft.metrics();
-            let reason = match metrics.wait_for(|metrics| metrics.running_state.is_err()).await {
-                Ok(metrics) => metrics.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
-                Err(_) => "the task ended unexpectedly".to_owned(),
+            let Some(mut metrics) = self.running.read().as_ref().map(|running| running.raft.metrics()) else { return };
+            let failed = async {
+                match metrics.wait_for(|metrics| metrics.running_state.is_err()).await {
+                    Ok(metrics) => metrics.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
+                    Err(_) => "the task ended unexpectedly".to_owned(),
+                }
             };
-            drop((metrics, raft));
-            tracing::error!(%reason, "the replicated log of users has stopped; users are read-only");
+            let diverged = async {
+                while !self.standing.marks().is_diverged {
+                    self.diverged.notified().await;
+                }
+            };
+            let reason = tokio::select! {
+                reason = failed => {
+                    tracing::error!(%reason, "the replicated log of users has stopped; users are read-only");
+                    reason
+                }
+                () = diverged => recovery::DIVERGED.to_owned(),
+            };
             *self.problem.write() = Some(reason);
             let ended = self.running.write().take();
             let is_lost = ended.as_ref().is_some_and(|ended| ended.log.is_lost());
             if let Some(ended) = ended {
-                // It has stopped by itself; this waits for its tasks, which hold the log.
+                // Its failure has been reported. This waits for its tasks, which hold the log.
                 let _ = ended.raft.shutdown().await;
             }
             if is_lost {
@@ -432,8 +525,11 @@ impl Node {
     /// Reopens the log and starts the raft, retrying until that succeeds.
     async fn restart(&self) {
         loop {
+            if let Some(reason) = self.progress.take_conflict() {
+                self.diverge(reason);
+            }
             tokio::time::sleep(RESTART_EVERY).await;
-            let started = match LogStore::open(&self.path, self.progress.applied()) {
+            let started = match LogStore::open(&self.path, &self.progress, None) {
                 Ok(log) => self.run(log).await,
                 Err(error) => Err(error.to_string()),
             };

@@ -49,12 +49,13 @@ pub(crate) struct Proposal {
 }
 
 /// The way in.
+#[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Proposal>,
 }
 
 impl Proposer {
-    /// Starts working; ends when it is dropped.
+    /// Starts working; ends when all clones are dropped.
     pub(crate) fn start(node: Arc<Node>) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         tokio::spawn(work(node, proposals));
@@ -320,7 +321,17 @@ async fn everywhere(node: &Node, index: u64) {
                 }
             }
         });
-        if reached.await.is_err() {
+        let gone = async {
+            while node.silent_for(other) < GONE_AFTER {
+                sleep(PAUSE).await;
+            }
+        };
+        let is_late = tokio::select! {
+            biased;
+            reached = reached => reached.is_err(),
+            () = gone => true,
+        };
+        if is_late {
             tracing::debug!(node = other, index, "a member did not apply a change in time");
         }
     });

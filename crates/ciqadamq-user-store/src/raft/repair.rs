@@ -12,6 +12,7 @@ use openraft::raft::InstallSnapshotRequest;
 use openraft::{LogId, SnapshotMeta, Vote};
 
 use super::log::LogStore;
+use super::machine::Kept;
 use super::node::{Node, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_TIMEOUT};
 use super::types::{Call, Incarnation, Member, Reply, Types};
 use super::wire::Piece;
@@ -27,14 +28,9 @@ pub(super) async fn fill_gap(node: &Node, log: &LogStore) -> Result<(), String> 
     let Some(purged) = log.purged().filter(|_| log.begins_after_applied()) else { return Ok(()) };
     let mut problem = WAITING.to_owned();
     for &peer in node.config.nodes.keys().filter(|peer| **peer != node.id()) {
-        let downloaded = tokio::time::timeout(DOWNLOAD_TIMEOUT, download(node, peer, purged)).await;
-        match downloaded.unwrap_or_else(|_| Err("the download timed out".into())) {
+        match download(node, peer, purged).await {
             Ok((meta, bytes)) => {
-                // Raft requires a vote at least as new as the last entry.
-                let author = meta.last_log_id.unwrap_or(purged).leader_id;
-                if log.vote()?.is_none_or(|vote| vote.leader_id < author) {
-                    log.save_vote_blocking(&Vote::new(author.term, author.node_id))?;
-                }
+                log.raise_vote(&meta.last_log_id.unwrap_or(purged))?;
                 tracing::warn!(peer, "repairing an interrupted snapshot install");
                 return node.progress.install(&meta, bytes).await;
             }
@@ -55,21 +51,42 @@ pub(super) async fn serve(
     if node.member(from.0).is_none_or(|member| member.incarnation != from.1) {
         return Err(format!("node {} is not a member with this data directory", from.0));
     }
-    let Some(snapshot) = node.progress.snapshot().filter(|kept| kept.meta.last_log_id >= Some(covering)) else {
-        if *node.progress.applied().borrow() >= Some(covering) {
-            raft.trigger().snapshot().await.map_err(|e| e.to_string())?;
-        }
-        return Err("no recent snapshot yet".into());
-    };
+    let snapshot = snapshot_covering(node, covering).await?;
+    let vote = raft.metrics().borrow().vote;
+    piece(&snapshot, vote, offset).map(Into::into)
+}
+
+/// The last snapshot, if it includes the entry `covering`. Otherwise this starts a new one for the next call.
+pub(super) async fn snapshot_covering(node: &Node, covering: LogId<NodeId>) -> Result<Kept, String> {
+    if let Some(snapshot) = node.progress.snapshot().filter(|kept| kept.meta.last_log_id >= Some(covering)) {
+        return Ok(snapshot);
+    }
+    if *node.progress.applied().borrow() >= Some(covering) {
+        node.raft()?.trigger().snapshot().await.map_err(|e| e.to_string())?;
+    }
+    Err("no recent snapshot yet".into())
+}
+
+/// The chunk of a snapshot that starts at `offset`.
+pub(super) fn piece(snapshot: &Kept, vote: Vote<NodeId>, offset: u64) -> Result<InstallSnapshotRequest<Types>, String> {
     let rest = usize::try_from(offset).ok().and_then(|offset| snapshot.bytes.get(offset..));
     let rest = rest.ok_or("the offset is beyond the end of the snapshot")?;
     let data = rest[..rest.len().min(SNAPSHOT_CHUNK_BYTES as usize)].to_vec();
     let done = data.len() == rest.len();
-    let vote = raft.metrics().borrow().vote;
-    Ok(InstallSnapshotRequest::<Types> { vote, meta: snapshot.meta, offset, data, done }.into())
+    Ok(InstallSnapshotRequest { vote, meta: snapshot.meta.clone(), offset, data, done })
 }
 
-async fn download(
+/// Fetches a peer's snapshot that includes the entry `covering`.
+pub(super) async fn download(
+    node: &Node,
+    peer: NodeId,
+    covering: LogId<NodeId>,
+) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), String> {
+    let downloaded = tokio::time::timeout(DOWNLOAD_TIMEOUT, fetch_pieces(node, peer, covering)).await;
+    downloaded.unwrap_or_else(|_| Err("the download timed out".into()))
+}
+
+async fn fetch_pieces(
     node: &Node,
     peer: NodeId,
     covering: LogId<NodeId>,

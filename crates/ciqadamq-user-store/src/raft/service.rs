@@ -4,18 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{InternalService, Reachability, ServiceError};
+use ciqadamq_core::{InternalService, NodeId, Reachability, ServiceError};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InstallSnapshotError};
+use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest, VoteResponse};
+use tokio::time::{Instant, timeout};
 
 use super::formation::not_a_member;
 use super::node::{Node, is_leader};
 use super::proposer::VISIBLE_WAIT;
 use super::types::{
     Batch, Call, Envelope, Hello, Incarnation, Outcome, ProposeError, RaftError, Reached, ReadIndexError, Reign, Reply,
-    decode, encode_reply,
+    Types, decode, encode_reply,
 };
 use super::wire::Taken;
-use super::{members, repair};
+use super::{comparison, members, probes, repair};
 
 /// How long a node that is back is called.
 const CALL_BACK: Duration = Duration::from_millis(500);
@@ -43,15 +45,21 @@ impl InternalService for UsersService {
         let raft = || node.raft().map_err(ServiceError::Unavailable);
         let reply = match call {
             Call::Append(rpc) => {
+                let rpc = AppendEntriesRequest::from(rpc);
+                check_append(node, &rpc).map_err(ServiceError::Unavailable)?;
                 if !rpc.entries.is_empty() {
                     refuse_without_space(node)?;
                 }
-                Reply::Append(raft()?.append_entries(rpc.into()).await.map_err(broken)?.into())
+                Reply::Append(raft()?.append_entries(rpc).await.map_err(broken)?.into())
             }
-            Call::Vote(rpc) => Reply::Vote(raft()?.vote(rpc.into()).await.map_err(broken)?.into()),
+            Call::Vote(rpc) => Reply::Vote(vote(node, rpc.into()).await?.into()),
             Call::Snapshot(rpc) => {
+                let rpc = InstallSnapshotRequest::<Types>::from(rpc);
+                let last = rpc.meta.last_log_id;
+                node.leadership.hear(rpc.vote, last, node.config.timing.election.1);
+                comparison::check_request(node, &rpc.vote, last.into_iter()).map_err(ServiceError::Unavailable)?;
                 refuse_without_space(node)?;
-                Reply::Snapshot(match raft()?.install_snapshot(rpc.into()).await {
+                Reply::Snapshot(match raft()?.install_snapshot(rpc).await {
                     Ok(taken) => Taken::Yes(taken.vote.into()),
                     Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => Taken::Mismatch {
                         expected: (mismatch.expect.id, mismatch.expect.offset),
@@ -63,6 +71,7 @@ impl InternalService for UsersService {
             Call::FetchSnapshot { covering, offset } => {
                 Reply::FetchSnapshot(repair::serve(node, from, covering.into(), offset).await)
             }
+            Call::Status(status) => Reply::Status(probes::respond(node, from, status)),
             Call::Hello => Reply::Hello(hello(node)),
             Call::Announce => {
                 if matches!(node.network.peers.reachability(from.0), Reachability::Unreachable { .. }) {
@@ -85,6 +94,31 @@ impl InternalService for UsersService {
         };
         encode_reply(&reply)
     }
+}
+
+/// Notes the leader, and compares its request with this node's log.
+fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), String> {
+    node.leadership.hear(rpc.vote, rpc.leader_commit, node.config.timing.election.1);
+    let entries = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
+    comparison::check_request(node, &rpc.vote, entries)?;
+    // A heartbeat names the last entry that this node has acknowledged.
+    if let Some(acknowledged) = rpc.prev_log_id.filter(|_| rpc.entries.is_empty())
+        && node.log().is_some_and(|log| log.extent().accepts(&rpc.vote) && log.ends_before(&acknowledged))
+    {
+        node.abstain(format!("it lacks entry {}, which it acknowledged to the leader", acknowledged.index));
+    }
+    Ok(())
+}
+
+async fn vote(node: &Node, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, ServiceError> {
+    let raft = node.raft().map_err(ServiceError::Unavailable)?;
+    if !node.may_vote_for(request.last_log_id, &node.survey()) {
+        return Err(ServiceError::Unavailable("this node does not vote until it has caught up".into()));
+    }
+    let may_win =
+        node.extent().is_some_and(|extent| extent.accepts(&request.vote) && extent.last <= request.last_log_id);
+    let _ballot = may_win.then(|| node.leadership.begin_ballot());
+    raft.vote(request).await.map_err(broken)
 }
 
 /// What the others agree on does not come here: a user deleted meanwhile must not be let in.
@@ -125,6 +159,9 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
         RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ProposeError::NoQuorum,
         RaftError::Fatal(_) => ProposeError::NotLeader,
     })?;
+    if node.leadership.is_paused(batch.reign) {
+        return Err(ProposeError::NotLeader);
+    }
     if !node.proposed.lock().admit(batch.reign, batch.id) {
         // It came twice, or too late.
         return Err(ProposeError::Unknown);
@@ -144,12 +181,20 @@ async fn reached(node: &Node, index: u64) -> Reached {
         return Reached::NotServing;
     }
     let mut applied = node.progress.applied();
-    let waited =
-        tokio::time::timeout(VISIBLE_WAIT, applied.wait_for(|last| last.is_some_and(|last| last.index >= index)));
-    match waited.await {
-        Ok(Ok(_)) => Reached::Yes,
-        _ => Reached::NotYet,
+    let until = Instant::now() + VISIBLE_WAIT;
+    while Instant::now() < until {
+        let has_it = applied.wait_for(|last| last.is_some_and(|last| last.index >= index));
+        if timeout(node.config.timing.tick(), has_it).await.is_ok() {
+            return Reached::Yes;
+        }
+        // Otherwise every change on the other nodes would wait for this disk, and this node would still miss it.
+        let delay = node.progress.disk.delay();
+        if delay >= VISIBLE_WAIT {
+            node.miss(format!("a write to its disk takes {} ms", delay.as_millis()));
+            return Reached::NotServing;
+        }
     }
+    Reached::NotYet
 }
 
 /// Up to where a member must have applied to know all that was acknowledged before it asked.

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{DirectoryError, Revision, User, Username};
+use ciqadamq_core::{DirectoryError, Revision, User, UserDirectory as _, Username};
 
-use crate::{Snapshot, codec};
+use crate::{Snapshot, UserStore, codec};
 
 const MAGIC: &[u8; 8] = b"ciqusr01";
 
@@ -50,6 +50,26 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), String> {
     }
     let last = Revision(records.number()?);
     Ok((last, records))
+}
+
+/// Whether received bytes can be a later state of the store's own history. Whatever they date from a revision that the
+/// store has applied must be the same in the store.
+pub(crate) fn continues(bytes: Vec<u8>, store: &UserStore) -> Result<bool, String> {
+    let applied = store.last_applied();
+    let (last, records) = decode(bytes)?;
+    for theirs in records {
+        let theirs = theirs.map_err(|e| e.reason)?;
+        let own = store.get(theirs.username.as_str()).map_err(|e| e.reason)?;
+        let fits = match own {
+            _ if theirs.valid_from > applied => true,
+            Some(own) if theirs.revision > applied => own.valid_from == theirs.valid_from,
+            own => own == Some(theirs),
+        };
+        if !fits {
+            return Ok(false);
+        }
+    }
+    Ok(last >= applied)
 }
 
 impl Records {

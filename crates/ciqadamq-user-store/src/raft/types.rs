@@ -9,6 +9,7 @@ use openraft::{LogId, StoredMembership, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::status::{Report, Status};
 use super::wire;
 
 /// Version of the calls between nodes. A node refuses what it does not speak.
@@ -119,6 +120,8 @@ pub(crate) enum Call {
         covering: wire::Position,
         offset: u64,
     },
+    /// Exchanges statuses. Version 2.1 refuses it.
+    Status(Status),
 }
 
 /// The answers, in the order of the calls.
@@ -136,6 +139,7 @@ pub(crate) enum Reply {
     ReadIndex(Result<u64, ReadIndexError>),
     Members(Result<(), ChangeError>),
     FetchSnapshot(Result<wire::Piece, String>),
+    Status(Report),
 }
 
 /// What a node says of itself.

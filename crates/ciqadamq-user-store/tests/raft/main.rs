@@ -2,8 +2,11 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod alone;
+mod divergence;
 mod faults;
+mod forgetting;
 mod interrupted;
+mod leadership;
 mod log;
 mod members;
 mod plugin;

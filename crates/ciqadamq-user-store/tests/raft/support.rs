@@ -35,6 +35,11 @@ pub struct Net {
     /// the same for calls that do not even arrive
     mute: Mutex<Option<(NodeId, NodeId)>>,
     pub lost: AtomicUsize,
+    /// Ordered pairs: calls from the first to the second do not arrive, but responses do.
+    blocked: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Nodes that neither send nor accept status requests, like version 2.1.
+    pub old_version: Mutex<BTreeSet<NodeId>>,
+    pub refused_statuses: AtomicUsize,
 }
 
 impl Net {
@@ -47,7 +52,23 @@ impl Net {
         }
     }
 
+    /// Cuts the link between two nodes, in both directions.
+    pub fn separate(&self, a: NodeId, b: NodeId) {
+        self.cut.lock().extend([(a, b), (b, a)]);
+    }
+
+    /// Drops everything that `from` sends to `to`, calls and responses.
+    pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
+        self.cut.lock().insert((from, to));
+    }
+
+    /// Keeps `from` from calling `to`. Calls in the other direction still get their responses.
+    pub fn block_calls(&self, from: NodeId, to: NodeId) {
+        self.blocked.lock().insert((from, to));
+    }
+
     pub fn heal(&self) {
+        self.blocked.lock().clear();
         self.cut.lock().clear();
         *self.deaf.lock() = None;
     }
@@ -78,8 +99,10 @@ impl TestPeers {
         body: Vec<u8>,
         patience: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        let is_long = body.len() > 100;
-        if self.net.cut.lock().contains(&(self.this, node)) {
+        let is_status = is_status(&body);
+        let is_long = body.len() > 100 && !is_status;
+        let way = (self.this, node);
+        if self.net.cut.lock().contains(&way) || self.net.blocked.lock().contains(&way) {
             sleep(patience).await;
             return Err(PeerError::NoAnswer("cut".into()));
         }
@@ -89,6 +112,10 @@ impl TestPeers {
         }
         let service = self.net.services.lock().get(&node).and_then(|services| services.get(service));
         let service = service.ok_or_else(|| PeerError::Unreachable("nobody there".into()))?;
+        if is_status && self.net.old_version.lock().iter().any(|old| [self.this, node].contains(old)) {
+            self.net.refused_statuses.fetch_add(1, Ordering::Relaxed);
+            return Err(PeerError::Refused("unknown call".into()));
+        }
         let is_lost = is_long && *self.net.deaf.lock() == Some((self.this, node));
         if is_lost {
             self.net.lost.fetch_add(1, Ordering::Relaxed);
@@ -151,6 +178,12 @@ impl Peers for TestPeers {
     }
 }
 
+fn is_status(body: &[u8]) -> bool {
+    const STATUS: u32 = 13;
+    type Head = (u8, (u64, u64), Option<(u64, u64)>, u32);
+    postcard::from_bytes::<Head>(body).is_ok_and(|(_version, _from, _to, call)| call == STATUS)
+}
+
 pub fn url(node: NodeId) -> String {
     format!("mem://{node}")
 }
@@ -164,6 +197,16 @@ impl TestNode {
     pub fn reason(&self) -> String {
         format!("{:?}", self.health.conditions().get("users"))
     }
+
+    /// The sum of the series whose name and labels start like this, without the prefix `ciqadamq_users_`.
+    pub fn metric(&self, series: &str) -> f64 {
+        let registry = prometheus::Registry::new();
+        ciqadamq_user_store::register_metrics(&self.users, &registry).unwrap();
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
+        let lines: Vec<_> = text.lines().filter(|line| line.starts_with(&format!("ciqadamq_users_{series}"))).collect();
+        assert!(!lines.is_empty(), "no series {series}");
+        lines.iter().map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    }
 }
 
 /// Some nodes, each with its directory, and the network between them.
@@ -174,22 +217,79 @@ pub struct Cluster {
     /// numbers of the configured nodes
     pub configured: Vec<NodeId>,
     pub snapshot_every: u64,
+    pub timing: Timing,
 }
 
 impl Cluster {
     pub fn new(configured: &[NodeId]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { dir, net: Arc::default(), nodes: BTreeMap::new(), configured: configured.to_vec(), snapshot_every: 5000 }
+        Self {
+            dir,
+            net: Arc::default(),
+            nodes: BTreeMap::new(),
+            configured: configured.to_vec(),
+            snapshot_every: 5000,
+            timing: TIMING,
+        }
     }
 
     /// Three nodes that are ready.
     pub async fn of_three() -> Self {
-        let mut cluster = Self::new(&[1, 2, 3]);
-        for node in [1, 2, 3] {
-            cluster.start(node).await;
+        Self::new(&[1, 2, 3]).started().await
+    }
+
+    /// Starts all configured nodes, and waits until they are ready.
+    pub async fn started(mut self) -> Self {
+        let nodes = self.configured.clone();
+        for node in &nodes {
+            self.start(*node).await;
         }
-        cluster.ready(&[1, 2, 3]).await;
-        cluster
+        self.ready(&nodes).await;
+        self
+    }
+
+    /// The leader of three running nodes, and then its followers.
+    pub async fn by_role(&self) -> [NodeId; 3] {
+        let leader = self.agreed_leader(&[1, 2, 3], |_| true).await;
+        [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+    }
+
+    /// Waits until these nodes name the same leader, and that one is `wanted`.
+    pub async fn agreed_leader(&self, nodes: &[NodeId], wanted: impl Fn(NodeId) -> bool) -> NodeId {
+        use ciqadamq_core::ClusterPart;
+        let seen = || nodes.iter().map(|node| self.users(*node).raft().leader).collect::<Vec<_>>();
+        let agreed = std::cell::Cell::new(None);
+        eventually(&|| format!("a leader; the nodes name {:?}", seen()), || {
+            let seen = seen();
+            agreed.set(seen[0].filter(|leader| wanted(*leader) && seen.iter().all(|other| *other == seen[0])));
+            agreed.get().is_some()
+        })
+        .await;
+        agreed.get().unwrap()
+    }
+
+    /// Stops a node without letting it hand over.
+    pub async fn crash(&mut self, node: NodeId) {
+        self.net.isolate(node);
+        self.stop(node).await;
+        self.net.cut.lock().retain(|(from, to)| *from != node && *to != node);
+    }
+
+    /// Copies the files of a stopped node, for [`Self::rewind`].
+    pub fn back_up(&self, node: NodeId) {
+        copy_directory(&self.path(node), &self.path(node).with_extension("backup"));
+    }
+
+    /// Puts the copy back in the place of a stopped node's files.
+    pub fn rewind(&self, node: NodeId) {
+        std::fs::remove_dir_all(self.path(node)).unwrap();
+        copy_directory(&self.path(node).with_extension("backup"), &self.path(node));
+    }
+
+    /// Waits until a node's metric has a value.
+    pub async fn metric_is(&self, node: NodeId, series: &str, value: f64) {
+        let node = &self.nodes[&node];
+        eventually(&|| format!("{series} is {value}: {}", node.reason()), || node.metric(series) == value).await;
     }
 
     pub fn path(&self, node: NodeId) -> std::path::PathBuf {
@@ -200,7 +300,7 @@ impl Cluster {
         let store = UserStore::open(StoreConfig::at(self.path(node)))?;
         let nodes = configured.iter().map(|id| (*id, url(*id))).collect();
         let config = RaftConfig {
-            timing: TIMING,
+            timing: self.timing,
             snapshot_every: self.snapshot_every,
             ..RaftConfig::clustered(node, nodes, configured.first().copied().unwrap_or(node))
         };
@@ -252,6 +352,21 @@ impl Cluster {
         eventually(&|| "equal nodes".into(), same).await;
         listed(self.users(*first))
     }
+}
+
+fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
+}
+
+pub fn names(users: &[Arc<User>]) -> Vec<&str> {
+    users.iter().map(|user| user.username.as_str()).collect()
 }
 
 /// All users of a node, whether it lets people in or not.

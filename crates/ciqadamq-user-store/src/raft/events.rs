@@ -1,0 +1,97 @@
+//! The metrics of divergence, recovery and handovers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts};
+
+use super::handover::Cause;
+use super::node::Node;
+
+/// What has happened since the process started.
+#[derive(Default)]
+pub(crate) struct Events {
+    pub(crate) divergences: AtomicU64,
+    pub(crate) rewound_followers: AtomicU64,
+    pub(crate) resignations: Mutex<BTreeMap<Cause, u64>>,
+    /// The members whose users differ from this node's now.
+    pub(crate) differing_peers: AtomicU64,
+}
+
+/// Reads the node at each scrape.
+pub(crate) struct FaultMetrics {
+    node: Arc<Node>,
+    divergences: IntCounter,
+    rewound_followers: IntCounter,
+    resignations: IntCounterVec,
+    differing_peers: IntGauge,
+    abstains: IntGauge,
+    disk_delay: Gauge,
+    /// Two scrapes at once would count an event twice.
+    scraping: Mutex<()>,
+}
+
+impl FaultMetrics {
+    pub(crate) fn new(node: Arc<Node>) -> prometheus::Result<Self> {
+        let resignations = Opts::new("ciqadamq_users_resignations_total", "Times this node gave up leading the users");
+        Ok(Self {
+            node,
+            divergences: IntCounter::new(
+                "ciqadamq_users_divergences_total",
+                "Times this node had to discard its users",
+            )?,
+            rewound_followers: IntCounter::new(
+                "ciqadamq_users_rewound_followers_total",
+                "Times this leader restored entries that a member had forgotten",
+            )?,
+            resignations: IntCounterVec::new(resignations, &["cause"])?,
+            differing_peers: IntGauge::new(
+                "ciqadamq_users_differing_peers",
+                "Members with other users at the same entry",
+            )?,
+            abstains: IntGauge::new(
+                "ciqadamq_users_abstains",
+                "1 while this node may have forgotten and does not vote",
+            )?,
+            disk_delay: Gauge::new("ciqadamq_users_disk_delay_seconds", "Duration of the latest write of users")?,
+            scraping: Mutex::default(),
+        })
+    }
+
+    fn all(&self) -> [&dyn Collector; 6] {
+        [
+            &self.divergences,
+            &self.rewound_followers,
+            &self.resignations,
+            &self.differing_peers,
+            &self.abstains,
+            &self.disk_delay,
+        ]
+    }
+}
+
+impl Collector for FaultMetrics {
+    fn desc(&self) -> Vec<&Desc> {
+        self.all().into_iter().flat_map(Collector::desc).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let _scraping = self.scraping.lock();
+        let events = &self.node.events;
+        let follow = |counter: &IntCounter, count: u64| counter.inc_by(count.saturating_sub(counter.get()));
+        follow(&self.divergences, events.divergences.load(Ordering::Relaxed));
+        follow(&self.rewound_followers, events.rewound_followers.load(Ordering::Relaxed));
+        for cause in Cause::ALL {
+            let count = events.resignations.lock().get(&cause).copied().unwrap_or(0);
+            follow(&self.resignations.with_label_values(&[cause.as_str()]), count);
+        }
+        self.differing_peers.set(events.differing_peers.load(Ordering::Relaxed) as i64);
+        self.abstains.set(i64::from(self.node.standing.marks().abstains));
+        self.disk_delay.set(self.node.progress.disk.delay().as_secs_f64());
+        self.all().into_iter().flat_map(Collector::collect).collect()
+    }
+}
