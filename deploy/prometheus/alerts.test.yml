@@ -84,6 +84,70 @@ tests:
         eval_time: 4m
         exp_samples: []
 
+  - name: a node serves without the routing table
+    interval: 15s
+    input_series:
+      - series: ciqadamq_cluster_routes_works{instance="a"}
+        values: 0+0x40
+      - series: ciqadamq_cluster_routes_degraded{instance="a"}
+        values: 1+0x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqRoutesDegraded"}', value: 1}
+
+  - name: a planned stop, a short recovery and one slow write of users
+    interval: 15s
+    input_series:
+      - series: ciqadamq_users_resignations_total{cause="stopping"}
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_abstains
+        values: 0+0x8 1 1 0+0x20
+      - series: ciqadamq_users_differing_peers
+        values: 0+0x8 1 0+0x20
+      - series: ciqadamq_users_disk_delay_seconds
+        values: 0.01+0x4 2+0x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m30s
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+
+  - name: faults of the user directory
+    interval: 15s
+    input_series:
+      - series: ciqadamq_users_divergences_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_differing_peers
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_abstains
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_rewound_followers_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_resignations_total{cause="slow_disk"}
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_users_disk_delay_seconds
+        values: 0.01+0x4 15+15x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqUsersDiverged"}', value: 1}
+          - {labels: '{alertname="CiqadamqUsersMismatch"}', value: 1}
+          - {labels: '{alertname="CiqadamqUsersAbstaining"}', value: 1}
+          - {labels: '{alertname="CiqadamqUsersForgotten"}', value: 1}
+          - {labels: '{alertname="CiqadamqUsersLeaderResigned"}', value: 1}
+          - {labels: '{alertname="CiqadamqUsersDiskSlow"}', value: 1}
+
   - name: faults that start after two minutes
     interval: 15s
     input_series:

@@ -9,10 +9,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond"
       - alert: CiqadamqLetsNobodyIn
-        expr: ciqadamq_cluster_routes_works == 0
+        expr: ciqadamq_cluster_routes_works == 0 unless ciqadamq_cluster_routes_degraded == 1
         for: 15s
         annotations:
           summary: "{{ $labels.instance }} has no quorum and refuses new connections"
+      - alert: CiqadamqRoutesDegraded
+        expr: ciqadamq_cluster_routes_degraded == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} serves without the routing table; /ready has the reason"
       - alert: CiqadamqUsersReadOnly
         expr: ciqadamq_users_writable == 0
         for: 1m
@@ -25,6 +30,35 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} is more than two minutes behind on user changes"
+      - alert: CiqadamqUsersDiverged
+        expr: increase(ciqadamq_users_divergences_total[1h]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} discarded its users; its log names those whose changes may be lost"
+      - alert: CiqadamqUsersMismatch
+        expr: ciqadamq_users_differing_peers > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} has other users than a peer, and no majority decides; start or upgrade all nodes"
+      - alert: CiqadamqUsersAbstaining
+        expr: ciqadamq_users_abstains == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} may have forgotten user changes and does not vote; start all nodes"
+      - alert: CiqadamqUsersForgotten
+        expr: increase(ciqadamq_users_rewound_followers_total[1h]) > 0
+        annotations:
+          summary: "a node's disk forgot acknowledged user changes; the log of {{ $labels.instance }} names it"
+      - alert: CiqadamqUsersLeaderResigned
+        expr: increase(ciqadamq_users_resignations_total{cause!="stopping"}[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} gave up leading the users: {{ $labels.cause }}"
+      - alert: CiqadamqUsersDiskSlow
+        # The gauge keeps its value until the next write, so an idle node does not count.
+        expr: |
+          ciqadamq_users_disk_delay_seconds > 0.6 and changes(ciqadamq_users_disk_delay_seconds[1m]) > 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a user change"
       - alert: CiqadamqSessionStoreReadOnly
         expr: ciqadamq_session_store_writable == 0
         for: 30s
