@@ -60,6 +60,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         &[
             "failover::a_node_that_is_cut_off_",
             "forgotten_entry::",
+            "leadership::link_",
             "stale_node::partitioned_",
             "membership::nodes_that_were_cut_from_each_other_",
             "retained::a_partitioned_node_",

@@ -32,6 +32,54 @@ fn leader_with_delayed_syncs(delay: Duration) {
 }
 
 #[test]
+fn leader_is_elected_although_a_voter_syncs_slowly() {
+    let (mut site, [a, b, c]) = Site::start(Traffic::options());
+    let queue = Queue::create(&site.cluster[a]);
+    Queue::publish(&mut queue.backend(&site.cluster[a]), 0..3);
+    site.host(b).set_sync_delay(Duration::from_secs(1));
+    site.cluster.kill(a);
+    wait_for_leader(&site, [b, c]);
+    site.assert_serving([b, c]);
+    assert!(site.host(b).delayed_syncs() > 0);
+    site.host(b).set_sync_delay(Duration::ZERO);
+    site.cluster[a].spawn();
+    site.assert_recovered();
+    assert_eq!(queue.read(&site.cluster[a]), [0, 1, 2]);
+}
+
+#[test]
+fn link_that_works_one_way_moves_the_leadership() {
+    let (mut site, [a, b, c]) = Site::start(Traffic::options());
+    let traffic = site.traffic(&[b, c]);
+    let starts = site.host(a).starts();
+    let partition = site.cluster.block_calls(&[(b, a), (c, a)]);
+    wait_for_leader(&site, [b, c]);
+    site.assert_serving([b, c]);
+    traffic.wait_progress();
+    assert_eq!(site.host(a).starts(), starts, "the leadership moved because A restarted its process");
+    drop(partition);
+    traffic.finish();
+    site.assert_recovered();
+    site.assert_serving([a, b]);
+}
+
+/// Only B reaches both others, so all three can serve if it leads.
+#[test]
+fn link_cut_between_the_leader_and_one_follower_moves_the_leadership() {
+    let (mut site, [a, b, c]) = Site::start(Traffic::options());
+    let traffic = site.traffic(&[b, c]);
+    let partition = site.cluster.partition(a, &[c]);
+    wait_for_leader(&site, [b, c]);
+    site.assert_serving([b, c]);
+    traffic.wait_progress();
+    assert_eq!(site.leader(b), Some(b));
+    drop(partition);
+    traffic.finish();
+    site.assert_recovered();
+    site.assert_serving([a, c]);
+}
+
+#[test]
 fn stopping_leader_hands_over_first() {
     let (mut site, [a, b, c]) = Site::start(Traffic::options());
     let queue = Queue::create(&site.cluster[a]);
