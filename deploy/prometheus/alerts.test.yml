@@ -119,6 +119,78 @@ tests:
         eval_time: 5m
         exp_samples: []
 
+  - name: a planned stop, an election and a short recovery of the session log
+    interval: 15s
+    input_series:
+      - series: ciqadamq_sessions_step_downs_total{reason="stopping"}
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_lease_held
+        values: 1+0x8 0 1+0x20
+      - series: ciqadamq_sessions_vote_withheld
+        values: 0+0x8 1 0+0x20
+      - series: ciqadamq_sessions_append_delay_seconds
+        values: 0.002+0x8 0.5 0.002+0x20
+      - series: ciqadamq_clock_skew_seconds
+        values: 0.2+0x30
+      - series: ciqadamq_sessions_cluster_version
+        values: 1+0x30
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m30s
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+
+  - name: faults of the session log
+    interval: 15s
+    input_series:
+      - series: ciqadamq_sessions_divergences_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_identity_mismatches_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_store_damage_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_unreadable_messages_total
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_vote_withheld
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_step_downs_total{reason="slow_disk"}
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_append_delay_seconds
+        values: 0+0x4 1+0x20
+      - series: ciqadamq_sessions_lease_held
+        values: 1+0x4 0+0x20
+      - series: ciqadamq_clock_skew_seconds
+        values: 0+0x4 -86400+0x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqSessionsDiverged"}', value: 1}
+          - {labels: '{alertname="CiqadamqSessionsMismatch"}', value: 1}
+          - {labels: '{alertname="CiqadamqSessionStoreDamaged"}', value: 1}
+          - {labels: '{alertname="CiqadamqMessagesUnreadable"}', value: 1}
+          - {labels: '{alertname="CiqadamqSessionsVoteWithheld"}', value: 1}
+          - {labels: '{alertname="CiqadamqNoLease"}', value: 1}
+          - {labels: '{alertname="CiqadamqSessionsLeaderSteppedDown"}', value: 1}
+          - {labels: '{alertname="CiqadamqSessionsDiskSlow"}', value: 1}
+          - {labels: '{alertname="CiqadamqClockWrong"}', value: 1}
+
+  - name: an upgrade that was never finished
+    interval: 5m
+    input_series:
+      - series: ciqadamq_sessions_cluster_version
+        values: 1+0x300
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 24h10m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqUpgradeUnfinished"}', value: 1}
+
   - name: faults of the user directory
     interval: 15s
     input_series:

@@ -30,6 +30,52 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} is more than two minutes behind on user changes"
+      - alert: CiqadamqSessionsDiverged
+        expr: increase(ciqadamq_sessions_divergences_total[1h]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} discarded its sessions; acknowledged messages may be lost"
+      - alert: CiqadamqSessionsMismatch
+        expr: increase(ciqadamq_sessions_identity_mismatches_total[1h]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} refused a request from a node whose sessions differ from its own"
+      # The next two can count before the first scrape.
+      - alert: CiqadamqSessionStoreDamaged
+        expr: ciqadamq_sessions_store_damage_total > 0
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in its session store since its start; check the disk"
+      - alert: CiqadamqMessagesUnreadable
+        expr: ciqadamq_sessions_unreadable_messages_total > 0
+        annotations:
+          summary: "{{ $labels.instance }} has dropped {{ $value }} damaged messages since its start"
+      - alert: CiqadamqSessionsVoteWithheld
+        expr: ciqadamq_sessions_vote_withheld == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} may have forgotten session changes and votes only with all members; start all nodes"
+      - alert: CiqadamqNoLease
+        expr: avg_over_time(ciqadamq_sessions_lease_held[2m]) < 0.7
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} holds or refuses QoS 1 and 2 messages; check its disk and its link to the leader"
+      - alert: CiqadamqSessionsLeaderSteppedDown
+        expr: increase(ciqadamq_sessions_step_downs_total{reason!="stopping"}[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} gave up leading the sessions: {{ $labels.reason }}"
+      - alert: CiqadamqSessionsDiskSlow
+        expr: ciqadamq_sessions_append_delay_seconds > 0.1
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} for an entry of the session log"
+      - alert: CiqadamqClockWrong
+        expr: abs(ciqadamq_clock_skew_seconds) > 2
+        for: 1m
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
+      - alert: CiqadamqUpgradeUnfinished
+        expr: ciqadamq_sessions_cluster_version < 2
+        for: 1d
+        annotations:
+          summary: "the session log is still at cluster version 1; `ciqadamq cluster status` names the nodes that it waits for"
       - alert: CiqadamqUsersDiverged
         expr: increase(ciqadamq_users_divergences_total[1h]) > 0
         annotations:
