@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Context as _, bail, ensure};
 
 use crate::cargo::{is_there, target_directory};
-use crate::{fuzz, simulate, test};
+use crate::{fuzz, test};
 
 /// Builds the tests and runs them. They wait most of the time, so lint, the simulation and the remaining builds use the idle processors.
 /// The fuzzers run last, because their time limits need a processor. A failed step does not hide the others.

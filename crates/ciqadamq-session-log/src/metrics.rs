@@ -63,7 +63,7 @@ pub(crate) fn register(group: &Arc<Group>, registry: &Registry) -> prometheus::R
         Box::new(gauge(
             "ciqadamq_sessions_vote_withheld",
             "1 while this node may have forgotten entries and has not caught up",
-            |group| f64::from(group.store().identity().may_have_forgotten),
+            |group| f64::from(group.config.is_clustered && group.store().identity().may_have_forgotten),
         )?),
         Box::new(gauge(
             "ciqadamq_sessions_append_delay_seconds",

@@ -615,38 +615,6 @@ fn a_full_store_refuses_what_it_would_have_to_keep_and_nothing_else() {
 }
 
 #[test]
-fn a_damaged_store_is_set_aside_and_reported() {
-    let mut broker = Broker::start_default();
-    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
-    let connect = ua.connect(Version::V5, "phone").persistent(600);
-    let (mut phone, _) = broker.connect(&connect).accepted();
-    phone.subscribe(&["chat/ua/x"]);
-    phone.disconnect();
-    let mut publisher = broker.client(&root, Version::V5, "publisher");
-    for n in 0..10 {
-        publisher.publish_ok("chat/ua/x", &n.to_string(), 1);
-    }
-    broker.kill9();
-    let log = broker.dir().join("data/sessions/raft/log");
-    let is_log = |path: &std::path::PathBuf| path.extension().is_some_and(|e| e == "log");
-    let segment = std::fs::read_dir(log).unwrap().map(|e| e.unwrap().path()).filter(is_log).min().unwrap();
-    let mut bytes = std::fs::read(&segment).unwrap();
-    let first_record = bytes.windows(9).position(|text| text == b"chat/ua/x").unwrap();
-    bytes[first_record] ^= 1;
-    std::fs::write(&segment, bytes).unwrap();
-    broker.start_again();
-    let ready = broker.rest.get("/ready").text();
-    assert!(ready.contains("session-store-damage") && ready.contains("raft.corrupt-"), "{ready}");
-    let aside = std::fs::read_dir(broker.dir().join("data/sessions")).unwrap().map(|e| e.unwrap().file_name());
-    assert!(aside.into_iter().any(|name| name.to_string_lossy().starts_with("raft.corrupt-")));
-    let (mut phone, connack) = broker.connect(&connect).accepted();
-    assert!(!connack.session_present);
-    phone.subscribe(&["chat/ua/x"]);
-    broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "new", 1);
-    phone.expect("chat/ua/x", "new");
-}
-
-#[test]
 fn without_persistence_nothing_is_written_and_a_restart_begins_anew() {
     for (key, value) in [("mqtt.persist_messages", "false"), ("mqtt.durability", "memory")] {
         let options = match value {

@@ -1,7 +1,8 @@
 //! openraft's storage test suite, on real files.
 //!
-//! Its cases `snapshot_meta` and `transfer_snapshot` do not apply, because openraft neither builds nor installs this
-//! group's snapshots.
+//! Three cases do not apply, because openraft neither builds nor installs this group's snapshots. `snapshot_meta` and
+//! `transfer_snapshot` test just that. `get_initial_state_with_state` expects a vote below the term of the last entry,
+//! which this store raises so that it covers an installed snapshot.
 
 use std::sync::Arc;
 
@@ -58,7 +59,6 @@ cases! {
     get_membership_from_log_gt_sm_last_applied_2,
     get_initial_state_without_init,
     get_initial_state_membership_from_log_and_sm,
-    get_initial_state_with_state,
     get_initial_state_last_log_gt_sm,
     get_initial_state_last_log_lt_sm,
     get_initial_state_log_ids,

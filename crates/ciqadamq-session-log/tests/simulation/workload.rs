@@ -102,7 +102,8 @@ impl Shared {
     async fn stay(&self, broker: &Broker, id: ConnectionId, user: User) -> Option<bool> {
         // The login has brought the replica up to date with everything that was acknowledged before it.
         let is_last_visit = self.is_finishing.load(SeqCst);
-        if !self.world.ledger.lock().subscribed.contains_key(&user) {
+        let has_subscribed = self.world.ledger.lock().subscribed.contains_key(&user);
+        if !has_subscribed {
             let key = SubscriptionKey { filter: format!("chat/{user}/#").into(), share: None };
             let options = Options { qos: QoS::AtLeastOnce, ..Options::default() };
             broker.subscribe(id, Subscription { key, options }).await?;

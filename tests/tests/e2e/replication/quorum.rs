@@ -1,4 +1,4 @@
-//! A node without a quorum refuses requests that need the log, and serves the others.
+//! A node without a quorum refuses logins and QoS 1 and 2 messages, and passes QoS 0 on.
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Cluster, Outcome, Role, Version, eventually};
@@ -6,7 +6,7 @@ use ciqadamq_tests::{Cluster, Outcome, Role, Version, eventually};
 use super::devices::{Devices, TOPIC};
 
 #[test]
-fn minority_refuses_clients_and_keeps_clean_traffic() {
+fn minority_refuses_clients_and_keeps_qos_0_traffic() {
     let mut cluster = Cluster::start_default();
     let mut devices = Devices::create(&cluster[1]);
     devices.publish(&cluster[1], 10);
@@ -24,13 +24,15 @@ fn isolate(cluster: &mut Cluster, devices: &Devices, role: Role, fail: fn(&mut C
     let nodes @ [survivor, second, third] = cluster.by_role(role);
     let [mut subscriber, mut publisher] = [(); 2].map(|()| devices.backend(&cluster[survivor]));
     subscriber.subscribe(&["clean", "$share/w/jobs"]);
-    let logged = [
+    let refused = [
         Publish::new(TOPIC, "refused", 1),
         Publish::new(TOPIC, "refused", 2),
+        Publish::new("clean", "refused", 1),
+        Publish::new("clean", "refused", 2),
         Publish::new("jobs", "refused", 1),
         Publish::new("state", "refused", 1).retained(),
     ];
-    let logged = logged.map(|message| (devices.backend(&cluster[survivor]), message));
+    let refused = refused.map(|message| (devices.backend(&cluster[survivor]), message));
     fail(cluster, second);
     fail(cluster, third);
     let node = &cluster[survivor];
@@ -44,13 +46,11 @@ fn isolate(cluster: &mut Cluster, devices: &Devices, role: Role, fail: fn(&mut C
         assert_eq!(node.connect(&connect).refused(), version.pick(0x88, 3));
         assert_eq!(node.connect(&connect.persistent(600)).refused(), version.pick(0x88, 3));
     }
-    for (mut client, message) in logged {
+    for (mut client, message) in refused {
         let outcome = client.publish(&message);
         assert!(matches!(outcome, Outcome::Acked(0x80) | Outcome::Closed(_)), "{outcome:?} for {message:?}");
     }
-    for qos in 0..=2 {
-        publisher.publish_ok("clean", "delivered", qos);
-        subscriber.expect("clean", "delivered");
-    }
+    publisher.publish_ok("clean", "delivered", 0);
+    subscriber.expect("clean", "delivered");
     nodes
 }
