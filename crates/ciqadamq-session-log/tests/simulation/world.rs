@@ -156,6 +156,8 @@ impl World {
         for id in self.ids() {
             self.kill(id).await;
         }
+        // A registry holds its log, and the log holds this world through its network.
+        self.registries.lock().clear();
     }
 
     pub async fn all_ready(&self) {
