@@ -93,7 +93,7 @@ impl UserEvent {
 }
 
 impl State {
-    /// The presence of a userid. Its cost does not depend on the number of sessions.
+    /// The presence of a userid. It takes two lookups by userid, and visits no session.
     pub fn presence(&self, userid: &str) -> Presence {
         if let Some(&devices) = self.index.devices.get(userid) {
             return Presence { online: true, devices, last_seen: None };
