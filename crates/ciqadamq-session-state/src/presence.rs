@@ -1,7 +1,10 @@
 //! Which users are online, and the events that tell a backend about them.
 
+mod index;
+
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::index::PresenceIndex;
 use crate::types::after;
 use crate::{Blob, Millis, State};
 
@@ -93,16 +96,8 @@ impl UserEvent {
 }
 
 impl State {
-    /// The presence of a userid. It takes two lookups by userid, and visits no session.
+    /// The presence of a userid. Its cost does not depend on the number of sessions.
     pub fn presence(&self, userid: &str) -> Presence {
-        if let Some(&devices) = self.index.devices.get(userid) {
-            return Presence { online: true, devices, last_seen: None };
-        }
-        let absence = self.data.added.absences.get(userid);
-        Presence {
-            online: absence.is_some_and(|absence| absence.announce_at.is_some()),
-            devices: 0,
-            last_seen: absence.map(|absence| absence.since),
-        }
+        self.index.presence.get(userid)
     }
 }

@@ -75,7 +75,7 @@ impl Index {
             index.timers.insert((*until, Timer::Revocation(user.clone())));
         }
         for (user, absence) in data.added.absences.iter() {
-            index.timers.insert((absence.deadline(), Timer::Absence(user.clone())));
+            index.add_absence(user, *absence);
         }
         index
     }
@@ -97,7 +97,7 @@ impl Index {
         if session.link.is_some()
             && let Some(userid) = &session.owner.userid
         {
-            self.add_device(userid);
+            self.presence.add_device(userid);
         }
         self.list_session(session);
         self.timers.extend(session.timer.map(|at| (at, Timer::Session(session.id))));

@@ -10,7 +10,7 @@ use crate::delayed::DelayedMessage;
 use crate::import::Migration;
 use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
-use crate::presence::Absence;
+use crate::presence::{Absence, PresenceIndex};
 use crate::routes::{Routes, Subscriber};
 use crate::session::Share;
 use crate::stream::{Readers, Streams};
@@ -101,8 +101,7 @@ pub(crate) struct Index {
     /// The number of topics in `retained_by_user`.
     pub(crate) retained_owned: usize,
     pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
-    /// The number of connections of each userid that has any.
-    pub(crate) devices: BTreeMap<Box<str>, u32>,
+    pub(crate) presence: PresenceIndex,
     /// By the filter of their stream.
     pub(crate) readers: BTreeMap<Box<str>, Readers>,
     pub(crate) counts: Counts,
@@ -441,19 +440,14 @@ impl Index {
         self.connections.range((process, Epoch(0))..=(process, Epoch(u64::MAX))).map(|((_, epoch), id)| (*epoch, *id))
     }
 
-    /// Returns the user's new number of connections.
-    pub(crate) fn add_device(&mut self, userid: &str) -> u32 {
-        *self.devices.entry(userid.into()).and_modify(|count| *count += 1).or_insert(1)
+    pub(crate) fn add_absence(&mut self, userid: &str, absence: Absence) {
+        self.timers.insert((absence.deadline(), Timer::Absence(userid.into())));
+        self.presence.set_absence(userid, absence);
     }
 
-    /// Returns the user's new number of connections.
-    pub(crate) fn remove_device(&mut self, userid: &str) -> u32 {
-        let Some(count) = self.devices.get_mut(userid).filter(|count| **count > 1) else {
-            self.devices.remove(userid);
-            return 0;
-        };
-        *count -= 1;
-        *count
+    pub(crate) fn remove_absence(&mut self, userid: &str, absence: Absence) {
+        self.timers.remove(&(absence.deadline(), Timer::Absence(userid.into())));
+        self.presence.remove_absence(userid);
     }
 
     pub(crate) fn remove_session(&mut self, session: &mut Session) {

@@ -6,13 +6,12 @@ use std::num::NonZeroU32;
 use super::{Apply, Quota};
 use crate::presence::Absence;
 use crate::routes::Matches;
-use crate::state::Timer;
 use crate::types::after;
 use crate::{Audience, Message, Millis, QoS, Retain, SessionId, UserEvent};
 
 impl Apply<'_> {
     pub(super) fn device_connected(&mut self, userid: &str) {
-        if self.index.add_device(userid) > 1 || !self.data.has_version_3() {
+        if self.index.presence.add_device(userid) > 1 || !self.data.has_version_3() {
             return;
         }
         if self.take_absence(userid).is_none_or(|absence| absence.announce_at.is_none()) {
@@ -22,7 +21,7 @@ impl Apply<'_> {
 
     /// The event waits at least for the end of the change, in which a takeover attaches the next connection.
     pub(super) fn device_left(&mut self, userid: &str, since: Millis, grace_secs: u32) {
-        if self.index.remove_device(userid) > 0 || !self.data.has_version_3() {
+        if self.index.presence.remove_device(userid) > 0 || !self.data.has_version_3() {
             return;
         }
         let announce_at = after(self.now, grace_secs.max(self.data.added.policy.presence_grace_secs));
@@ -55,7 +54,7 @@ impl Apply<'_> {
         let readers = readers.flat_map(|readers| &readers.offline).filter(|id| self.gets_copy(**id, message));
         let ids = matches.route.recipients.iter().map(|recipient| &recipient.session).chain(readers);
         let userids = ids.filter_map(|id| self.data.sessions.get(id)?.owner.userid.as_deref());
-        let absent: BTreeSet<&str> = userids.filter(|userid| !self.index.devices.contains_key(*userid)).collect();
+        let absent: BTreeSet<&str> = userids.filter(|userid| !self.index.presence.has_device(userid)).collect();
         let wanted = absent.into_iter().filter(|userid| self.index.has_match(&UserEvent::offline_topic(userid)));
         wanted.map(Into::into).collect()
     }
@@ -102,13 +101,13 @@ impl Apply<'_> {
     }
 
     fn set_absence(&mut self, userid: &str, absence: Absence) {
-        self.index.timers.insert((absence.deadline(), Timer::Absence(userid.into())));
+        self.index.add_absence(userid, absence);
         self.data.added.absences.insert(userid.into(), absence);
     }
 
     fn take_absence(&mut self, userid: &str) -> Option<Absence> {
         let absence = self.data.added.absences.remove(userid)?;
-        self.index.timers.remove(&(absence.deadline(), Timer::Absence(userid.into())));
+        self.index.remove_absence(userid, absence);
         Some(absence)
     }
 }
