@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Absence, Presence};
 
-/// Stands for a userid, so that a lookup reads nothing outside the table. It is too long for anyone to find a collision.
+/// A collision-resistant hash of a userid. It is stored inline, so a lookup follows no pointer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct UserKey([u8; 24]);
 
