@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test --long storms::` runs the tests that take minutes. `cargo xtask perf-storms` measures the delays.
 
+use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,10 +12,17 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::{Answer, Event, Packet};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, eventually};
 
-/// The value that so many of a hundred do not exceed.
-fn percentile(times: &mut [Duration], percent: usize) -> Duration {
-    times.sort_unstable();
-    times[(times.len() * percent / 100).min(times.len() - 1)]
+/// The CPU time that the broker's hashing threads have used. The kernel's count is exact only once they sleep.
+fn hashing_time(broker: &Broker) -> Duration {
+    let tasks = fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().flatten().map(|task| task.path());
+    let hashing =
+        tasks.filter(|task| fs::read_to_string(task.join("comm")).is_ok_and(|name| name.starts_with("hash-")));
+    let times = hashing.map(|task| {
+        let read = |file| fs::read_to_string(task.join(file)).unwrap();
+        eventually("a hashing thread sleeps", || read("status").contains("State:\tS").then_some(()));
+        Duration::from_nanos(read("schedstat").split(' ').next().unwrap().parse().unwrap())
+    });
+    times.sum()
 }
 
 /// Whether a connection has ended from the broker's side.
@@ -310,22 +318,24 @@ fn no_password_is_hashed_for_clients_that_are_gone() {
     }
 }
 
+/// Compares the CPU time of the hashing threads. The time until CONNACK also depends on what else the machine runs.
 #[test]
 fn an_unknown_user_costs_as_much_time_as_a_wrong_password() {
+    const GUESSES: u32 = 30;
     let options = BrokerOptions::new().set("auth.argon2.m_cost", 4096).set("auth.argon2.t_cost", 2);
     let broker = Broker::start(options);
     let ua = broker.user("ua");
-    let (mut unknown, mut wrong) = (Vec::new(), Vec::new());
-    // In turns, so that whatever else the machine does meets both.
-    for n in 0..60 {
-        for (name, times) in [("nobody", &mut unknown), (ua.username.as_str(), &mut wrong)] {
-            let connect = Connect::new(Version::V5, Link::Tcp, format!("guess{n}")).login(name, "guess");
-            let since = Instant::now();
+    let (mut unknown, mut wrong) = (Duration::ZERO, Duration::ZERO);
+    for n in 0..GUESSES {
+        for (name, total) in [("nobody", &mut unknown), (ua.username.as_str(), &mut wrong)] {
+            // A repeated password would be refused without a hash.
+            let connect = Connect::new(Version::V5, Link::Tcp, "guesser").login(name, format!("guess{n}"));
+            let before = hashing_time(&broker);
             broker.connect(&connect).refused();
-            times.push(since.elapsed());
+            *total += hashing_time(&broker) - before;
         }
     }
-    let (unknown, wrong) = (percentile(&mut unknown, 50), percentile(&mut wrong, 50));
+    assert_eq!(broker.rest.metric("ciqadamq_auth_logins_hashed_total", &[]), f64::from(2 * GUESSES));
     println!("unknown user {unknown:?}, wrong password {wrong:?}");
     let ratio = unknown.as_secs_f64() / wrong.as_secs_f64();
     assert!((0.7..1.4).contains(&ratio), "unknown {unknown:?}, wrong {wrong:?}");
