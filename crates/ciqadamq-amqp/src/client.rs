@@ -29,6 +29,7 @@ use crate::{mapping, socket};
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// Events after which the task sees to its output and lets other tasks run.
 const TURN: usize = 256;
+const UNAVAILABLE: &str = "logins are throttled, or the broker is not ready; try again later";
 
 struct Client {
     server: Arc<Server>,
@@ -182,8 +183,10 @@ impl Client {
 
     async fn log_in(&mut self, mut username: String, password: Secret) {
         let Server { config, deps, metrics, .. } = &*self.server;
-        // AMQP names the virtual host only later. If the directory fails, so does the login.
-        let user = deps.directory.get(&username).ok().flatten();
+        // AMQP names the virtual host only later, so the login cannot go on without the user's own.
+        let Ok(user) = deps.directory.get(&username) else {
+            return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE));
+        };
         if let Some(profile) = user.and_then(|user| user.password.profile()) {
             if config.compatible {
                 username = format!("{}:{username}", profile.vhost);
@@ -200,10 +203,7 @@ impl Client {
             Err(QueueLoginRefusal::Credentials) => {
                 return self.amqp.fail(Code::AccessRefused.with("Login was refused: wrong user name or password"));
             }
-            Err(QueueLoginRefusal::Unavailable) => {
-                let text = "logins are throttled, or the broker is not ready; try again later";
-                return self.amqp.fail(Code::ConnectionForced.with(text));
-            }
+            Err(QueueLoginRefusal::Unavailable) => return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE)),
             Err(QueueLoginRefusal::NotAllowed) => {
                 self.vhost =
                     Err(Code::NotAllowed.with("the user may not connect; check that it has permissions in a vhost"))
