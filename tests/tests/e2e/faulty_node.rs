@@ -11,3 +11,4 @@ mod site;
 mod stale_node;
 mod store;
 mod upgrade;
+mod user_changes;

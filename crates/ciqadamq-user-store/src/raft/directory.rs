@@ -63,8 +63,8 @@ pub enum StartError {
 /// The user directory, the same on all members.
 ///
 /// Reads come from this node and need no other. Until it has caught up with what was acknowledged before it started, and
-/// again after it may have missed something (it stood still, its disk is full, it was taken out), reads are refused: a user
-/// deleted meanwhile must not be let in once more. Else it goes on with what it knows, whoever else can be reached.
+/// again after it may have missed something (it stood still, its disk is full or slow, it was taken out), reads are refused: a
+/// user deleted meanwhile must not be let in once more. Else it goes on with what it knows, whoever else can be reached.
 pub struct ReplicatedUsers {
     node: Arc<Node>,
     proposer: Proposer,
@@ -153,6 +153,14 @@ impl ReplicatedUsers {
     }
 
     fn readable(&self) -> Result<(), DirectoryError> {
+        self.serving()?;
+        match self.node.lacks_acknowledged_change() {
+            true => Err(DirectoryError { reason: "this node has not applied the latest user change yet".into() }),
+            false => Ok(()),
+        }
+    }
+
+    fn serving(&self) -> Result<(), DirectoryError> {
         match self.node.has_caught_up() {
             true => Ok(()),
             false => Err(DirectoryError { reason: "this node has not caught up with the cluster yet".into() }),
@@ -175,13 +183,13 @@ impl UserDirectory for ReplicatedUsers {
     }
 
     async fn up_to_date(&self) -> Result<(), DirectoryError> {
-        self.readable()?;
+        self.serving()?;
         formation::up_to_date(&self.node).await.map_err(|reason| DirectoryError { reason })
     }
 
     async fn execute(&self, command: Command) -> Result<Applied, ExecuteError> {
         store::check(&command)?;
-        self.readable().map_err(|e| ExecuteError::Unavailable(e.reason))?;
+        self.serving().map_err(|e| ExecuteError::Unavailable(e.reason))?;
         self.proposer.propose(command).await
     }
 

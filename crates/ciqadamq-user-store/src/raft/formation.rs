@@ -34,6 +34,8 @@ const TRY_EVERY: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often a node that serves asks whether it knows everything, while it hears of a leader. It is a call for each member.
 const ASK_EVERY: Duration = Duration::from_secs(5);
+/// A node that lacks acknowledged changes for this long stops being ready, so that clients go to the others.
+const LAG_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs for ever in a cluster, and until it has caught up on a node alone.
 pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
@@ -111,10 +113,7 @@ async fn apply_up_to(node: &Node, index: u64) -> Result<(), String> {
     let waited = timeout(APPLY, applied.wait_for(|last| last.is_some_and(|last| last.index >= index))).await;
     match waited {
         Ok(Ok(_)) => Ok(()),
-        _ => {
-            let at = node.progress.applied().borrow().map_or(0, |last| last.index);
-            Err(format!("catching up: entry {at} of {index} is applied"))
-        }
+        _ => Err(format!("catching up: entry {} of {index} is applied", node.progress.applied_index())),
     }
 }
 
@@ -130,6 +129,13 @@ pub(crate) async fn up_to_date(node: &Node) -> Result<(), String> {
 }
 
 async fn read_index_from_leader(node: &Node) -> Result<u64, ReadIndexError> {
+    let barrier = node.read_barrier.index();
+    let index = request_read_index(node).await?;
+    node.read_barrier.lower(barrier, index);
+    Ok(index)
+}
+
+async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
     let metrics = node.metrics().ok_or(ReadIndexError::NotLeader)?;
     if is_leader(&metrics) {
         // It is a member as long as it leads.
@@ -281,10 +287,16 @@ async fn announce(node: &Node) {
 /// Calls members that were not reached, so that their return is noticed; ends with why this node must not serve.
 async fn keep_looking(node: &Node) -> String {
     let mut asked = Instant::now();
+    let mut lags_since = None;
     loop {
         sleep(LOOK_EVERY).await;
         if let Some(reason) = node.take_missed() {
             return reason;
+        }
+        lags_since = node.lacks_acknowledged_change().then(|| lags_since.unwrap_or_else(Instant::now));
+        if lags_since.is_some_and(|since: Instant| since.elapsed() >= LAG_LIMIT) {
+            let delay = node.progress.disk.delay().as_millis();
+            return format!("this node cannot keep up with user changes; a write to its disk takes {delay} ms");
         }
         // Whoever was taken out, or does not get what the others agree on, is not told.
         let is_leaderless = node.metrics().is_none_or(|metrics| metrics.current_leader.is_none());

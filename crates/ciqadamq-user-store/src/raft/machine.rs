@@ -106,6 +106,11 @@ impl Progress {
         self.applied.subscribe()
     }
 
+    /// The index of that entry, or 0.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.applied.borrow().map_or(0, |last| last.index)
+    }
+
     /// Will hear of a batch when this node applies it: index and outcome. Bounded by the batches under way.
     pub(crate) fn expect(&self, id: BatchId) -> oneshot::Receiver<(u64, Outcome)> {
         let (told, hears) = oneshot::channel();

@@ -32,6 +32,7 @@
 //! | `events.rs` | the metrics of those faults |
 //! | `formation.rs` | how a cluster begins, and how a node learns that it has caught up |
 //! | `proposer.rs`, `proposed.rs` | from a change to its outcome; what a leader was asked to put into the log |
+//! | `visibility.rs` | members apply a change before it is acknowledged, or refuse reads |
 //! | `members.rs` | nodes taken in and out |
 //! | `directory.rs` | the `UserDirectory` of the broker |
 
@@ -61,6 +62,7 @@ mod status;
 #[cfg(test)]
 mod suite;
 mod types;
+mod visibility;
 
 pub(crate) use ciqadamq_consensus::RaftGauges;
 use ciqadamq_consensus::wire;

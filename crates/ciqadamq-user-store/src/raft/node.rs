@@ -22,10 +22,10 @@ use super::machine::{Machine, Progress};
 use super::network::{Lines, Network};
 use super::probes::Probes;
 use super::proposed::Proposed;
-use super::proposer::VISIBLE_WAIT;
 use super::rewound::Followers;
 use super::standing::Standing;
 use super::types::{Applied, Entry, Incarnation, Member, Metrics, Raft, Reign};
+use super::visibility::ReadBarrier;
 use super::{recovery, repair};
 use crate::{OpenError, UserStore};
 
@@ -40,10 +40,10 @@ pub(super) const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a raft that broke off is started again.
 const RESTART_EVERY: Duration = Duration::from_secs(1);
-/// How often this process notes that it runs, and after what pause it may have been given up: as long as others wait for it to show a
-/// change.
+/// How often this process notes that it runs.
 const PULSE: Duration = Duration::from_millis(100);
-const STOOD_STILL: Duration = VISIBLE_WAIT;
+/// After a pause of this length, the others may have acknowledged a change without this process.
+pub(super) const STOOD_STILL: Duration = Duration::from_secs(1);
 /// Name of the condition of readiness.
 const CONDITION: &str = "users";
 
@@ -133,6 +133,7 @@ pub(crate) struct Node {
     running: RwLock<Option<Running>>,
     problem: RwLock<Option<String>>,
     caught_up: AtomicBool,
+    pub(crate) read_barrier: ReadBarrier,
     /// why others may know of changes that this node does not, since it caught up
     missed: parking_lot::Mutex<Option<String>>,
     /// when this process was last seen to run, since `begun`: milliseconds
@@ -188,6 +189,7 @@ impl Node {
             running: RwLock::new(None),
             problem: RwLock::new(None),
             caught_up: AtomicBool::new(false),
+            read_barrier: ReadBarrier::default(),
             missed: parking_lot::Mutex::default(),
             pulse: AtomicU64::new(0),
             begun: Instant::now(),

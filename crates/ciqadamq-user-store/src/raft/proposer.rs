@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ciqadamq_core::{Applied, Command, ExecuteError, NodeId, PeerError, Reachability};
-use futures::future::join_all;
+use ciqadamq_core::{Applied, Command, ExecuteError, NodeId};
 use openraft::RaftMetrics;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::node::Node;
-use super::service;
-use super::types::{Batch, BatchId, Call, Member, Outcome, ProposeError, Reached, Reign, Reply};
+use super::types::{Batch, BatchId, Call, Member, Outcome, ProposeError, Reign, Reply};
+use super::{service, visibility};
 
 /// Changes that may wait; one more is refused as busy.
 const QUEUE: usize = 1024;
@@ -29,14 +28,9 @@ const AT_ONCE: usize = 4;
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// How long an outcome is waited for. Shorter than the time limit of a request.
 const OUTCOME_WAIT: Duration = Duration::from_secs(10);
-/// How long the other members are waited for once a change is made. A member that can be reached and takes longer is
-/// taken for one that cannot.
-pub(crate) const VISIBLE_WAIT: Duration = Duration::from_secs(1);
 /// When the leader is asked for a batch that it did not answer, and how long it may take to say.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 const ASK_WAIT: Duration = Duration::from_secs(1);
-/// A member that has not answered for so long is not waited for.
-const GONE_AFTER: Duration = Duration::from_secs(2);
 /// Pause before another try.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -91,12 +85,13 @@ async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
         let (node, ids) = (node.clone(), ids.clone());
         tokio::spawn(async move {
             let (commands, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (p.command, p.answer)).unzip();
-            let made = Attempt { node: &node, ids: &ids, until: Instant::now() + OUTCOME_WAIT }.make(commands).await;
+            let until = Instant::now() + OUTCOME_WAIT;
+            let made = Attempt { node: &node, ids: &ids, until }.make(commands).await;
             // The next batch need not wait for this one to be seen everywhere.
             drop(slot);
             match made {
                 Ok((index, results)) => {
-                    everywhere(&node, index).await;
+                    visibility::wait_for_members(&node, index, until).await;
                     for (answer, result) in answers.into_iter().zip(results) {
                         // Whoever asked may be gone; the change stands.
                         let _ = answer.send(result.map(|revision| Applied { revision }).map_err(Into::into));
@@ -296,44 +291,4 @@ fn reign_of(metrics: &RaftMetrics<NodeId, Member>) -> Option<Reign> {
     let vote = metrics.vote;
     metrics.current_leader?;
     vote.is_committed().then(|| Reign::by(&vote))
-}
-
-/// Waits until every member that can be reached, this node included, has applied the entry.
-async fn everywhere(node: &Node, index: u64) {
-    let mut applied = node.progress.applied();
-    let here = async {
-        // Ends with the time at the latest.
-        let _ = timeout(VISIBLE_WAIT, applied.wait_for(|last| last.is_some_and(|last| last.index >= index))).await;
-    };
-    let others = node.other_members().into_iter().map(|(other, member)| async move {
-        // A call that failed may have been a short one to a busy node: only silence for a while counts.
-        if matches!(node.network.peers.reachability(other), Reachability::Unreachable { since, .. } if since >= GONE_AFTER) {
-            return;
-        }
-        let reached = timeout(VISIBLE_WAIT, async {
-            loop {
-                let call = Call::Reached(index);
-                match node.network.call(other, Some(member.incarnation), call, VISIBLE_WAIT).await {
-                    Ok(Reply::Reached(Reached::Yes | Reached::NotServing)) => return,
-                    // Nobody listens there.
-                    Err(PeerError::Unreachable(_)) => return,
-                    _ => sleep(PAUSE).await,
-                }
-            }
-        });
-        let gone = async {
-            while node.silent_for(other) < GONE_AFTER {
-                sleep(PAUSE).await;
-            }
-        };
-        let is_late = tokio::select! {
-            biased;
-            reached = reached => reached.is_err(),
-            () = gone => true,
-        };
-        if is_late {
-            tracing::debug!(node = other, index, "a member did not apply a change in time");
-        }
-    });
-    tokio::join!(here, join_all(others));
 }

@@ -7,17 +7,15 @@ use async_trait::async_trait;
 use ciqadamq_core::{InternalService, NodeId, Reachability, ServiceError};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InstallSnapshotError};
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest, VoteResponse};
-use tokio::time::{Instant, timeout};
 
 use super::formation::not_a_member;
 use super::node::{Node, is_leader};
-use super::proposer::VISIBLE_WAIT;
 use super::types::{
-    Batch, Call, Envelope, Hello, Incarnation, Outcome, ProposeError, RaftError, Reached, ReadIndexError, Reign, Reply,
-    Types, decode, encode_reply,
+    Batch, Call, Envelope, Hello, Incarnation, Outcome, ProposeError, RaftError, ReadIndexError, Reign, Reply, Types,
+    decode, encode_reply,
 };
 use super::wire::Taken;
-use super::{comparison, members, probes, repair};
+use super::{comparison, members, probes, repair, visibility};
 
 /// How long a node that is back is called.
 const CALL_BACK: Duration = Duration::from_millis(500);
@@ -82,7 +80,7 @@ impl InternalService for UsersService {
             }
             Call::Propose(batch) => Reply::Propose(propose(node, batch).await),
             Call::Seen(reign, id) => Reply::Seen(!node.proposed.lock().ban(reign, id)),
-            Call::Reached(index) => Reply::Reached(reached(node, index).await),
+            Call::Reached(index) => Reply::Reached(visibility::respond(node, index).await),
             Call::ReadIndex => Reply::ReadIndex(read_index(node, from).await),
             Call::AddMember(id, url) => Reply::Members(members::add_as_leader(node, id, &url).await),
             Call::RemoveMember(id) => Reply::Members(members::remove_as_leader(node, id).await),
@@ -174,27 +172,6 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
         }
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => Err(ProposeError::Unknown),
     }
-}
-
-async fn reached(node: &Node, index: u64) -> Reached {
-    if !node.has_caught_up() {
-        return Reached::NotServing;
-    }
-    let mut applied = node.progress.applied();
-    let until = Instant::now() + VISIBLE_WAIT;
-    while Instant::now() < until {
-        let has_it = applied.wait_for(|last| last.is_some_and(|last| last.index >= index));
-        if timeout(node.config.timing.tick(), has_it).await.is_ok() {
-            return Reached::Yes;
-        }
-        // Otherwise every change on the other nodes would wait for this disk, and this node would still miss it.
-        let delay = node.progress.disk.delay();
-        if delay >= VISIBLE_WAIT {
-            node.miss(format!("a write to its disk takes {} ms", delay.as_millis()));
-            return Reached::NotServing;
-        }
-    }
-    Reached::NotYet
 }
 
 /// Up to where a member must have applied to know all that was acknowledged before it asked.

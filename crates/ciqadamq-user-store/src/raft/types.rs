@@ -168,9 +168,9 @@ pub(crate) enum ProposeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reached {
     Yes,
-    /// not within the time
+    /// Only version 2.1 sends this. It still serves reads.
     NotYet,
-    /// this node lets nobody in yet, so nobody need wait for it
+    /// The node refuses reads until it has applied the entry.
     NotServing,
 }
 

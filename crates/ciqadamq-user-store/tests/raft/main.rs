@@ -12,3 +12,4 @@ mod members;
 mod plugin;
 mod support;
 mod together;
+mod visibility;

@@ -103,7 +103,7 @@ pub fn has_line(log: &str, level: &str, text: &str) -> bool {
 
 /// The API returns 503 during an election. Such a request may still take effect, so each attempt has a new name.
 #[track_caller]
-fn create_superuser(node: &Broker) -> Account {
+pub fn create_superuser(node: &Broker) -> Account {
     eventually_within(PATIENCE, &format!("the node at {} creates a user", node.rest.addr), || {
         let name = random_token();
         let password = random_token();

@@ -1,0 +1,143 @@
+//! Makes a committed change visible before it is acknowledged.
+//!
+//! The node that took the change asks every member to apply it. The wait has a limit, so that a slow member does not
+//! stall the others. A member that misses the limit refuses reads until it has applied the change.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ciqadamq_core::{NodeId, PeerError, Reachability};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::node::{Node, STOOD_STILL};
+use super::types::{Call, Incarnation, Reached, Reply};
+
+/// How long a member may take to apply a change before it responds that it refuses reads.
+const APPLY_WAIT: Duration = Duration::from_secs(1);
+/// How long that response is awaited. A member that is later than this was paused, and refuses reads for that reason.
+const RESPONSE_WAIT: Duration = APPLY_WAIT.saturating_add(STOOD_STILL);
+/// A member that has been silent for this long is not waited for.
+const GONE_AFTER: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The log index that this node must have applied before it serves a read.
+#[derive(Default)]
+pub(crate) struct ReadBarrier(AtomicU64);
+
+impl ReadBarrier {
+    pub(crate) fn index(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+
+    /// Lowers the barrier to a leader's read index, because the cluster may have lost the entry that it waits for.
+    /// `before` is the barrier from before the leader was asked. One that has risen since then stays.
+    pub(crate) fn lower(&self, before: u64, read_index: u64) {
+        let _ = self.0.compare_exchange(before, before.min(read_index), Ordering::AcqRel, Ordering::Acquire);
+    }
+}
+
+/// Raises the barrier when a wait for an entry ends, also if the wait is cancelled.
+struct RaiseOnDrop<'a> {
+    barrier: &'a ReadBarrier,
+    index: u64,
+}
+
+impl Drop for RaiseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.barrier.0.fetch_max(self.index, Ordering::AcqRel);
+    }
+}
+
+impl Node {
+    /// Whether this node lacks a change that it knows may have been acknowledged.
+    pub(crate) fn lacks_acknowledged_change(&self) -> bool {
+        let barrier = self.read_barrier.index();
+        self.progress.applied_index() < barrier
+    }
+}
+
+/// Waits until every reachable member has applied the entry or refuses reads. This node has until `deadline`.
+pub(crate) async fn wait_for_members(node: &Node, index: u64, deadline: Instant) {
+    let here = async {
+        let _raise = RaiseOnDrop { barrier: &node.read_barrier, index };
+        // After the deadline, the barrier hides the older state.
+        let _ = timeout_at(deadline, wait_applied(node, index)).await;
+    };
+    let others =
+        node.other_members().into_iter().map(|(id, member)| wait_for_member(node, id, member.incarnation, index));
+    tokio::join!(here, join_all(others));
+}
+
+async fn wait_for_member(node: &Node, id: NodeId, incarnation: Incarnation, index: u64) {
+    // One failed call may have been a short one to a busy node.
+    if matches!(node.network.peers.reachability(id), Reachability::Unreachable { since, .. } if since >= GONE_AFTER) {
+        return;
+    }
+    let responded = timeout(RESPONSE_WAIT, async {
+        loop {
+            match node.network.call(id, Some(incarnation), Call::Reached(index), RESPONSE_WAIT).await {
+                Ok(Reply::Reached(Reached::Yes | Reached::NotServing)) | Err(PeerError::Unreachable(_)) => return,
+                _ => sleep(RETRY_PAUSE).await,
+            }
+        }
+    });
+    let gone = async {
+        while node.silent_for(id) < GONE_AFTER {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let is_late = tokio::select! {
+        biased;
+        responded = responded => responded.is_err(),
+        () = gone => true,
+    };
+    if is_late {
+        tracing::debug!(node = id, index, "a member did not apply a change in time");
+    }
+}
+
+/// Responds to a member that is about to acknowledge an entry. Afterwards no read here shows an older state.
+pub(crate) async fn respond(node: &Node, index: u64) -> Reached {
+    // A node that is catching up needs it too: its read index may be older than this entry.
+    let _raise = RaiseOnDrop { barrier: &node.read_barrier, index };
+    let deadline = Instant::now() + APPLY_WAIT;
+    while node.has_caught_up() {
+        if timeout(node.config.timing.tick(), wait_applied(node, index)).await.is_ok() {
+            return Reached::Yes;
+        }
+        // Without the second test, every change would wait for a disk that cannot be in time.
+        if Instant::now() >= deadline || node.progress.disk.delay() >= APPLY_WAIT {
+            break;
+        }
+    }
+    Reached::NotServing
+}
+
+async fn wait_applied(node: &Node, index: u64) {
+    // The node owns the sender, so the wait cannot fail.
+    let _ = node.progress.applied().wait_for(|last| last.is_some_and(|last| last.index >= index)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raise(barrier: &ReadBarrier, index: u64) {
+        drop(RaiseOnDrop { barrier, index });
+    }
+
+    #[test]
+    fn a_read_index_lowers_only_a_barrier_from_before_it_was_requested() {
+        let barrier = ReadBarrier::default();
+        raise(&barrier, 9);
+        raise(&barrier, 7);
+        barrier.lower(9, 12);
+        assert_eq!(barrier.index(), 9);
+        barrier.lower(9, 5);
+        assert_eq!(barrier.index(), 5);
+        raise(&barrier, 6);
+        barrier.lower(5, 5);
+        assert_eq!(barrier.index(), 6);
+    }
+}
