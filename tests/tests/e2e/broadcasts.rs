@@ -99,9 +99,19 @@ fn online_devices_get_a_qos_0_broadcast_without_a_quorum() {
     let (mut phone, _) = cluster[1].connect_when_available(&devices[0]);
     cluster.kill(2);
     cluster.kill(3);
-    eventually("the node has no quorum", || (!cluster[1].is_ready()).then_some(()));
+    // While the lease lasts, a broadcast goes to the log and waits there. `/ready` can fail before the lease ends.
+    backend.publish_ok("fanout/all", "early", 0);
+    let has_lease = || cluster[1].rest.metric("ciqadamq_sessions_lease_held", &[]) == 1.0;
+    eventually("the lease ends", || (!has_lease()).then_some(()));
     backend.publish_ok("fanout/all", "still here", 0);
-    phone.expect("fanout/all", "still here");
+    let mut others: Vec<_> = phone.until("fanout/all", "still here").iter().map(|message| message.text()).collect();
+
+    cluster[2].spawn();
+    cluster[3].spawn();
+    cluster.wait_ready();
+    backend.publish_ok("fanout/end", "end", 1);
+    others.extend(texts_until_end(&mut phone));
+    assert_eq!(others, ["early"]);
 }
 
 #[test]
