@@ -183,7 +183,7 @@ impl Client {
 
     async fn log_in(&mut self, mut username: String, password: Secret) {
         let Server { config, deps, metrics, .. } = &*self.server;
-        // AMQP names the virtual host only later, so the login cannot go on without the user's own.
+        // AMQP names the virtual host only later, so the login takes it from the user's record.
         let Ok(user) = deps.directory.get(&username) else {
             return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE));
         };

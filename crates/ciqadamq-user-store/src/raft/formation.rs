@@ -109,12 +109,9 @@ async fn apply_all(node: &Node) -> Result<(), String> {
 }
 
 async fn apply_up_to(node: &Node, index: u64) -> Result<(), String> {
-    let mut applied = node.progress.applied();
-    let waited = timeout(APPLY, applied.wait_for(|last| last.is_some_and(|last| last.index >= index))).await;
-    match waited {
-        Ok(Ok(_)) => Ok(()),
-        _ => Err(format!("catching up: entry {} of {index} is applied", node.progress.applied_index())),
-    }
+    timeout(APPLY, node.progress.wait_applied(index))
+        .await
+        .map_err(|_| format!("catching up: entry {} of {index} is applied", node.progress.applied_index()))
 }
 
 /// The same, with some patience for a new leader.

@@ -111,6 +111,12 @@ impl Progress {
         self.applied.borrow().map_or(0, |last| last.index)
     }
 
+    /// Waits until the entry at `index` has taken effect here. The caller limits the wait.
+    pub(crate) async fn wait_applied(&self, index: u64) {
+        // `self` owns the sender, so the wait cannot fail.
+        let _ = self.applied().wait_for(|last| last.is_some_and(|last| last.index >= index)).await;
+    }
+
     /// Will hear of a batch when this node applies it: index and outcome. Bounded by the batches under way.
     pub(crate) fn expect(&self, id: BatchId) -> oneshot::Receiver<(u64, Outcome)> {
         let (told, hears) = oneshot::channel();

@@ -62,7 +62,7 @@ pub(crate) async fn wait_for_members(node: &Node, index: u64, deadline: Instant)
     let here = async {
         let _raise = RaiseOnDrop { barrier: &node.read_barrier, index };
         // After the deadline, the barrier hides the older state.
-        let _ = timeout_at(deadline, wait_applied(node, index)).await;
+        let _ = timeout_at(deadline, node.progress.wait_applied(index)).await;
     };
     let others =
         node.other_members().into_iter().map(|(id, member)| wait_for_member(node, id, member.incarnation, index));
@@ -103,20 +103,15 @@ pub(crate) async fn respond(node: &Node, index: u64) -> Reached {
     let _raise = RaiseOnDrop { barrier: &node.read_barrier, index };
     let deadline = Instant::now() + APPLY_WAIT;
     while node.has_caught_up() {
-        if timeout(node.config.timing.tick(), wait_applied(node, index)).await.is_ok() {
+        if timeout(node.config.timing.tick(), node.progress.wait_applied(index)).await.is_ok() {
             return Reached::Yes;
         }
-        // Without the second test, every change would wait for a disk that cannot be in time.
+        // If one write already takes that long, waiting would only delay every change.
         if Instant::now() >= deadline || node.progress.disk.delay() >= APPLY_WAIT {
             break;
         }
     }
     Reached::NotServing
-}
-
-async fn wait_applied(node: &Node, index: u64) {
-    // The node owns the sender, so the wait cannot fail.
-    let _ = node.progress.applied().wait_for(|last| last.is_some_and(|last| last.index >= index)).await;
 }
 
 #[cfg(test)]
