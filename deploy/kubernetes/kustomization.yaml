@@ -17,4 +17,4 @@ configMapGenerator:
 images:
   - name: ciqadamq
     newName: registry.example/ciqadamq
-    newTag: 2.2.0
+    newTag: 2.3.0
