@@ -2,35 +2,34 @@
 #
 #   docker build -f deploy/Dockerfile -t ciqadamq .
 #
+# The cache mount needs BuildKit, which is the default since Docker 23, or Buildah. `cargo xtask image` uses either.
+#
 # Without a registry, pass local base images. They need:
 #   BUILD_IMAGE    Rust (see rust-version in Cargo.toml), a C and a C++ compiler, make, perl, pkg-config
 #   RUNTIME_IMAGE  the build image's glibc or a newer one, and libgcc; neither a shell nor a package manager
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
-# Extracts the manifests, so that the dependencies are rebuilt only when a manifest changes.
-FROM ${BUILD_IMAGE} AS manifests
-WORKDIR /src
-COPY . .
-RUN sh deploy/skeleton.sh /skeleton
-
 FROM ${BUILD_IMAGE} AS build
 # "dev" builds in a third of the time, for trying things out.
 ARG PROFILE=release
 WORKDIR /src
-COPY --from=manifests /skeleton .
-# Use the protobuf compiler from a crate unless the image has one.
-RUN cargo fetch --locked \
-    && { command -v protoc >/dev/null || ln -s "$(find "${CARGO_HOME:-$HOME/.cargo}" -type f -path \
-        "*/protoc-bin-vendored-linux-$(uname -m | sed s/aarch64/aarch_64/)-*/bin/protoc")" /usr/local/bin/protoc; } \
-    && chmod a+x "$(readlink -f "$(command -v protoc)")"
-RUN cargo build --locked --profile "$PROFILE" --package ciqadamq
 COPY . .
-# Touch the sources. Otherwise cargo could reuse the newer build of the empty placeholders.
-RUN find bin crates -name '*.rs' -exec touch {} + \
-    && cargo build --locked --profile "$PROFILE" --package ciqadamq \
-    && install -D "target/$(echo "$PROFILE" | sed 's/^dev$/debug/')/ciqadamq" /image/usr/local/bin/ciqadamq \
-    && install -D -m 644 deploy/ciqadamq.toml /image/etc/ciqadamq/ciqadamq.toml \
+# The cache keeps the downloaded and the compiled dependencies between builds.
+RUN --mount=type=cache,id=ciqadamq,target=/cache,sharing=locked \
+    cargo_home="${CARGO_HOME:-$HOME/.cargo}" \
+    && mkdir -p "$cargo_home" /cache/registry \
+    # A base image may bring its own crates.
+    && { [ -e "$cargo_home/registry" ] || ln -s /cache/registry "$cargo_home/registry"; } \
+    && cargo fetch --locked \
+    # Use the protobuf compiler from a crate unless the image has one.
+    && { command -v protoc >/dev/null || install "$(find "$cargo_home/registry/" -type f -path \
+        "*/protoc-bin-vendored-linux-$(uname -m | sed s/aarch64/aarch_64/)-*/bin/protoc" | sort | tail -n 1)" /usr/local/bin/protoc; } \
+    # Cargo compares modification times, and the cache may hold a newer build of other sources.
+    && find bin crates -name '*.rs' -exec touch {} + \
+    && cargo build --locked --profile "$PROFILE" --package ciqadamq --target-dir /cache/target \
+    && install -D "/cache/target/$(echo "$PROFILE" | sed 's/^dev$/debug/')/ciqadamq" /image/usr/local/bin/ciqadamq
+RUN install -D -m 644 deploy/ciqadamq.toml /image/etc/ciqadamq/ciqadamq.toml \
     && mkdir -p /data /image/etc/ssl/certs \
     # Root certificates for HTTPS calls to the vault, to other nodes and from plugins.
     && { cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ || true; }

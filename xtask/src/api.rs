@@ -6,12 +6,12 @@
 use std::env;
 use std::fs;
 use std::path::{self, Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
 use toml_edit::{DocumentMut, value};
 
-use crate::cargo::{cargo, execute, root, target_directory};
+use crate::cargo::{cargo, execute, output, root, target_directory};
 use crate::tools;
 
 /// The commit of the last release, 2.1.0.
@@ -193,11 +193,4 @@ fn git() -> Command {
     let mut git = Command::new("git");
     git.current_dir(root());
     git
-}
-
-/// The trimmed output of a command that must succeed.
-fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("{command:?} cannot be started"))?;
-    ensure!(output.status.success(), "{command:?} failed: {}", output.status);
-    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
 }

@@ -51,6 +51,16 @@ pub fn execute(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The trimmed output of a command that must succeed. The error names only the program: arguments may be secret.
+pub fn output(command: &mut Command) -> anyhow::Result<String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("`{program}` cannot be started"))?;
+    if !output.status.success() {
+        bail!("`{program}` failed: {}", output.status);
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+}
+
 /// Whether a program can be started (it is asked for its version).
 pub fn is_there(command: &mut Command) -> bool {
     let quiet = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

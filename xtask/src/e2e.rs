@@ -42,8 +42,17 @@ struct Site {
 
 /// Brings the cluster up, tells the stories, and takes it down, unless `KEEP_CLUSTER=1`.
 pub fn run(args: &Args) -> anyhow::Result<()> {
+    run_on(args.compose.then(|| Compose::new(None)), args)
+}
+
+/// The same in containers from an image that has been built.
+pub fn run_in_containers(image: &str) -> anyhow::Result<()> {
+    let args = Args { compose: true, no_build: true, release: false, filter: Vec::new() };
+    run_on(Some(Compose::new(Some(image))), &args)
+}
+
+fn run_on(compose: Option<Compose>, args: &Args) -> anyhow::Result<()> {
     let keep = env::var("KEEP_CLUSTER").is_ok_and(|keep| keep == "1");
-    let compose = args.compose.then(Compose::new);
     let up = match &compose {
         Some(compose) => compose.up(!args.no_build),
         None => local(args.release),
@@ -114,20 +123,28 @@ fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
 /// The containers of `deploy/docker-compose.yml`, apart from those of somebody who uses it.
 struct Compose {
     program: &'static str,
+    /// In place of the Compose file's default.
+    image: Option<String>,
     api_token: String,
     repl_token: String,
     pepper: String,
 }
 
 impl Compose {
-    fn new() -> Self {
+    fn new(image: Option<&str>) -> Self {
         // The plugin, or the program of its own that came before it.
         let program = if is_there(Command::new("docker").args(["compose", "version"])) {
             "docker compose"
         } else {
             "docker-compose"
         };
-        Self { program, api_token: cluster::random(), repl_token: cluster::random(), pepper: cluster::random() }
+        Self {
+            program,
+            image: image.map(Into::into),
+            api_token: cluster::random(),
+            repl_token: cluster::random(),
+            pepper: cluster::random(),
+        }
     }
 
     fn command(&self) -> Command {
@@ -136,7 +153,9 @@ impl Compose {
         command.args(words).args(["--project-name", "ciqadamq-e2e", "--file", "deploy/docker-compose.yml"]);
         command.current_dir(root());
         command.env("API_TOKEN", &self.api_token).env("REPL_TOKEN", &self.repl_token).env("AUTH_PEPPER", &self.pepper);
-        command.env("PUBLISH_ADDR", "127.0.0.1");
+        command.env("PUBLISH_ADDR", "127.0.0.1").envs(self.image.iter().map(|image| ("CIQADAMQ_IMAGE", image)));
+        // `docker-compose` 1.29 builds without cache mounts otherwise.
+        command.env("DOCKER_BUILDKIT", "1").env("COMPOSE_DOCKER_CLI_BUILD", "1");
         command
     }
 

@@ -14,6 +14,7 @@ mod faults;
 mod features;
 mod fuzz;
 mod haproxy;
+mod image;
 mod licences;
 mod lint;
 mod perf;
@@ -48,6 +49,8 @@ enum Task {
     Test(test::Args),
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
+    /// Build the container image, with Docker or Buildah
+    Image(image::Args),
     /// Run the session log under simulated faults
     Simulate(simulate::Args),
     /// Run the fuzz targets
@@ -120,6 +123,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Chat => chat::run(),
         Task::Test(args) => test::run(&args),
         Task::Dist(args) => dist::run(&args),
+        Task::Image(args) => image::run(&args),
         Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),

@@ -1,0 +1,108 @@
+//! `cargo xtask image`: builds `deploy/Dockerfile` with Docker, or else with Buildah.
+
+mod bases;
+#[cfg(test)]
+mod context;
+mod hosts;
+mod trial;
+
+use std::env;
+use std::process::Command;
+
+use anyhow::ensure;
+
+use crate::cargo::{execute, is_there, locate, root};
+use crate::e2e;
+
+/// What to build.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The name of the image
+    #[arg(long, env = "CIQADAMQ_IMAGE", default_value = "ciqadamq")]
+    tag: String,
+    /// The cargo profile; `dev` builds faster
+    #[arg(long, env = "PROFILE", default_value = "release")]
+    profile: String,
+    /// Make the base images with debootstrap and this machine's Rust toolchain, instead of pulling them; needs root
+    #[arg(long)]
+    local_bases: bool,
+    /// Then start containers from the image, and send messages through them
+    #[arg(long)]
+    test: bool,
+}
+
+/// The program that builds and stores images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Engine {
+    Docker,
+    Buildah,
+}
+
+/// Builds the image. `BUILD_IMAGE` and `RUNTIME_IMAGE` name other base images, as they do for Compose.
+pub fn run(args: &Args) -> anyhow::Result<()> {
+    let engine = Engine::find()?;
+    let mut build = engine.command();
+    match engine {
+        Engine::Docker => build.arg("build"),
+        // The OCI format has no health check.
+        Engine::Buildah => build.args(["bud", "--format", "docker"]),
+    };
+    build.args(["--file", "deploy/Dockerfile", "--tag", &args.tag]);
+    build.args(["--build-arg", &format!("PROFILE={}", args.profile)]);
+    for base in &bases::ALL {
+        let name = if args.local_bases { Some(base.provide(engine)?) } else { env::var(base.argument).ok() };
+        if let Some(name) = name {
+            build.args(["--build-arg", &format!("{}={name}", base.argument)]);
+        }
+    }
+    execute(build.arg("."))?;
+    println!("built the image {0}; list it with\n  {1}", args.tag, engine.shell(&format!("images {}", args.tag)));
+    match engine {
+        _ if !args.test => Ok(()),
+        Engine::Docker => e2e::run_in_containers(&args.tag),
+        Engine::Buildah => trial::run(&args.tag),
+    }
+}
+
+impl Engine {
+    /// Buildah's settings, unless the environment has others. These work without a container runtime or overlay mounts.
+    const BUILDAH_DEFAULTS: [(&str, &str); 2] = [("BUILDAH_ISOLATION", "chroot"), ("STORAGE_DRIVER", "vfs")];
+
+    fn find() -> anyhow::Result<Self> {
+        // The client alone is not enough.
+        if is_there(Command::new("docker").arg("info")) {
+            return Ok(Self::Docker);
+        }
+        ensure!(locate("buildah").is_some(), "no Docker engine responds; start one, or install the package buildah");
+        Ok(Self::Buildah)
+    }
+
+    fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Buildah => "buildah",
+        }
+    }
+
+    fn environment(self) -> Vec<(&'static str, &'static str)> {
+        match self {
+            // Before Docker 23, the default builder has no cache mounts.
+            Self::Docker => vec![("DOCKER_BUILDKIT", "1")],
+            Self::Buildah => {
+                Self::BUILDAH_DEFAULTS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect()
+            }
+        }
+    }
+
+    fn command(self) -> Command {
+        let mut command = Command::new(self.program());
+        command.current_dir(root()).envs(self.environment());
+        command
+    }
+
+    /// The same as a line for a shell.
+    fn shell(self, args: &str) -> String {
+        let settings: String = self.environment().iter().map(|(name, value)| format!("{name}={value} ")).collect();
+        format!("{settings}{} {args}", self.program())
+    }
+}

@@ -1,0 +1,89 @@
+//! Base images for a machine that reaches Debian's packages and crates.io, but no image registry.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+
+use super::Engine;
+use crate::cargo::{execute, is_there, locate, output, root, target_directory};
+
+/// The release of the Dockerfile's default images.
+const SUITE: &str = "bookworm";
+const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const ROOT_CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
+
+/// One of the Dockerfile's base images.
+pub(super) struct Base {
+    /// The build argument that names it.
+    pub(super) argument: &'static str,
+    name: &'static str,
+    packages: &'static str,
+    has_toolchain: bool,
+}
+
+pub(super) const ALL: [Base; 2] = [
+    Base {
+        argument: "BUILD_IMAGE",
+        name: "localhost/ciqadamq-base-build",
+        packages: "ca-certificates,g++,make,perl,pkg-config",
+        has_toolchain: true,
+    },
+    Base {
+        argument: "RUNTIME_IMAGE",
+        name: "localhost/ciqadamq-base-runtime",
+        packages: "libgcc-s1",
+        has_toolchain: false,
+    },
+];
+
+impl Base {
+    /// Makes the image unless the engine has it, and returns its name.
+    pub(super) fn provide(&self, engine: Engine) -> anyhow::Result<String> {
+        if !is_there(engine.command().args(["inspect", "--type", "image", self.name])) {
+            let tree = target_directory()?.join("xtask/base-image");
+            self.fill(&tree)?;
+            self.import(engine, &tree)?;
+            fs::remove_dir_all(&tree).with_context(|| tree.display().to_string())?;
+        }
+        Ok(self.name.into())
+    }
+
+    fn fill(&self, tree: &Path) -> anyhow::Result<()> {
+        let debootstrap = locate("debootstrap").context("--local-bases needs the package debootstrap")?;
+        ensure!(
+            !tree.exists(),
+            "{} is left from an interrupted run; unmount what is in it, and delete it",
+            tree.display()
+        );
+        fs::create_dir_all(tree).with_context(|| tree.display().to_string())?;
+        execute(Command::new(debootstrap).args(["--variant=minbase", "--include", self.packages, SUITE]).arg(tree))?;
+        let downloads = tree.join("var/cache/apt/archives");
+        fs::remove_dir_all(&downloads).with_context(|| downloads.display().to_string())?;
+        if self.has_toolchain {
+            let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]).current_dir(root()))?;
+            ensure!(Path::new(&sysroot) != Path::new("/usr"), "--local-bases needs a toolchain from rustup");
+            execute(Command::new("cp").args(["-a", "bin", "lib"]).arg(tree.join("usr/local")).current_dir(sysroot))?;
+            // Cargo may reach crates.io through a proxy whose authority only this machine trusts.
+            fs::copy(Path::new("/").join(ROOT_CERTIFICATES), tree.join(ROOT_CERTIFICATES))
+                .context("cannot copy this machine's root certificates")?;
+        }
+        Ok(())
+    }
+
+    fn import(&self, engine: Engine, tree: &Path) -> anyhow::Result<()> {
+        match engine {
+            Engine::Docker => {
+                let script = r#"set -o pipefail; tar -c . | docker import --change "ENV $1" - "$2""#;
+                execute(Command::new("bash").args(["-c", script, "bash", PATH, self.name]).current_dir(tree))
+            }
+            Engine::Buildah => {
+                let container = output(engine.command().args(["from", "scratch"]))?;
+                execute(engine.command().args(["add", "--quiet", &container]).arg(tree).arg("/"))?;
+                execute(engine.command().args(["config", "--env", PATH, &container]))?;
+                execute(engine.command().args(["commit", "--quiet", "--rm", &container, self.name]))
+            }
+        }
+    }
+}
