@@ -49,6 +49,8 @@ pub(crate) enum MemberCall {
     Reverted,
     /// Asks a follower to take over as the leader.
     Campaign,
+    /// Asks a follower to try whether the leader commits.
+    Canary,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,7 +105,7 @@ pub(crate) struct Report {
     /// The highest index at which each other node had the same digest.
     pub(crate) agreed: BTreeMap<NodeId, u64>,
     pub(crate) may_have_forgotten: bool,
-    /// It is stopping, or its store is damaged or behind.
+    /// It is stopping or cannot serve, or its store is damaged or behind.
     pub(crate) is_unable_to_lead: bool,
     /// How long it takes to write or apply an entry.
     pub(crate) delay: Duration,

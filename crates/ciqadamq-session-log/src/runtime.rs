@@ -23,6 +23,10 @@ pub enum Safeguard {
     CampaignSender,
     /// A leader that has seen its own vote of a later term starts its raft again.
     StaleLeaderRestart,
+    /// A node that cannot serve leaves the leadership to the others.
+    Eligibility,
+    /// A node gives up a leader that commits none of its proposals.
+    Watchdog,
 }
 
 impl Safeguard {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::divergence::Comparison;
 use super::election::Candidacy;
+use super::watchdog::Watchdog;
 use crate::protocol::Status;
 use crate::types::Vote;
 
@@ -38,7 +39,10 @@ pub(super) struct Contacts {
     pub(super) has_resigned: bool,
     /// When this node last stepped down for lack of progress.
     pub(super) stalled: Option<Uptime>,
+    /// This node would write entries if it led.
+    pub(super) can_serve: bool,
     pub(super) candidacy: Candidacy,
+    pub(super) watchdog: Watchdog,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,
     /// The processes whose `NodeDown` is being written. They get no lease.

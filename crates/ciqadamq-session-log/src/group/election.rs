@@ -32,6 +32,13 @@ const CAMPAIGN_PAUSE: Duration = Duration::from_millis(150);
 const DOUBLINGS_MAX: u32 = 3;
 /// The head start of a better candidate.
 const DEFER: Duration = Duration::from_millis(400);
+/// The followers of a leader that still responds give it up at slightly different times. A candidate waits this long for
+/// their last entries, so that all agree on the best one.
+const SETTLE: Duration = Duration::from_millis(250);
+/// The head start of all other candidates over one that is unable to lead.
+const LAST_RESORT: Duration = Duration::from_secs(5);
+/// Longer than the time between two probes.
+const AFTER_LEADING: Duration = Duration::from_millis(800);
 
 /// This node's attempts to become leader.
 #[derive(Default)]
@@ -42,6 +49,8 @@ pub(super) struct Candidacy {
     pub(super) failures: u32,
     not_before: Uptime,
     electable_since: Option<Uptime>,
+    /// The highest number of better candidates since then.
+    better_seen: u32,
 }
 
 /// The request of the running campaign, and the responses that grant it.
@@ -74,16 +83,30 @@ impl Contacts {
 
     /// The pre-vote: a node raises terms only if a quorum has no leader and would vote for it.
     pub(super) fn should_campaign(&mut self, own: &Status, members: &Membership) -> bool {
-        let Some(head_start) = self.head_start_of_others(own, members) else {
+        let Some(better) = self.better_candidates(own, members) else {
             self.candidacy.electable_since = None;
+            self.candidacy.better_seen = 0;
             return false;
+        };
+        // A node no longer wants an election once its own campaign runs. It must keep its head start.
+        self.candidacy.better_seen = self.candidacy.better_seen.max(better);
+        let settling = if self.leader(own).is_some() { SETTLE } else { Duration::ZERO };
+        let head_start = match self.is_last_resort(own, members) {
+            true => LAST_RESORT,
+            false => settling + DEFER * self.candidacy.better_seen,
         };
         let since = *self.candidacy.electable_since.get_or_insert(self.now);
         self.now >= self.candidacy.not_before && self.now - since >= head_start
     }
 
+    /// Keeps a leader from campaigning as soon as it is replaced. Its last probes would still show that the others want
+    /// an election, and it would win the leadership back.
+    pub(super) fn postpone_campaign(&mut self) {
+        self.candidacy.not_before = self.now + AFTER_LEADING;
+    }
+
     /// `None` if this node cannot win, or should not.
-    fn head_start_of_others(&self, own: &Status, members: &Membership) -> Option<Duration> {
+    fn better_candidates(&self, own: &Status, members: &Membership) -> Option<u32> {
         let others = || members.voter_ids().filter_map(|node| self.voter(node, members));
         let would_vote = |node: NodeId, _: &Member| {
             let is_willing = |status: &Status| status.wants_election && status.last <= own.last;
@@ -98,7 +121,13 @@ impl Contacts {
         }
         let rank = |status: &Status| (status.is_fit_to_lead(members), status.last, status.node);
         let better = others().filter(|other| other.wants_election && rank(other) > rank(own));
-        Some(DEFER * better.count() as u32)
+        Some(better.count() as u32)
+    }
+
+    /// A node that is unable to lead must still win if it has the longest log. It then hands over.
+    fn is_last_resort(&self, own: &Status, members: &Membership) -> bool {
+        let mut others = members.voter_ids().filter_map(|node| self.voter(node, members));
+        !own.is_able_to_lead(members) && others.any(|other| other.is_able_to_lead(members) && other.last >= own.last)
     }
 }
 

@@ -69,6 +69,7 @@ impl Group {
         let situation = Situation {
             own: own.report.as_ref().filter(|_| own.leading.is_some())?,
             is_stopping: self.is_stopping.load(SeqCst),
+            can_serve: contacts.can_serve,
             typical_append: store.appends.typical(),
             running_append: store.appends.running(),
             running_write: self.writes.running(),

@@ -23,6 +23,7 @@ mod succession;
 mod timekeeping;
 mod transfer;
 mod upgrade;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::io;

@@ -13,9 +13,11 @@ use openraft::ServerState;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::contacts::{Contacts, DOWN_AFTER, Uptime};
+use super::watchdog::Observation;
 use super::{Group, Leader, TICK};
 use crate::lease::LEASE;
 use crate::protocol::Status;
+use crate::runtime::Safeguard;
 use crate::types::{Lineage, LogId, Vote};
 
 /// Probes leave at the first tick after these times: normally, and while the node looks for a leader.
@@ -24,6 +26,7 @@ const SEARCH_AFTER: Duration = Duration::from_millis(50);
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(5);
 /// The same while a majority refuses connections or reports a fault.
 const ABSENT_AFTER: Duration = Duration::from_secs(1);
+const BLOCKED: &str = "the session log commits nothing for this node; check its links and the leader";
 
 /// This node at one moment.
 struct Own {
@@ -44,6 +47,8 @@ struct Monitor {
     next_heartbeat: Uptime,
     /// The lease is old, or there is none.
     is_searching: bool,
+    /// The other voters must be asked for canaries.
+    has_doubt: bool,
     /// The only group to which this process sends proposals.
     admitted_to: Option<Lineage>,
     is_removed: bool,
@@ -53,12 +58,14 @@ struct Monitor {
 
 pub(super) async fn run(group: Arc<Group>) {
     let (group, mut monitor, mut probes) = (&*group, Monitor::default(), FuturesUnordered::new());
+    let mut doubts = FuturesUnordered::new();
     let (mut ticks, mut ticked) = (tokio::time::interval(TICK), Instant::now());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             Some((node, asked, result)) = probes.next() => group.contacts.lock().record(node, asked, result),
+            Some(()) = doubts.next() => {}
             _ = ticks.tick() => {
                 group.store().check_stall();
                 group.replica.poll.notify_one();
@@ -77,6 +84,9 @@ pub(super) async fn run(group: Arc<Group>) {
             }
             (contacts.now, monitor.should_send_heartbeat(&own, &contacts))
         };
+        if std::mem::take(&mut monitor.has_doubt) {
+            doubts.push(group.request_canaries());
+        }
         // `control` is held while the store is being replaced.
         if group.replica.is_muted.load(SeqCst)
             && let Ok(_control) = group.control.try_lock()
@@ -103,6 +113,12 @@ impl Monitor {
         group.keep_time(contacts, &own.directory, leader);
         group.compare_replicas(contacts, &own.members, leader);
         self.follow_leader(group, own, contacts);
+        self.watch_commits(group, own, contacts);
+        let is_member = !group.config.is_clustered || own.directory.contains(&own.status.node);
+        contacts.can_serve = (is_member && !self.has_left_lineage(own)) || !Safeguard::Eligibility.is_on();
+        if own.is_leader && group.config.is_clustered {
+            contacts.postpone_campaign();
+        }
         let may_campaign = own.is_voter() && !own.is_leader && !group.is_stopping.load(SeqCst);
         if may_campaign && contacts.should_campaign(&own.status, &own.members) {
             group.request_campaign(contacts);
@@ -149,6 +165,29 @@ impl Monitor {
         lease.has_no_quorum.store((leader.is_none() && (is_overdue || is_hopeless)) || is_lagging, SeqCst);
     }
 
+    /// Gives up a leader that responds and commits nothing.
+    fn watch_commits(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
+        let leader = group.leader.borrow().map(|leader| leader.vote);
+        let is_elector = |node: NodeId| {
+            let responds = contacts.voter(node, &own.members).is_some_and(|status| status.is_active);
+            leader.is_some_and(|leader| leader.node != node) && (node == own.status.node || responds)
+        };
+        let can_elect = is_elector(own.status.node) && is_quorum(&own.members, |node, _| is_elector(node));
+        let verdict = contacts.watchdog.review(&Observation {
+            now: contacts.now,
+            leader: leader.filter(|_| group.config.is_clustered),
+            can_elect: can_elect && own.is_voter() && Safeguard::Watchdog.is_on(),
+            is_lease_current: group.replica.lease.is_current(),
+            delay: group.delay(),
+        });
+        self.has_doubt = verdict.raises_doubt;
+        let Some(leader) = leader else { return };
+        self.is_searching |= contacts.watchdog.refuses(leader);
+        if verdict.gives_up {
+            tracing::warn!(leader = leader.node, "the leader of the sessions commits nothing; asking for an election");
+        }
+    }
+
     /// The leader that grants this node a lease, its membership, and the start of the lease.
     fn confirmed_leader<'a>(
         &mut self,
@@ -169,7 +208,9 @@ impl Monitor {
     /// that works again is noticed at once.
     fn due_probes(&self, own: &Own, contacts: &mut Contacts) -> Vec<(NodeId, Instant)> {
         let nodes: BTreeSet<_> = own.members.nodes().map(|(id, _)| id).chain(&own.directory).copied().collect();
-        let is_urgent = self.is_searching && contacts.now - self.had_quorum < NO_QUORUM_AFTER;
+        let is_hopeful =
+            contacts.now - self.had_quorum < NO_QUORUM_AFTER && !contacts.watchdog.is_blocked(contacts.now);
+        let is_urgent = self.is_searching && is_hopeful;
         let due = nodes.into_iter().filter(|node| *node != own.status.node).filter_map(|node| {
             let contact = contacts.peers.entry(node).or_default();
             let pause = if is_urgent && contact.completed >= contact.probed { SEARCH_AFTER } else { PROBE_AFTER };
@@ -196,10 +237,14 @@ impl Monitor {
     /// Updates the exclusion, and returns why the node is not ready. It stays ready through an election.
     fn readiness(&mut self, group: &Group, own: &Own, now: Uptime) -> Option<String> {
         let lease = &group.replica.lease;
+        let is_blocked = group.contacts.lock().watchdog.is_blocked(now);
         if !group.config.is_clustered {
             self.has_joined =
                 self.has_joined || (lease.is_held() && group.replica.state.read().live_processes().count() == 1);
-            return (!self.has_joined).then(|| "replaying the session log".into());
+            if !self.has_joined {
+                return Some("replaying the session log".into());
+            }
+            return is_blocked.then(|| "the session log commits nothing; check the disk".into());
         }
         if let Some(reason) = self.exclusion(group, own) {
             lease.is_excluded.store(true, SeqCst);
@@ -209,7 +254,7 @@ impl Monitor {
         if lease.is_held() && own.is_voter() && is_settled && !group.replica.is_muted.load(SeqCst) {
             (self.has_joined, self.had_lease) = (true, now);
             lease.is_excluded.store(false, SeqCst);
-            return None;
+            return is_blocked.then(|| BLOCKED.into());
         }
         let obstacle = group.obstacle.lock().clone();
         if lease.has_no_quorum.load(SeqCst) && !lease.is_held() && group.leader.borrow().is_none() {
@@ -226,7 +271,7 @@ impl Monitor {
     }
 
     fn exclusion(&self, group: &Group, own: &Own) -> Option<String> {
-        if self.admitted_to.zip(own.status.lineage).is_some_and(|(admitted, current)| admitted != current) {
+        if self.has_left_lineage(own) {
             // The driver's sequence numbers and epochs belong to the old group.
             return Some("the other nodes have started a new session log; restart this node".into());
         }
@@ -237,6 +282,10 @@ impl Monitor {
             return Some("this node is not a member of the session log".into());
         }
         group.fault().map(|fault| format!("this node does not follow the session log: {fault}"))
+    }
+
+    fn has_left_lineage(&self, own: &Own) -> bool {
+        self.admitted_to.zip(own.status.lineage).is_some_and(|(admitted, current)| admitted != current)
     }
 }
 

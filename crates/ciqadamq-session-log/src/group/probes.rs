@@ -84,8 +84,11 @@ impl Group {
                 Some(Leading { members: members.clone().into(), is_established, grants_lease: caller.is_some() });
             return status;
         }
-        status.wants_election = contacts.leader(&status).is_none()
-            && contacts.supported.is_none_or(|at| at.elapsed() > SUPPORT_LASTS)
+        let lacks_leader = match contacts.leader(&status) {
+            Some(leader) => contacts.watchdog.refuses(leader.vote),
+            None => contacts.supported.is_none_or(|at| at.elapsed() > SUPPORT_LASTS),
+        };
+        status.wants_election = lacks_leader
             && !contacts.candidacy.is_running
             && contacts.required_log(&status, members, &self.directory_voters.lock()).is_some();
         if let Some(report) = &mut status.report {
@@ -117,6 +120,7 @@ impl Group {
 
     fn report(&self, contacts: &Contacts, store: &Store) -> Report {
         let agreed = contacts.peers.iter().filter_map(|(node, contact)| Some((*node, contact.comparison.agreed?)));
+        let has_store_problem = store.faults.damage().is_some() || !self.has_room();
         Report {
             version_max: self.version_max(),
             wall: self.clock.wall(),
@@ -125,7 +129,7 @@ impl Group {
             term_starts: self.replica.term_starts.lock().iter().map(|id| (*id).into()).collect(),
             agreed: agreed.collect(),
             may_have_forgotten: store.identity().may_have_forgotten,
-            is_unable_to_lead: self.is_stopping.load(SeqCst) || store.faults.damage().is_some() || !self.has_room(),
+            is_unable_to_lead: self.is_stopping.load(SeqCst) || !contacts.can_serve || has_store_problem,
             delay: self.delay().max(contacts.remembered_delay()),
             reaches: contacts.reached(),
         }

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use ciqadamq_session_state::{Blob, Change, VersionedEntry};
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::pacing::{self, Pacing, STEP, STEPS_MAX};
 use super::{Group, Leader, TICK};
+use crate::lease::LEASE;
 use crate::protocol::{MemberCall, Reply};
 use crate::runtime::blocking;
-use crate::types::{Data, GROUP, Vote};
+use crate::types::{Data, GROUP, Vote, transfer_time};
 use crate::{Changes, Driver};
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -30,23 +32,19 @@ pub(super) type Queued = (Changes, oneshot::Sender<u64>);
 pub(super) type Queue = mpsc::Sender<Queued>;
 
 impl Group {
-    /// Sends the driver's records to the leader.
+    /// Sends the driver's records to the leader, and the watchdog's canaries.
     pub(super) async fn propose(self: Arc<Self>, queue: Queue) {
         let mut pacing = Pacing::default();
         loop {
             self.replica.poll.notified().await;
-            let leader = self.current_leader();
-            let Some((leader, driver)) = leader.zip(self.replica.driver()) else { continue };
-            let mut batch = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
-            if batch.changes.is_empty() {
+            let Some(leader) = *self.leader.borrow() else { continue };
+            let driver = self.replica.driver().filter(|_| self.current_leader() == Some(leader));
+            let batch = match &driver {
+                Some(driver) => self.next_batch(&**driver, &mut pacing).await,
+                None => Changes::default(),
+            };
+            if !self.note_proposal(&batch) {
                 continue;
-            }
-            if pacing.should_pause(Instant::now(), batch.changes.len())
-                && batch.changes.iter().all(pacing::can_wait)
-                && size(&batch) < BATCH_BYTES_MAX / 2
-            {
-                let was_useful = self.gather(&*driver, &mut batch).await;
-                pacing.paused(Instant::now(), was_useful);
             }
             tokio::select! {
                 biased;
@@ -56,9 +54,51 @@ impl Group {
                 },
                 () = self.wait_for_leader(|current| current != leader) => {}
             }
-            driver.retry();
+            driver.inspect(|driver| driver.retry());
             self.replica.poll.notify_one();
         }
+    }
+
+    /// Asks the other voters to try whether the leader commits their proposals.
+    pub(super) async fn request_canaries(&self) {
+        let members = self.members();
+        let leader = self.leader.borrow().map(|leader| leader.vote.node);
+        let followers = members.voter_ids().filter(|node| *node != self.config.node && Some(*node) != leader);
+        let links = followers.filter_map(|node| Some(self.link(node, members.get_node(&node)?.incarnation)));
+        // A node that misses the call, or is too old for it, still times its own proposals.
+        join_all(links.map(|link| async move { link.call(MemberCall::Canary, LEASE).await })).await;
+    }
+
+    /// May be empty.
+    async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> Changes {
+        let mut batch = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
+        if !batch.changes.is_empty()
+            && pacing.should_pause(Instant::now(), batch.changes.len())
+            && batch.changes.iter().all(pacing::can_wait)
+            && size(&batch) < BATCH_BYTES_MAX / 2
+        {
+            let was_useful = self.gather(driver, &mut batch).await;
+            pacing.paused(Instant::now(), was_useful);
+        }
+        batch
+    }
+
+    /// Starts the watchdog's wait. Returns `false` for an empty batch that is not needed as a canary.
+    fn note_proposal(&self, batch: &Changes) -> bool {
+        let allowance = (!batch.changes.is_empty()).then(|| transfer_time(size(batch)));
+        let mut contacts = self.contacts.lock();
+        let is_needed = allowance.is_some() || contacts.watchdog.needs_canary();
+        if is_needed {
+            let now = contacts.now;
+            contacts.watchdog.proposed(now, allowance);
+        }
+        is_needed
+    }
+
+    fn note_commit(&self) {
+        let mut contacts = self.contacts.lock();
+        let now = contacts.now;
+        contacts.watchdog.committed(now);
     }
 
     /// Pauses, and adds the proposals that arrive meanwhile. Returns whether that was useful.
@@ -92,13 +132,14 @@ impl Group {
     /// Returns whether the batch was committed and applied here.
     async fn send(&self, queue: &Queue, leader: Leader, batch: Changes) -> bool {
         let is_local = leader.vote.node == self.config.node;
-        match if is_local { self.submit(queue, batch).await } else { self.forward(leader, batch).await } {
-            Some(index) => is_local || timeout(PROPOSE_TIMEOUT, self.replica.reach(index)).await.is_ok(),
-            None => {
-                sleep(TICK).await;
-                false
-            }
-        }
+        let is_canary = batch.changes.is_empty();
+        let committed = if is_local { self.submit(queue, batch).await } else { self.forward(leader, batch).await };
+        let Some(index) = committed else {
+            sleep(TICK).await;
+            return false;
+        };
+        self.note_commit();
+        is_local || is_canary || timeout(PROPOSE_TIMEOUT, self.replica.reach(index)).await.is_ok()
     }
 
     async fn forward(&self, leader: Leader, batch: Changes) -> Option<u64> {

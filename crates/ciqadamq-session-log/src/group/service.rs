@@ -125,6 +125,11 @@ impl Service {
                 group.request_campaign(&mut group.contacts.lock());
                 Ok(Reply::Done)
             }
+            MemberCall::Canary => {
+                group.contacts.lock().watchdog.request_canary();
+                group.replica.poll.notify_one();
+                Ok(Reply::Done)
+            }
             // These run as tasks, because a caller that gives up cancels this future.
             MemberCall::Resign => {
                 tokio::spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
@@ -154,6 +159,9 @@ impl Group {
             return Err(unavailable("earlier entries are still being applied"));
         }
         let leader = Vote::from(request.vote.leader_id);
+        if self.contacts.lock().watchdog.refuses(leader) {
+            return Err(unavailable("this node's proposals are not being committed, so it wants another leader"));
+        }
         let response = raft.append_entries(request).await.map_err(unavailable)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.note_leader(leader);

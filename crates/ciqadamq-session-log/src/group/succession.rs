@@ -12,12 +12,13 @@ const HUNG_APPEND: Duration = Duration::from_secs(1);
 /// An entry that takes this long from its proposal to its effect shows a leader without progress.
 pub(super) const STALLED_WRITE: Duration = Duration::from_millis(1500);
 /// The others must be this many times faster.
-const SPEED_RATIO: u32 = 4;
+pub(super) const SPEED_RATIO: u32 = 4;
 
 /// Why a leader steps down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepDown {
     Stopping,
+    NotServing,
     Store,
     SlowDisk,
     Stalled,
@@ -25,11 +26,13 @@ pub(crate) enum StepDown {
 }
 
 impl StepDown {
-    pub(crate) const ALL: [Self; 5] = [Self::Stopping, Self::Store, Self::SlowDisk, Self::Stalled, Self::Links];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Stopping, Self::NotServing, Self::Store, Self::SlowDisk, Self::Stalled, Self::Links];
 
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Stopping => "stopping",
+            Self::NotServing => "not_serving",
             Self::Store => "store",
             Self::SlowDisk => "slow_disk",
             Self::Stalled => "stalled",
@@ -40,6 +43,7 @@ impl StepDown {
     pub(super) fn explanation(self) -> &'static str {
         match self {
             Self::Stopping => "this node is stopping",
+            Self::NotServing => "this node cannot serve; /ready has the reason",
             Self::Store => "this node's store is damaged or its checkpoints are behind",
             Self::SlowDisk => "this node's disk is much slower than the others'",
             Self::Stalled => "entries are not being committed through this node",
@@ -57,6 +61,7 @@ impl StepDown {
 pub(super) struct Situation<'a> {
     pub(super) own: &'a Report,
     pub(super) is_stopping: bool,
+    pub(super) can_serve: bool,
     pub(super) typical_append: Duration,
     pub(super) running_append: Duration,
     pub(super) running_write: Duration,
@@ -83,6 +88,7 @@ impl Situation<'_> {
         let beyond = |time: Duration, limit: Duration| if time >= limit { time } else { Duration::ZERO };
         match reason {
             StepDown::Stopping => self.is_stopping,
+            StepDown::NotServing => !self.can_serve,
             StepDown::Store => self.own.is_unable_to_lead,
             StepDown::SlowDisk => {
                 let delay = beyond(self.typical_append, SLOW).max(beyond(self.running_append, HUNG_APPEND));

@@ -19,6 +19,8 @@ use crate::node::{Node, config, eventually};
 pub struct World {
     pub services: BTreeMap<NodeId, (Arc<InternalServices>, Handle)>,
     pub partitioned: BTreeSet<NodeId>,
+    /// The node to which proposals get lost. All other calls reach it.
+    pub loses_proposals: Option<NodeId>,
     pub voters: Vec<NodeId>,
     /// The outdated voters that some nodes see instead.
     pub stale: BTreeMap<NodeId, Vec<NodeId>>,
@@ -136,10 +138,9 @@ impl Peers for View {
         let (target, is_cut) = {
             let mut world = self.1.lock();
             world.calls += 1;
-            (
-                world.services.get(&node).cloned(),
-                world.partitioned.contains(&node) != world.partitioned.contains(&self.0),
-            )
+            let is_partitioned = world.partitioned.contains(&node) != world.partitioned.contains(&self.0);
+            let is_lost = world.loses_proposals == Some(node) && is_proposal(&body);
+            (world.services.get(&node).cloned(), is_partitioned || is_lost)
         };
         if is_cut {
             tokio::time::sleep(limit).await;
@@ -161,4 +162,12 @@ impl Peers for View {
     async fn call_at(&self, _: &str, _: &str, _: Vec<u8>, _: Duration) -> Result<Vec<u8>, PeerError> {
         unreachable!()
     }
+}
+
+/// Reads the variant numbers at the start of a call, which are part of the format.
+fn is_proposal(body: &[u8]) -> bool {
+    const MEMBER: u32 = 3;
+    const PROPOSE: u32 = 2;
+    let head = postcard::take_from_bytes::<ciqadamq_consensus::Envelope<(u32, u64, u32)>>(&body[1..]);
+    head.is_ok_and(|(envelope, _)| matches!(envelope.call, (MEMBER, _, PROPOSE)))
 }

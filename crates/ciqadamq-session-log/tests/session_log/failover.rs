@@ -114,3 +114,29 @@ fn a_sync_slower_than_every_timeout_causes_no_election() {
     cluster.check();
     assert!(cluster.nodes.values().all(|node| node.log.raft().term == term && !node.driver.0.lock().was_down));
 }
+
+#[test]
+fn an_idle_follower_helps_to_replace_a_leader_that_commits_nothing() {
+    let cluster = Cluster::new(3, Fsync);
+    let [leader, busy, _] = cluster.roles();
+    cluster.world.lock().loses_proposals = Some(leader);
+    assert!(cluster[busy].put("a", b"1"));
+    assert_ne!(cluster[busy].log.raft().leader, Some(leader));
+    cluster.check();
+}
+
+#[test]
+fn a_node_through_which_nothing_commits_is_not_ready() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [leader, follower, other] = cluster.roles();
+    cluster.kill(other);
+    cluster.world.lock().loses_proposals = Some(leader);
+    cluster[follower].propose("a", b"1", u32::MAX);
+    eventually(|| cluster[follower].reports("sessions", "commits nothing"));
+    assert!(!cluster[follower].health.is_ready());
+    // The follower cannot elect another leader, so it does not hinder this one.
+    assert!(cluster[leader].put("b", b"2"));
+    cluster.world.lock().loses_proposals = None;
+    cluster.check();
+    assert!(cluster[leader].has("a", b"1"));
+}

@@ -64,6 +64,25 @@ fn a_failing_disk_keeps_entries_in_memory_until_it_recovers() {
 }
 
 #[test]
+fn a_node_is_not_ready_while_its_disk_hangs() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::single(config(0, dir.path()));
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = parking_lot::Mutex::new(released);
+    node.hook.set(move |operation, _| {
+        if operation == "sync" {
+            released.lock().recv().ok();
+        }
+        Ok(())
+    });
+    node.propose("a", b"1", u32::MAX);
+    eventually(|| node.reports("sessions", "commits nothing"));
+    assert!(!node.health.is_ready());
+    drop(release);
+    eventually(|| node.health.is_ready() && node.has("a", b"1"));
+}
+
+#[test]
 fn low_space_is_a_fault_but_does_not_stop_writes() {
     let dir = TempDir::new().unwrap();
     let node = Node::single(LogConfig { reserve_bytes: u64::MAX, ..config(0, dir.path()) });

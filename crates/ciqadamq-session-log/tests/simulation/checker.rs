@@ -75,13 +75,12 @@ impl Ledger {
 
     pub fn check_progress(
         &self,
-        healthy: impl Iterator<Item = NodeId>,
+        healthy: &[NodeId],
         before: Range<Instant>,
         fault: Range<Instant>,
         outcome: &mut Outcome,
     ) {
-        let healthy: Vec<NodeId> = healthy.collect();
-        for &node in &healthy {
+        for &node in healthy {
             let acks = || self.acknowledged.iter().filter(|ack| ack.node == node && fault.contains(&ack.at));
             let times: Vec<_> = [fault.start].into_iter().chain(acks().map(|ack| ack.at)).chain([fault.end]).collect();
             let time = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ciqadamq_core::{ClusterPart as _, NodeId};
 use ciqadamq_session_state::LATEST_VERSION;
 use futures::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::disk::{self, Image};
 use crate::workload;
@@ -34,6 +34,8 @@ pub enum Fault {
     CannotBeCalled,
     CannotCall,
     OneLinkCut,
+    /// Probes reach the node, and calls with messages do not, as on a link with a wrong MTU.
+    LargeCallsLost,
     /// The leader's only follower forgets its last entry, and is then cut off from the leader too.
     ForgottenEntry,
     /// The same with a rewound disk, which the follower cannot notice.
@@ -48,10 +50,18 @@ pub enum Fault {
     RollingUpgrade,
     /// The calls of a handover arrive again after it, as from a leader that was paused.
     LateCalls,
+    /// A follower restarts without its user directory, and the leader is then silent for two seconds.
+    LostUsers,
+}
+
+/// The nodes that had to go on during a fault, and from when.
+pub struct Survivors {
+    pub nodes: Vec<NodeId>,
+    pub since: Instant,
 }
 
 impl Fault {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -66,6 +76,7 @@ impl Fault {
         Self::CannotBeCalled,
         Self::CannotCall,
         Self::OneLinkCut,
+        Self::LargeCallsLost,
         Self::ForgottenEntry,
         Self::MajorityForgets,
         Self::MajorityForgetsAndPurges,
@@ -74,6 +85,7 @@ impl Fault {
         Self::DamagedSnapshot,
         Self::RollingUpgrade,
         Self::LateCalls,
+        Self::LostUsers,
     ];
 
     /// Whether it affects only a minority, so that the others must go on.
@@ -85,16 +97,20 @@ impl Fault {
         matches!(self, Self::MajorityForgets | Self::MajorityForgetsAndPurges)
     }
 
-    /// Returns the faulty nodes: one of three, or two of five.
-    pub async fn inject(self, world: &Arc<World>, hits_leader: bool) -> Vec<NodeId> {
+    /// A single fault hits one node of three, or two of five.
+    pub async fn inject(self, world: &Arc<World>, hits_leader: bool) -> Option<Survivors> {
         let roles = world.roles();
-        if !self.is_single() {
-            self.inject_several(world, roles.clone().try_into().unwrap()).await;
-            return roles;
+        if self == Self::LostUsers {
+            return Some(lose_users(world, roles.try_into().unwrap()).await);
         }
+        if !self.is_single() {
+            self.inject_several(world, roles.try_into().unwrap()).await;
+            return None;
+        }
+        let since = Instant::now();
         let faulty = &roles[usize::from(!hits_leader)..][..roles.len() / 2];
         join_all(faulty.iter().map(|node| self.inject_on(world, *node))).await;
-        faulty.to_vec()
+        Some(Survivors { nodes: world.ids().filter(|id| !faulty.contains(id)).collect(), since })
     }
 
     async fn inject_on(self, world: &Arc<World>, node: NodeId) {
@@ -140,6 +156,7 @@ impl Fault {
                 let links = [(node, other), (other, node)];
                 world.cuts.lock().extend(&links[[0..1, 1..2, 0..2][world.number(0..3) as usize].clone()]);
             }
+            Self::LargeCallsLost => machine.loses_large_calls.store(true, SeqCst),
             _ => unreachable!(),
         }
         lasts.await;
@@ -212,6 +229,20 @@ impl Fault {
             _ => unreachable!(),
         }
     }
+}
+
+async fn lose_users(world: &Arc<World>, [a, b, c]: [NodeId; 3]) -> Survivors {
+    restart(world, c, || world.machines[&c].has_users.store(false, SeqCst)).await;
+    sleep(world.duration(1000..2000)).await;
+    // The node without users may have the longest log, so that it is the only one that can win.
+    world.cut(a, b);
+    sleep(world.duration(0..2) * 200).await;
+    world.cut(a, c);
+    sleep(Duration::from_secs(2)).await;
+    world.cuts.lock().clear();
+    let since = Instant::now();
+    sleep(LASTS).await;
+    Survivors { nodes: vec![a, b], since }
 }
 
 async fn stop(world: &World, node: NodeId) {

@@ -22,6 +22,9 @@ use crate::checker::Violation;
 use crate::faults::Fault;
 use crate::run::{Outcome, Plan};
 
+/// With this, a node that has diverged catches up from the log. A snapshot would replace its state and hide the fault.
+const NO_CHECKPOINTS: u64 = 1 << 30;
+
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().expect("a number"))
 }
@@ -77,6 +80,7 @@ fn the_leak_is_found_without_its_fixes_and_identities_alone_prevent_it() {
         let mut outcomes = outcomes(Fault::ForgottenEntry, 20, |plan| {
             plan.off = vec![Safeguard::WithheldVote, Safeguard::ConflictCheck, Safeguard::Digests];
             plan.checks_identities = checks_identities;
+            plan.checkpoint_bytes = NO_CHECKPOINTS;
         });
         let leaks =
             |outcome: &Outcome| outcome.violations.iter().any(|violation| matches!(violation, Violation::Leak { .. }));
@@ -93,7 +97,11 @@ fn the_leak_is_found_without_its_fixes_and_identities_alone_prevent_it() {
 #[test]
 fn digests_and_conflicts_each_reveal_a_divergence() {
     for off in [Safeguard::ConflictCheck, Safeguard::Digests] {
-        let outcomes: Vec<_> = outcomes(Fault::MajorityForgets, 10, |plan| plan.off = vec![off]).collect();
+        let change = |plan: &mut Plan| {
+            plan.off = vec![off];
+            plan.checkpoint_bytes = NO_CHECKPOINTS;
+        };
+        let outcomes: Vec<_> = outcomes(Fault::MajorityForgets, 10, change).collect();
         assert_eq!(outcomes.iter().flat_map(|outcome| &outcome.violations).next(), None, "{off:?}");
         assert!(outcomes.iter().any(|outcome| outcome.divergences > 0), "{off:?}");
     }
@@ -106,15 +114,38 @@ fn a_forgotten_entry_is_lost_if_the_vote_is_not_withheld() {
 }
 
 #[test]
-fn each_of_two_safeguards_keeps_a_late_handover_from_stalling_the_cluster() {
+fn each_of_three_safeguards_keeps_a_late_handover_from_stalling_the_cluster() {
     let violations = |off: &[Safeguard]| -> Vec<Violation> {
         outcomes(Fault::LateCalls, 30, |plan| plan.off = off.to_vec()).flat_map(|outcome| outcome.violations).collect()
     };
-    let both = [Safeguard::CampaignSender, Safeguard::StaleLeaderRestart];
-    assert!(violations(&both).iter().any(|violation| matches!(violation, Violation::NoRecovery(_))));
+    let all = [Safeguard::CampaignSender, Safeguard::StaleLeaderRestart, Safeguard::Watchdog];
+    assert!(violations(&all).iter().any(|violation| matches!(violation, Violation::NoRecovery(_))));
+    for on in all {
+        let off: Vec<_> = all.into_iter().filter(|other| *other != on).collect();
+        assert_eq!(violations(&off).first(), None, "{on:?}");
+    }
+}
+
+#[test]
+fn each_of_two_safeguards_keeps_a_node_without_users_from_stopping_the_cluster() {
+    let violations = |off: &[Safeguard]| -> Vec<Violation> {
+        outcomes(Fault::LostUsers, 15, |plan| plan.off = off.to_vec()).flat_map(|outcome| outcome.violations).collect()
+    };
+    let both = [Safeguard::Eligibility, Safeguard::Watchdog];
+    assert!(violations(&both).iter().any(|violation| matches!(violation, Violation::Stall { .. })));
     for off in both {
         assert_eq!(violations(&[off]).first(), None, "{off:?}");
     }
+}
+
+#[test]
+fn a_leader_that_gets_no_proposals_stays_without_the_watchdog() {
+    let mut outcomes = outcomes(Fault::LargeCallsLost, 3, |plan| {
+        plan.off = vec![Safeguard::Watchdog];
+        plan.hits_leader = true;
+    });
+    let is_stall = |violation: &Violation| matches!(violation, Violation::Stall { .. });
+    assert!(outcomes.all(|outcome| outcome.violations.iter().any(is_stall)));
 }
 
 #[test]

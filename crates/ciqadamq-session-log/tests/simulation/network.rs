@@ -1,6 +1,7 @@
 //! Calls between nodes, with delays and cut links.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,6 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::world::World;
+
+/// Larger than a probe or a vote, and smaller than a message.
+const SMALL_CALL_BYTES: usize = 400;
 
 /// One node's way to the others.
 pub struct Network(pub NodeId, pub Arc<World>);
@@ -39,6 +43,9 @@ impl Network {
 
     async fn exchange(&self, to: NodeId, name: &str, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
         self.travel(to).await;
+        if body.len() > SMALL_CALL_BYTES && self.1.machines[&to].loses_large_calls.load(SeqCst) {
+            std::future::pending().await
+        }
         let broker = self.1.broker(to).ok_or(PeerError::Unreachable("connection refused".into()))?;
         let service = broker.services.get(name).ok_or(PeerError::Refused("this node has no such service".into()))?;
         // As with HTTP, a caller that gives up cancels the handler.

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::checker::Violation;
-use crate::faults::Fault;
+use crate::faults::{Fault, Survivors};
 use crate::workload::Workload;
 use crate::world::World;
 
@@ -27,6 +27,7 @@ pub struct Plan {
     pub fault: Fault,
     pub hits_leader: bool,
     pub checks_identities: bool,
+    pub checkpoint_bytes: u64,
     pub off: Vec<Safeguard>,
 }
 
@@ -46,7 +47,8 @@ impl Plan {
         let mut random = SmallRng::seed_from_u64(seed);
         let fault = Fault::ALL[seed as usize % Fault::ALL.len()];
         let nodes = if fault.is_single() && random.random_ratio(1, 6) { 5 } else { 3 };
-        Self { seed, nodes, fault, hits_leader: random.random_ratio(2, 3), checks_identities: true, off: Vec::new() }
+        let hits_leader = random.random_ratio(2, 3);
+        Self { seed, nodes, fault, hits_leader, checks_identities: true, checkpoint_bytes: 65_536, off: Vec::new() }
     }
 
     pub fn run(&self) -> Outcome {
@@ -83,11 +85,8 @@ impl Plan {
         sleep(BEFORE_FAULT).await;
 
         let began = Instant::now();
-        let faulty = self.fault.inject(world, self.hits_leader).await;
-        let ended = Instant::now();
-        if self.fault.is_single() {
-            let healthy = world.ids().filter(|id| !faulty.contains(id));
-            world.ledger.lock().check_progress(healthy, before..began, began..ended, outcome);
+        if let Some(Survivors { nodes, since }) = self.fault.inject(world, self.hits_leader).await {
+            world.ledger.lock().check_progress(&nodes, before..began, since..Instant::now(), outcome);
         }
 
         world.repair();

@@ -37,6 +37,8 @@ pub struct Machine {
     pub sync_time: Arc<Mutex<Duration>>,
     pub clock_offset: Arc<AtomicI64>,
     pub version_max: AtomicU16,
+    pub has_users: Arc<AtomicBool>,
+    pub loses_large_calls: AtomicBool,
 }
 
 pub struct World {
@@ -51,6 +53,7 @@ pub struct World {
     registries: Mutex<Vec<Registry>>,
     random: Mutex<SmallRng>,
     checks_identities: bool,
+    checkpoint_bytes: u64,
     started: Instant,
     _root: TempDir,
 }
@@ -63,6 +66,8 @@ impl World {
             sync_time: Arc::new(Mutex::new(NORMAL_SYNC)),
             clock_offset: Arc::default(),
             version_max: AtomicU16::new(if plan.fault == Fault::RollingUpgrade { 1 } else { LATEST_VERSION }),
+            has_users: Arc::new(AtomicBool::new(true)),
+            loses_large_calls: AtomicBool::new(false),
         };
         Arc::new(Self {
             machines: (1..=plan.nodes).map(|id| (id, machine(id))).collect(),
@@ -73,6 +78,7 @@ impl World {
             registries: Mutex::default(),
             random: Mutex::new(SmallRng::seed_from_u64(!plan.seed)),
             checks_identities: plan.checks_identities,
+            checkpoint_bytes: plan.checkpoint_bytes,
             started: Instant::now(),
             _root: root,
         })
@@ -108,7 +114,7 @@ impl World {
         let disk = Arc::new(Access { sync_time: machine.sync_time.clone(), is_dead: AtomicBool::new(false) });
         let config = LogConfig {
             is_clustered: true,
-            checkpoint_bytes: 65_536,
+            checkpoint_bytes: self.checkpoint_bytes,
             reserve_bytes: 0,
             disk_hook: Some(disk.clone()),
             ..LogConfig::new(id, machine.store.clone(), LIMITS)
@@ -119,7 +125,9 @@ impl World {
         options.wall_clock =
             Arc::new(move || START_OF_TIME + started.elapsed().as_millis() as i64 + offset.load(SeqCst));
         let voters: Vec<_> = self.ids().collect();
-        let directory = Arc::new(Directory(Box::new(move || (voters.clone(), true))));
+        let has_users = machine.has_users.clone();
+        let view = move || if has_users.load(SeqCst) { (voters.clone(), true) } else { (Vec::new(), false) };
+        let directory = Arc::new(Directory(Box::new(view)));
         let peers = Arc::new(Network(id, self.clone()));
         let deps = ClusterDeps { peers, services: Arc::default(), users: directory.clone(), directory };
         let broker = Broker::start(config, options, deps, disk, self.checks_identities);
@@ -149,6 +157,8 @@ impl World {
         for (id, machine) in &self.machines {
             *machine.sync_time.lock() = NORMAL_SYNC;
             machine.clock_offset.store(0, SeqCst);
+            machine.has_users.store(true, SeqCst);
+            machine.loses_large_calls.store(false, SeqCst);
             if self.broker(*id).is_none() {
                 self.start(*id);
             }
