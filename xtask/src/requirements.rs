@@ -74,6 +74,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "forgotten_entry::",
             "leadership::link_",
             "stale_node::partitioned_",
+            "user_changes::partitioned_",
             "membership::nodes_that_were_cut_from_each_other_",
             "retained::a_partitioned_node_",
         ],

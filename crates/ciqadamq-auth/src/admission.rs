@@ -86,12 +86,21 @@ impl Authenticator {
             self.sessions.wait_if_ending(client_id).await;
             is_taken()
         };
-        let outcome = async {
+        let seen = self.judge.revision();
+        let decision = async {
             if self.defer_unknown && self.judge.look_up(self.judge.split_vhost(username)?.1).await?.1.is_none() {
                 self.judge.decide_external(login, plugins, is_foreign).await
             } else {
                 self.judge.decide(login, is_foreign).await.map(Some)
             }
+        };
+        let outcome = async {
+            let decision = decision.await;
+            let needs_confirmation = decision.as_ref().is_err_and(|refusal| refusal.may_be_outdated());
+            if needs_confirmation && self.judge.has_changed_since(login.username.unwrap_or_default(), seen).await? {
+                return self.judge.decide(login, is_foreign).await.map(Some);
+            }
+            decision
         };
         let outcome = self.judge.record(login, since, outcome.await);
         if let Some(mut pending) = self.logins.get_mut(&login.tag) {

@@ -1,6 +1,7 @@
 //! The decision on a CONNECT. Knows the user directory and passwords, not the engine.
 
 mod external;
+mod freshness;
 pub(crate) mod rabbitmq;
 #[cfg(feature = "compat")]
 mod restore;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use parking_lot::RwLock;
 use thiserror::Error;
 
-use crate::NodeId;
+use crate::{DirectoryError, NodeId};
 
 /// What a node is in a raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,6 +121,19 @@ pub trait ClusterPart: Send + Sync {
         None
     }
 
+    /// Whether its log has reached this version. `false` if it has no versions.
+    ///
+    /// # Errors
+    /// If this node sees an earlier version, but has not caught up with the log.
+    fn has_version(&self, wanted: u16) -> Result<bool, DirectoryError> {
+        let Some(version) = self.cluster_version() else { return Ok(false) };
+        if version.current >= wanted {
+            return Ok(true);
+        }
+        let unknown = |problem| DirectoryError { reason: format!("the cluster version is not known yet: {problem}") };
+        self.raft().problem.map(unknown).map_or(Ok(false), Err)
+    }
+
     /// Takes a node in and gives it a vote, once it has caught up. `url` is its API, where the configuration has it too:
     /// the nodes' credential goes nowhere else. Any member takes the call.
     async fn add_member(&self, node: NodeId, url: &str) -> Result<(), MembersError>;
@@ -145,9 +158,17 @@ impl ClusterParts {
     }
 
     /// Whether the cluster has left cluster version 1. No node of version 2.1 can then be a member, so user records may hold
-    /// what that version cannot read.
+    /// what that version cannot read. A node that has not caught up returns `false`; [`Self::has_version`] fails there.
     pub fn is_past_version_1(&self) -> bool {
         self.all().iter().filter_map(|(_, part)| part.cluster_version()).any(|version| version.current > 1)
+    }
+
+    /// Whether a part has reached this version.
+    ///
+    /// # Errors
+    /// See [`ClusterPart::has_version`].
+    pub fn has_version(&self, wanted: u16) -> Result<bool, DirectoryError> {
+        self.all().iter().try_fold(false, |has, (_, part)| Ok(has || part.has_version(wanted)?))
     }
 
     /// All parts, by name.

@@ -4,7 +4,7 @@
 //! oldest login whose stored session stays, for a new login to resume. Any revocation that does not ask for this drops the note.
 //!
 //! The note stands in [`PasswordHash`], between the verifier and the profile, because the formats of records and commands
-//! are fixed. Version 2.1 cannot read it; see [`crate::ClusterParts::is_past_version_1`].
+//! are fixed. Version 2.1 cannot read it; see [`crate::ClusterParts::has_version`].
 
 use crate::{Command, PasswordHash, Revision, User};
 
@@ -16,7 +16,7 @@ impl Command {
     /// Makes a new password, or a [`Self::amend`], keep the user's persistent sessions. Its connections still close.
     ///
     /// It has no effect on other commands, or on one that also changes the userid, removes a flag or disables the user.
-    /// Use it only if [`crate::ClusterParts::is_past_version_1`].
+    /// Use it only from cluster version 2 on; see [`crate::ClusterParts::has_version`].
     #[must_use]
     pub fn keeping_sessions(mut self) -> Self {
         let password = match &mut self {

@@ -179,7 +179,7 @@ impl Accounts {
         let find = || userid::find(name, &profile, order.userid_pattern.or(self.userid_pattern.as_ref()));
         let is_widened =
             old.resources.is_some() && !old.read_regex().is_empty() && profile.keeps_subscriptions_of(&old);
-        let keeps_sessions = self.cluster.is_past_version_1();
+        let keeps_sessions = before.is_some() && self.cluster.has_version(2)?;
         let userid = match &before {
             // A new userid would end the sessions, so it stays while the user keeps all its topics.
             Some(user) if old.read_regex() == profile.read_regex() || is_widened => {

@@ -149,7 +149,8 @@ impl ChangeUser {
             let error = "`keep_sessions` cannot be combined with another userid, a removed flag or `disabled`, which end the sessions";
             return Err(ApiError::field("keep_sessions", error));
         }
-        if !call.app.deps.cluster.is_past_version_1() {
+        let unknown = |_| ApiError::unavailable("this node has not caught up with the cluster yet; try again");
+        if !call.app.deps.cluster.has_version(2).map_err(unknown)? {
             let error =
                 "`keep_sessions` needs cluster version 2 or later; upgrade all nodes first. Nothing was changed";
             return Err(ApiError::new(StatusCode::CONFLICT, error));
@@ -275,7 +276,7 @@ pub(crate) async fn read_user(depot: &mut Depot) -> Answer {
 /// their queues. A flag that is granted reaches open connections.
 ///
 /// With `keep_sessions`, a new password closes the connections and keeps the persistent sessions. That is refused with
-/// 409 while the cluster is at cluster version 1.
+/// 409 while the cluster is at cluster version 1. A node that does not know the version yet responds with 503.
 #[endpoint(
     operation_id = "change_user", tags("users"),
     parameters(("username" = String, Path, description = "percent-encoded")),

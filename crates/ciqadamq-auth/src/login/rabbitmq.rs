@@ -64,7 +64,6 @@ impl PasswordLogins for HttpLogins {
         if Username::new(username).is_err() || password.is_empty() || password.len() > LOGIN_PASSWORD_BYTES_MAX {
             return Ok(None);
         }
-        let (_, user) = self.0.look_up(username).await.map_err(|_| HashError::Busy)?;
         let login = Login {
             username: Some(username),
             password: None,
@@ -75,9 +74,21 @@ impl PasswordLogins for HttpLogins {
             tag: 0,
             gone: &Notify::new(),
         };
-        match self.0.authenticate(username, user, password, &login).await {
-            Ok(user) => Ok(Some(user).filter(|user| !user.disabled)),
-            Err(Refusal::Busy) => Err(HashError::Busy),
+        let decide = async || {
+            let (_, user) = self.0.look_up(username).await?;
+            let user = self.0.authenticate(username, user, password, &login).await?;
+            if user.disabled { Err(Refusal::Disabled) } else { Ok(user) }
+        };
+        let seen = self.0.revision();
+        let mut decision = decide().await;
+        if decision.as_ref().is_err_and(|refusal| refusal.may_be_outdated())
+            && self.0.has_changed_since(username, seen).await.map_err(|_| HashError::Busy)?
+        {
+            decision = decide().await;
+        }
+        match decision {
+            Ok(user) => Ok(Some(user)),
+            Err(Refusal::Busy | Refusal::DirectoryUnavailable) => Err(HashError::Busy),
             Err(_) => Ok(None),
         }
     }

@@ -30,9 +30,7 @@ impl Context<'_> {
         {
             return Ok(Outcome::Invalid(format!("`password_hash` cannot be used: {reason}")));
         }
-        if is_foreign(row.credential.as_ref())
-            && self.deps.log.cluster_version().is_none_or(|version| version.current < 2)
-        {
+        if is_foreign(row.credential.as_ref()) && !self.deps.log.has_version(2)? {
             return Ok(Outcome::Invalid(NEEDS_UPGRADE.into()));
         }
         match self.deps.directory.get(row.username.as_str())? {

@@ -116,9 +116,13 @@ async fn apply_up_to(node: &Node, index: u64) -> Result<(), String> {
 
 /// The same, with some patience for a new leader.
 pub(crate) async fn up_to_date(node: &Node) -> Result<(), String> {
+    if !node.config.is_clustered() {
+        // A single node applies a change before it acknowledges it.
+        return Ok(());
+    }
     let until = Instant::now() + LEADER_WAIT;
     loop {
-        match apply_all(node).await {
+        match node.read_rounds.join(apply_all(node)).await {
             Err(_) if Instant::now() < until => sleep(TRY_EVERY).await,
             outcome => return outcome,
         }

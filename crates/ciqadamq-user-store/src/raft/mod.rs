@@ -55,6 +55,7 @@ mod proposer;
 mod recovery;
 mod repair;
 mod rewound;
+mod rounds;
 mod service;
 mod snapshot;
 mod standing;

@@ -23,6 +23,7 @@ use super::network::{Lines, Network};
 use super::probes::Probes;
 use super::proposed::Proposed;
 use super::rewound::Followers;
+use super::rounds::Rounds;
 use super::standing::Standing;
 use super::types::{Applied, Entry, Incarnation, Member, Metrics, Raft, Reign};
 use super::visibility::ReadBarrier;
@@ -134,6 +135,7 @@ pub(crate) struct Node {
     problem: RwLock<Option<String>>,
     caught_up: AtomicBool,
     pub(crate) read_barrier: ReadBarrier,
+    pub(crate) read_rounds: Rounds,
     /// why others may know of changes that this node does not, since it caught up
     missed: parking_lot::Mutex<Option<String>>,
     /// when this process was last seen to run, since `begun`: milliseconds
@@ -190,6 +192,7 @@ impl Node {
             problem: RwLock::new(None),
             caught_up: AtomicBool::new(false),
             read_barrier: ReadBarrier::default(),
+            read_rounds: Rounds::default(),
             missed: parking_lot::Mutex::default(),
             pulse: AtomicU64::new(0),
             begun: Instant::now(),

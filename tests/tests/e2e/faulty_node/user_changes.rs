@@ -1,13 +1,15 @@
-//! A node with a slow disk does not judge a login by users from before an acknowledged change.
+//! A node that is slow, partitioned or rejoining reports "unavailable", and refuses nothing for its outdated data.
 
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::Answer;
-use ciqadamq_tests::{Traffic, Version};
+use ciqadamq_tests::{Account, Traffic, Version, eventually_within};
+use serde_json::json;
 
-use super::site::{Site, create_superuser};
+use super::site::{PATIENCE, Site, create_superuser};
 
 const BAD_CREDENTIALS: u8 = 0x86;
+const UNAVAILABLE: u8 = 0x88;
 
 #[test]
 fn slow_node_does_not_tell_a_new_user_that_its_password_is_wrong() {
@@ -22,4 +24,63 @@ fn slow_node_does_not_tell_a_new_user_that_its_password_is_wrong() {
         site.cluster[b].connect_when_available(&login).0.disconnect();
         site.assert_recovered();
     }
+}
+
+#[test]
+fn partitioned_node_refuses_no_password_that_it_cannot_check() {
+    let (mut site, _) = Site::start(Traffic::options());
+    // A change is acknowledged soonest after the partition if the others keep their leader.
+    let leader = site.cluster.rafts(1)["users"]["leader"].as_u64().unwrap() as u8;
+    let [near, far] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let changed = Account { password: "new password".into(), ..site.cluster[leader].user("changed") };
+    let enabled = site.cluster[leader].user("enabled");
+    site.cluster[leader].rest.change_user(&enabled.username, &json!({"disabled": true}));
+    let created = Account { username: "created".into(), userid: "created".into(), password: "password".into() };
+
+    let partition = site.cluster.partition(far, &[leader, near]);
+    let rest = &site.cluster[leader].rest;
+    let changes: [(&Account, &(dyn Fn() + Sync)); 3] = [
+        (&changed, &|| rest.change_user(&changed.username, &json!({"password": changed.password}))),
+        (&enabled, &|| rest.change_user(&enabled.username, &json!({"disabled": false}))),
+        (&created, &|| {
+            let body = json!({"username": "created", "userid": "created", "password": "password"});
+            assert_eq!(rest.post("/api/v1/users", &body).status, 201);
+        }),
+    ];
+    std::thread::scope(|scope| {
+        for (account, change) in changes {
+            let node = &site.cluster[far];
+            scope.spawn(move || {
+                change();
+                let code = node.connect(&account.connect(Version::V5, &account.userid)).refused();
+                assert_eq!(code, UNAVAILABLE, "{}", account.userid);
+            });
+        }
+    });
+    drop(partition);
+    site.assert_recovered();
+    for account in [&changed, &enabled, &created] {
+        site.cluster[far].connect_when_available(&account.connect(Version::V5, "")).0.disconnect();
+        let wrong = Account { password: "wrong".into(), ..account.clone() };
+        assert_eq!(site.cluster[far].connect(&wrong.connect(Version::V5, "")).refused(), BAD_CREDENTIALS);
+    }
+}
+
+#[test]
+fn node_that_lacks_the_sessions_does_not_claim_an_old_cluster_version() {
+    let (mut site, [a, b, c]) = Site::start(Traffic::options());
+    let path = format!("/api/v1/users/{}", site.cluster[a].user("ann").username);
+    // A new session store joins only through a leader, which A alone cannot be.
+    site.cluster.kill(b);
+    site.cluster.destroy(c, "data/sessions");
+    site.cluster[c].spawn();
+    site.cluster[c].rest.wait_listening();
+    eventually_within(PATIENCE, "C has the users", || (site.cluster[c].rest.get(&path).status == 200).then_some(()));
+    let change = json!({"password": "new password", "keep_sessions": true});
+    let response = site.cluster[c].rest.patch(&path, &change);
+    assert_eq!(response.status, 503, "{}", response.text());
+
+    site.cluster[b].spawn();
+    site.assert_recovered();
+    assert_eq!(site.cluster[c].rest.patch(&path, &change).status, 200);
 }
