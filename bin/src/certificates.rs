@@ -1,18 +1,23 @@
 //! Loads the TLS files, and loads them again when they change.
 
+mod expiry;
+
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use anyhow::Context as _;
-use ciqadamq_config::Config;
+use anyhow::{Context as _, bail};
+use ciqadamq_config::{CertificateFile, Config};
 use ciqadamq_core::file_text;
 use ciqadamq_gate::{ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
+use prometheus::Registry;
 use tracing::{error, info};
+
+use self::expiry::{Dates, Metrics};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -27,6 +32,7 @@ pub struct Certificates {
     mqtt: Vec<ServerTls>,
     peers: Arc<HttpPeers>,
     watched: Mutex<Vec<Watched>>,
+    metrics: Metrics,
 }
 
 /// Files that are loaded together.
@@ -41,6 +47,11 @@ enum Group {
 struct Watched {
     group: Group,
     paths: Vec<PathBuf>,
+    /// Those of the paths that hold certificates.
+    certificates: Vec<CertificateFile>,
+    in_use: Dates,
+    /// When files that were refused for their dates are tried again.
+    retry_at: Option<SystemTime>,
     /// The fingerprints at the last attempt to load, and at the last poll.
     tried: u64,
     polled: u64,
@@ -57,19 +68,31 @@ pub struct Reloaded {
 
 impl Certificates {
     /// Also starts the thread that watches the files.
-    pub fn open(config: &Config, gate: Option<&Gate>, peers: Arc<HttpPeers>) -> anyhow::Result<Arc<Self>> {
+    pub fn open(
+        config: &Config,
+        gate: Option<&Gate>,
+        peers: Arc<HttpPeers>,
+        registry: &Registry,
+    ) -> anyhow::Result<Arc<Self>> {
         let api = Group::Api.server(config)?;
         let rabbitmq = Group::Rabbitmq.server(config)?;
         let links = config.cluster.peer_ca.as_deref().filter(|_| api.is_some()).map(ClientTls::new).transpose()?;
         let mqtt = gate.map(Gate::tls).unwrap_or_default();
-        let this = Arc::new(Self { api, rabbitmq, links, mqtt, peers, watched: Mutex::default() });
+        let metrics = Metrics::register(registry)?;
+        let this = Arc::new(Self { api, rabbitmq, links, mqtt, peers, watched: Mutex::default(), metrics });
         for group in [Group::Mqtt, Group::Api, Group::Rabbitmq, Group::PeerCa] {
             let paths = group.paths(config);
             if !paths.is_empty() {
                 // The files may have been renewed since the listeners read them.
                 let tried = fingerprint(&paths);
                 this.load(group, &paths)?;
-                this.watched.lock().push(Watched { group, paths, tried, polled: tried });
+                let certificates = group.certificates(config);
+                let mut in_use = Dates::read(&certificates);
+                in_use.mark_reported(SystemTime::now());
+                this.metrics.set_dates(group.keys(), &in_use);
+                this.metrics.set_failed(group.keys()[0], false);
+                let watched = Watched { group, paths, certificates, in_use, retry_at: None, tried, polled: tried };
+                this.watched.lock().push(watched);
             }
         }
         if !this.watched.lock().is_empty() {
@@ -86,6 +109,7 @@ impl Certificates {
             let paths = watched.group.paths(config);
             if !paths.is_empty() {
                 watched.paths = paths;
+                watched.certificates = watched.group.certificates(config);
                 reloaded.has_failed |= !self.refresh(watched);
                 reloaded.keys.extend(watched.group.keys());
             }
@@ -97,7 +121,8 @@ impl Certificates {
     fn refresh(&self, watched: &mut Watched) -> bool {
         watched.tried = fingerprint(&watched.paths);
         let key = watched.group.keys()[0];
-        let outcome = self.load(watched.group, &watched.paths);
+        let outcome = self.renew(watched);
+        self.metrics.set_failed(key, outcome.is_err());
         match &outcome {
             Ok(()) => info!(key, "certificates reloaded"),
             Err(error) => {
@@ -105,6 +130,19 @@ impl Certificates {
             }
         }
         outcome.is_ok()
+    }
+
+    fn renew(&self, watched: &mut Watched) -> anyhow::Result<()> {
+        let dates = Dates::read(&watched.certificates);
+        let deferral = watched.in_use.defers(&dates, SystemTime::now());
+        watched.retry_at = deferral.as_ref().map(|deferral| deferral.until);
+        if let Some(deferral) = deferral {
+            bail!(deferral.reason);
+        }
+        self.load(watched.group, &watched.paths)?;
+        self.metrics.set_dates(watched.group.keys(), &dates);
+        watched.in_use = dates;
+        Ok(())
     }
 
     fn load(&self, group: Group, paths: &[PathBuf]) -> anyhow::Result<()> {
@@ -143,6 +181,10 @@ impl Group {
         }
     }
 
+    fn certificates(self, config: &Config) -> Vec<CertificateFile> {
+        config.certificate_files().into_iter().filter(|file| self.keys().contains(&file.key)).collect()
+    }
+
     fn paths(self, Config { mqtt, api, rabbitmq, cluster, .. }: &Config) -> Vec<PathBuf> {
         let paths: &[_] = match self {
             Self::Mqtt => &[&mqtt.tls_cert, &mqtt.tls_key, &mqtt.tls_client_ca],
@@ -160,11 +202,15 @@ fn watch(certificates: &Weak<Certificates>) {
         std::thread::sleep(POLL);
         let Some(certificates) = certificates.upgrade() else { return };
         for watched in certificates.watched.lock().iter_mut() {
-            let now = fingerprint(&watched.paths);
+            let now = SystemTime::now();
+            let current = fingerprint(&watched.paths);
             // A renewal writes several files, so they must have stopped changing.
-            if std::mem::replace(&mut watched.polled, now) == now && now != watched.tried {
+            let is_stable = std::mem::replace(&mut watched.polled, current) == current;
+            let is_due = current != watched.tried || watched.retry_at.is_some_and(|at| at < now);
+            if is_stable && is_due {
                 certificates.refresh(watched);
             }
+            watched.in_use.report(now);
         }
     }
 }

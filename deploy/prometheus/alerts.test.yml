@@ -265,3 +265,42 @@ tests:
           - {labels: '{alertname="CiqadamqReloadFailed"}', value: 1}
           - {labels: '{alertname="CiqadamqGuessing"}', value: 1}
           - {labels: '{alertname="CiqadamqClientsGone"}', value: 1}
+
+  - name: a certificate of 90 days enters its last 14 after 10 minutes
+    interval: 15s
+    input_series:
+      - series: ciqadamq_certificate_start_timestamp_seconds{key="mqtt.tls_cert"}
+        values: -6565800+0x80
+      - series: ciqadamq_certificate_expiry_timestamp_seconds{key="mqtt.tls_cert"}
+        values: 1210200+0x80
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqCertificateExpiresSoon"}', value: 1}
+
+  - name: a certificate of 40 minutes ends after 20, and its renewal is refused after 12
+    interval: 15s
+    input_series:
+      - series: ciqadamq_certificate_start_timestamp_seconds{key="api.tls_cert"}
+        values: -1200+0x100
+      - series: ciqadamq_certificate_expiry_timestamp_seconds{key="api.tls_cert"}
+        values: 1200+0x100
+      - series: ciqadamq_certificate_reload_failed{key="api.tls_cert"}
+        values: 0+0x48 1+0x52
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqCertificateExpiresSoon"}', value: 1}
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqCertificateExpired"}', value: 1}
+          - {labels: '{alertname="CiqadamqCertificateNotRenewed"}', value: 1}

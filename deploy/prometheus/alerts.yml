@@ -164,3 +164,19 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} could not reload its configuration; correct it before the next restart"
+      - alert: CiqadamqCertificateExpiresSoon
+        # Within 14 days, or in the last quarter of a shorter period. Automatic renewals happen earlier.
+        expr: |
+          0 < ciqadamq_certificate_expiry_timestamp_seconds - time() < clamp_max(
+            (ciqadamq_certificate_expiry_timestamp_seconds - ciqadamq_certificate_start_timestamp_seconds) / 4, 14 * 86400)
+        annotations:
+          summary: "the certificate in {{ $labels.key }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+      - alert: CiqadamqCertificateExpired
+        expr: ciqadamq_certificate_expiry_timestamp_seconds <= time()
+        annotations:
+          summary: "the certificate in {{ $labels.key }} of {{ $labels.instance }} has expired"
+      - alert: CiqadamqCertificateNotRenewed
+        expr: ciqadamq_certificate_reload_failed == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has refused the new files of {{ $labels.key }}; its log has the reason"

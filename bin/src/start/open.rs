@@ -31,7 +31,7 @@ impl<'a> Node<'a> {
         let gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
         let secrets = secrets::load(config, health.clone(), &metrics).await?;
         let peers = Arc::new(HttpPeers::new(settings::peers(config, &secrets)?)?);
-        let certificates = Certificates::open(config, gate.as_ref(), peers.clone())?;
+        let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), &metrics)?;
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
         let auth = settings::auth(config, secrets.pepper());
         let pool = HashPool::start(auth.hash_concurrency, auth.hash_queue, auth.hash_deadline, auth.params);

@@ -12,8 +12,8 @@ pub mod settings;
 mod values;
 
 pub use values::{
-    Config, Durability, Loaded, LogFilter, Mqtt, Overrides, Problems, SecretsProvider, Source, changed_keys, effective,
-    salvage, show_secs,
+    CertificateFile, Config, Durability, Loaded, LogFilter, Mqtt, Overrides, Problems, SecretsProvider, Source,
+    changed_keys, effective, salvage, show_secs,
 };
 
 /// Reads and checks the configuration, the files that it names, and the settings of the official plugins.

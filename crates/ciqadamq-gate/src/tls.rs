@@ -2,6 +2,7 @@
 
 pub(crate) mod pinned;
 pub(crate) mod shared;
+pub(crate) mod validity;
 
 use std::fs::File;
 use std::io::Read;

@@ -106,7 +106,8 @@ fn every_metric_is_in_the_operators_list_and_what_is_there_is_a_metric() {
     let listed = listed();
     let missing: Vec<_> = shown.difference(&listed).collect();
     assert!(missing.is_empty(), "not in docs/operating/monitor.md: {missing:?}");
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
-    let gone: Vec<_> = listed.difference(&shown).filter(|name| !in_the_sources(name, &crates)).collect();
+    let sources = ["../crates", "../bin"].map(|dir| Path::new(env!("CARGO_MANIFEST_DIR")).join(dir));
+    let is_in_sources = |name: &str| sources.iter().any(|dir| in_the_sources(name, dir));
+    let gone: Vec<_> = listed.difference(&shown).filter(|name| !is_in_sources(name)).collect();
     assert!(gone.is_empty(), "no metrics: {gone:?}");
 }

@@ -1,6 +1,8 @@
 //! `check-config` with certificates and keys that the `openssl` command made.
 
 #[cfg(unix)]
+mod expiry;
+#[cfg(unix)]
 mod serving;
 
 use std::fs;

@@ -2,7 +2,10 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
+use super::Config;
+use super::certificates::CertificateFile;
 use super::read::Reading;
 
 /// Where the configuration came from.
@@ -81,6 +84,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
     }
     check_api_tls(reading);
     check_management_tls(reading);
+    warnings.extend(certificate_warnings(&reading.config));
     if let Some(dir) = reading.config.plugins.dir.clone() {
         match std::fs::read_dir(&dir) {
             Err(error) => {
@@ -102,6 +106,17 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Only warnings, because a node with an expired certificate still serves its other listeners and its peers.
+fn certificate_warnings(config: &Config) -> Vec<String> {
+    let now = SystemTime::now();
+    let warning = |file: CertificateFile| {
+        // A file that cannot be read has been reported as a problem.
+        let problem = file.validity().ok()?.problem(now)?;
+        Some(format!("{}: `{}` {problem}", file.key, file.path.display()))
+    };
+    config.certificate_files().into_iter().filter_map(warning).collect()
 }
 
 fn check_api_tls(reading: &mut Reading) {

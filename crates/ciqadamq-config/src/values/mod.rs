@@ -1,8 +1,9 @@
 //! The configuration: one table of keys, one file, the environment above it, the command line above that.
 //!
 //! Everything that is wrong is reported in one go, each with its place and remedy, and then nothing starts. Reading and
-//! checking are pure (`read`, `checks`); only [`load`] and `files` look at the disk.
+//! checking are pure (`read`, `checks`); only [`load`], `files` and `certificates` look at the disk.
 
+mod certificates;
 mod checks;
 mod cluster;
 mod duration;
@@ -20,6 +21,7 @@ mod tests;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+pub use certificates::CertificateFile;
 pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
 pub use duration::show_secs;
 pub use files::Source;

@@ -28,7 +28,7 @@ fn issue() -> [(&'static str, String); 3] {
     [("ca", authority.pem()), ("cert", cert.pem()), ("key", key.serialize_pem())]
 }
 
-fn install(dir: &Path, files: &[(&str, String)]) {
+pub fn install(dir: &Path, files: &[(&str, String)]) {
     for (name, pem) in files {
         let path = dir.join(name);
         fs::write(&path, pem).unwrap();
@@ -77,6 +77,22 @@ fn renewed_files_are_picked_up_and_bad_ones_are_not() {
     exchange(&[0xc0, 0], &[0xd0, 0]);
     client.kill().unwrap();
     client.wait().unwrap();
+}
+
+#[test]
+fn tls_1_2_needs_an_ecdhe_suite_with_gcm_or_chacha20() {
+    let [addr] = free_addresses();
+    let options = BrokerOptions::new()
+        .set("mqtt.tls_addr", addr.to_string())
+        .set("mqtt.tls_cert", "cert")
+        .set("mqtt.tls_key", "key");
+    let issued = super::issue("rsa:2048");
+    let files = ["cert", "key"].map(|name| (name, fs::read_to_string(issued.path().join(name)).unwrap()));
+    let broker = Broker::start_with_files(options, |dir| install(dir, &files));
+    let accepts = |suites: &str| openssl(broker.dir(), &format!("s_client -connect {addr} -tls1_2 -cipher {suites}"));
+    let documented = ["ECDHE-RSA-AES128-GCM-SHA256", "ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-RSA-CHACHA20-POLY1305"];
+    assert!(documented.into_iter().all(accepts));
+    assert!(!accepts(&format!("ALL:!{}:@SECLEVEL=0", documented.join(":!"))));
 }
 
 #[test]
