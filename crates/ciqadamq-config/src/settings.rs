@@ -298,6 +298,8 @@ pub fn gate(config: &Config) -> anyhow::Result<Option<GateConfig>> {
         connect_timeout: Duration::from_secs(mqtt.connect_timeout_secs.into()),
         max_packet_size: mqtt.max_packet_size,
         nodelay: mqtt.tcp_nodelay,
+        // The kernel lowers this to `net.core.somaxconn`, which is therefore the setting.
+        backlog: i32::MAX,
         max_pending: config.limits.unauthenticated,
         max_pending_per_ip: config.limits.unauthenticated_per_address,
         ..GateConfig::new(listeners)

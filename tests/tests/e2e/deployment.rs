@@ -1,6 +1,6 @@
 //! Health checks from load balancers, and the files in `deploy/`.
 
-use ciqadamq_tests::{Broker, BrokerOptions, Haproxy, eventually, exchange};
+use ciqadamq_tests::{Broker, BrokerOptions, Haproxy, eventually, exchange, programs};
 
 const READY: &[u8] = b"GET /ready HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
 const V1: &[u8] = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n";
@@ -55,4 +55,16 @@ fn compose_keeps_the_api_local_and_builds_the_image_once() {
 fn the_kernel_settings_lower_no_limit_that_systemd_has_raised() {
     let settings = include_str!("../../../deploy/systemd/90-ciqadamq.conf");
     assert!(!settings.lines().any(|line| line.starts_with("fs.")), "{settings}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_listen_backlog_is_the_kernels_limit() {
+    let broker = Broker::start_default();
+    let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+    for addr in [broker.tcp, broker.ws] {
+        let output = programs::find("ss").args(["-Hltn", "src", &addr.to_string()]).output().unwrap();
+        let socket = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert_eq!(socket.split_whitespace().nth(2), Some(limit.trim()), "{socket}");
+    }
 }
