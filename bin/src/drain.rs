@@ -67,7 +67,7 @@ impl Running {
         if let Some(rest) = &self.rest {
             rest.shutdown().await;
         }
-        self.secrets.stop();
+        self.secrets.close().await;
         self.users.close().await;
         if let Some(auth) = self.auth {
             tokio::task::spawn_blocking(move || auth.flush()).await.context("the login cache did not close")?;

@@ -51,6 +51,16 @@ pub fn openbao() -> Command {
     env::var_os("CIQADAMQ_BAO").map_or_else(|| find("bao"), Command::new)
 }
 
+/// HashiCorp Vault: `CIQADAMQ_VAULT`, or else `vault`.
+pub fn hashicorp_vault() -> Command {
+    env::var_os("CIQADAMQ_VAULT").map_or_else(|| find("vault"), Command::new)
+}
+
+/// `CIQADAMQ_KUBERNETES`: a directory with `kubectl`, `etcd` and the servers of the control plane. `PATH` is searched too.
+pub fn kubernetes_dir() -> Option<PathBuf> {
+    env::var_os("CIQADAMQ_KUBERNETES").map(PathBuf::from)
+}
+
 /// `CIQADAMQ_MOSQUITTO_PASSWD`, or else `mosquitto_passwd`.
 pub fn mosquitto_passwd() -> Command {
     env::var_os("CIQADAMQ_MOSQUITTO_PASSWD").map_or_else(|| find("mosquitto_passwd"), Command::new)

@@ -126,6 +126,29 @@ pub const OPENBAO: Tool = Tool {
     install: |dir| pip_install(dir, OPENBAO_PACKAGE),
 };
 
+/// The HashiCorp Vault server.
+pub const VAULT: Tool = Tool {
+    variable: "CIQADAMQ_VAULT",
+    program: Some("vault"),
+    path: "vault/bin/vault",
+    works: |vault| is_there(Command::new(vault).arg("version")),
+    install: |dir| conda_install(&dir.join("vault"), &["vault>=1.19"]),
+};
+
+/// A directory with `kubectl`, `etcd` and the servers of Kubernetes' control plane.
+pub const KUBERNETES: Tool = Tool {
+    variable: "CIQADAMQ_KUBERNETES",
+    program: None,
+    path: "kubernetes/bin",
+    works: |bin| {
+        let programs = ["etcd", "kubectl", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+        programs.iter().all(|name| bin.join(name).is_file())
+    },
+    install: |dir| {
+        conda_install(&dir.join("kubernetes"), &["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"])
+    },
+};
+
 /// `mosquitto_passwd`, from Debian's package or else from conda-forge's.
 pub const MOSQUITTO_PASSWD: Tool = Tool {
     variable: "CIQADAMQ_MOSQUITTO_PASSWD",
@@ -135,10 +158,7 @@ pub const MOSQUITTO_PASSWD: Tool = Tool {
     works: |program| Command::new(program).output().is_ok_and(|output| output.stdout.starts_with(b"mosquitto_passwd")),
     install: |dir| match locate("apt-get") {
         Some(_) => unpack_debian_package(&dir.join("mosquitto"), "mosquitto"),
-        None => {
-            let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "mosquitto", "--prefix"];
-            execute(Command::new("micromamba").args(create).arg(dir.join("mosquitto/usr")))
-        }
+        None => conda_install(&dir.join("mosquitto/usr"), &["mosquitto"]),
     },
 };
 
@@ -219,6 +239,12 @@ fn unpack_debian_package(dir: &Path, package: &str) -> anyhow::Result<()> {
         }
     }
     Ok(fs::remove_dir_all(downloads)?)
+}
+
+fn conda_install(prefix: &Path, packages: &[&str]) -> anyhow::Result<()> {
+    ensure!(locate("micromamba").is_some(), "`micromamba` is not installed, and is needed for {}", packages.join(", "));
+    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+    execute(Command::new("micromamba").args(create).arg(prefix).args(packages))
 }
 
 fn npm_install(dir: &Path, packages: &[&str]) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use ciqadamq_config::{Config, SecretsProvider, load, settings};
 use ciqadamq_core::SecretName;
-use ciqadamq_secrets::{Finding, State, inspect};
+use ciqadamq_secrets::{Examination, Finding, State, examine};
 
 use crate::args::Global;
 use crate::print::{failed, say};
@@ -19,8 +19,9 @@ pub fn run(global: &Global) -> ExitCode {
         Err(problems) => return failed(&problems),
     };
     match look(&config) {
-        Ok(findings) => {
-            let text: Vec<String> = findings.iter().map(|finding| line(&config, finding)).collect();
+        Ok(Examination { findings, warnings, .. }) => {
+            let mut text: Vec<String> = findings.iter().map(|finding| line(&config, finding)).collect();
+            text.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
             match say(&text.join("\n")) {
                 Ok(()) => ExitCode::from(code(&config, &findings)),
                 Err(_) => ExitCode::FAILURE,
@@ -30,11 +31,11 @@ pub fn run(global: &Global) -> ExitCode {
     }
 }
 
-fn look(config: &Config) -> anyhow::Result<Vec<Finding>> {
+fn look(config: &Config) -> anyhow::Result<Examination> {
     let mut setup = settings::secrets(config)?;
     settings::add_pepper_file(config, &mut setup)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(inspect(&setup))?)
+    Ok(runtime.block_on(examine(&setup))?)
 }
 
 /// 0: all as it should be; 1: a start goes on without one; [`NO_SECRET`]: it does not.

@@ -7,6 +7,10 @@ use thiserror::Error;
 
 use crate::value::BadValue;
 
+/// The texts of [`ReadError::Nonsense`] for a mount that has the other version of the KV engine.
+pub(crate) const NOT_KV_1: &str = "from KV version 1, because the mount has version 2";
+pub(crate) const NOT_KV_2: &str = "from KV version 2, because the mount has version 1";
+
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReadError {
@@ -101,6 +105,8 @@ impl ReadError {
             Self::Status(_) => "check its log and its address (VAULT_ADDR)",
             Self::Redirect => "set the address of the active server itself (VAULT_ADDR)",
             Self::NoMount => "correct secrets.vault.mount",
+            Self::Nonsense(NOT_KV_1) => "set secrets.vault.kv_version = 2",
+            Self::Nonsense(NOT_KV_2) => "set secrets.vault.kv_version = 1",
             Self::TooLarge(_) | Self::Nonsense(_) => "check that VAULT_ADDR points to the vault",
             Self::Value(_) => "store a random value (openssl rand -hex 32)",
             Self::File(_) => "correct the file",

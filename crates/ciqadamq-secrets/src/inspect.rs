@@ -39,8 +39,42 @@ pub enum State {
     Failed(ReadError),
 }
 
-/// Asks for all secrets once.
+/// The result of [`examine`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Examination {
+    /// One for each secret.
+    pub findings: Vec<Finding>,
+    /// Problems with the source's own credential.
+    pub warnings: Vec<String>,
+}
+
+/// The findings of [`examine`].
 pub async fn inspect(setup: &Setup) -> Result<Vec<Finding>, prometheus::Error> {
+    Ok(examine(setup).await?.findings)
+}
+
+/// Asks for all secrets once, tries to renew the source's credential, and then logs out.
+pub async fn examine(setup: &Setup) -> Result<Examination, prometheus::Error> {
+    let findings = read_all(setup).await?;
+    let mut warnings = Vec::new();
+    if let Some(source) = &setup.source {
+        let has_failed = |finding: &Finding| matches!(finding.state, State::Failed(_) | State::Substitute(_));
+        if !findings.iter().all(has_failed) {
+            source.upkeep().await;
+            warnings.extend(source.renewal_problem().map(String::from));
+        }
+        if let Err(error) = source.log_out().await {
+            warnings.push(format!(
+                "the token of this check stays valid until it expires: the vault {error}; its policy must allow \
+                 auth/token/revoke-self"
+            ));
+        }
+    }
+    Ok(Examination { findings, warnings })
+}
+
+async fn read_all(setup: &Setup) -> Result<Vec<Finding>, prometheus::Error> {
     let metrics = Metrics::register(&Registry::new())?;
     let find = async |name| {
         let configured = setup.configured.get(name).cloned();

@@ -36,7 +36,7 @@ pub use error::ReadError;
 pub use files::Files;
 pub use http::{SetupError, parse_address};
 pub use hyperion::Hyperion;
-pub use inspect::{Finding, State, inspect};
+pub use inspect::{Examination, Finding, State, examine, inspect};
 pub use path::path_problem;
 pub use secrets::{Configured, Secrets, Setup};
 pub use source::{Found, Pace, Source};

@@ -11,6 +11,7 @@ use prometheus::Registry;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
+use crate::error::ReadError;
 use crate::metrics::Metrics;
 use crate::slot::{Before, First, Slot};
 use crate::source::Source;
@@ -18,6 +19,9 @@ use crate::start::{Origin, Resolved, StartError, resolve};
 
 /// The condition in `/ready`.
 const CONDITION: &str = "secrets";
+const RENEWAL_CONDITION: &str = "secrets-renewal";
+/// A node that stops does not wait long for a vault that is down.
+const LOG_OUT_WAIT: Duration = Duration::from_secs(2);
 /// Secrets that may change while a node runs. The pepper may not: it is read once.
 const WATCHED: [SecretName; 2] = [SecretName::ApiToken, SecretName::ReplToken];
 
@@ -90,6 +94,7 @@ impl Secrets {
         let (api_token, pepper, repl_token) =
             tokio::join!(read(SecretName::ApiToken), read(SecretName::Pepper), read(SecretName::ReplToken));
         if let (Some(source), Resolved::Absent | Resolved::Unknown(_)) = (&source, &api_token) {
+            log_out(&**source).await;
             return Err(refusal(&**source, api_token, start_timeout));
         }
         if let Resolved::Unknown(error) = &pepper {
@@ -154,12 +159,15 @@ impl Secrets {
         let Some(source) = &self.source else { return };
         let mut tasks = self.tasks.lock();
         tasks.extend(self.slots.iter().map(|slot| tokio::spawn(slot.clone().run())));
-        let source = source.clone();
-        tasks.push(tokio::spawn(async move {
-            while let Some(next) = source.upkeep().await {
-                tokio::time::sleep(next).await;
-            }
-        }));
+        tasks.push(tokio::spawn(keep_alive(source.clone(), self.health.clone())));
+    }
+
+    /// Ends the watching, and revokes the token that this node has obtained from its vault. The values stay in force.
+    pub async fn close(&self) {
+        self.stop();
+        if let Some(source) = &self.source {
+            log_out(&**source).await;
+        }
     }
 
     /// Ends the watching; the values stay in force.
@@ -226,6 +234,26 @@ impl Drop for Secrets {
 impl std::fmt::Debug for Secrets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secrets(redacted)")
+    }
+}
+
+/// Keeps the source's own credential alive, and shows in `/ready` if that is impossible.
+async fn keep_alive(source: Arc<dyn Source>, health: Arc<Health>) {
+    loop {
+        let next = source.upkeep().await;
+        match source.renewal_problem() {
+            Some(problem) => health.set(RENEWAL_CONDITION, Condition::Degraded(problem.into())),
+            None => health.remove(RENEWAL_CONDITION),
+        }
+        let Some(next) = next else { return };
+        tokio::time::sleep(next).await;
+    }
+}
+
+async fn log_out(source: &dyn Source) {
+    let outcome = tokio::time::timeout(LOG_OUT_WAIT, source.log_out()).await;
+    if let Err(error) = outcome.unwrap_or(Err(ReadError::Timeout(LOG_OUT_WAIT))) {
+        warn!(%error, "this node's vault token was not revoked; it stays valid until it expires");
     }
 }
 

@@ -49,4 +49,14 @@ pub trait Source: Send + Sync {
     async fn upkeep(&self) -> Option<Duration> {
         None
     }
+
+    /// Why its own credential will stop working, if [`Self::upkeep`] has found that it cannot be kept alive.
+    fn renewal_problem(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Revokes the credential that it has obtained by logging in. A later read logs in again.
+    async fn log_out(&self) -> Result<(), ReadError> {
+        Ok(())
+    }
 }

@@ -1,15 +1,15 @@
-//! A real OpenBao server in development mode: in memory, on a free port, gone with the test.
+//! A real OpenBao or HashiCorp Vault server in development mode: in memory, on a free port, gone with the test.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::http::{Response, request};
-use crate::{eventually, free_addresses, programs, random_token};
+use crate::{WAIT, eventually, eventually_within, free_addresses, programs, random_token};
 
 /// A running server.
 #[derive(Debug)]
@@ -28,7 +28,15 @@ impl OpenBao {
     /// # Panics
     /// If it does not get ready, or is not installed.
     pub fn start() -> Self {
-        Self::launch(false)
+        Self::launch(programs::openbao(), false)
+    }
+
+    /// Starts HashiCorp Vault, which has the same API.
+    ///
+    /// # Panics
+    /// As [`OpenBao::start`].
+    pub fn start_hashicorp() -> Self {
+        Self::launch(programs::hashicorp_vault(), false)
     }
 
     /// The same with TLS, and an authority of its own.
@@ -36,11 +44,10 @@ impl OpenBao {
     /// # Panics
     /// As [`OpenBao::start`].
     pub fn start_tls() -> Self {
-        Self::launch(true)
+        Self::launch(programs::openbao(), true)
     }
 
-    fn launch(tls: bool) -> Self {
-        let mut command = programs::openbao();
+    fn launch(mut command: Command, tls: bool) -> Self {
         let dir = tempfile::Builder::new().prefix("openbao-").tempdir().unwrap();
         // It takes the next port too.
         let [addr, _] = free_addresses();
@@ -56,7 +63,7 @@ impl OpenBao {
         let child = command.spawn().unwrap();
         let bao = Self { root, addr, tls, dir, child };
         // The keys are printed when everything is up.
-        eventually("OpenBao is up", || bao.log().contains("Root Token:").then_some(()));
+        eventually_within(4 * WAIT, "the vault is up", || bao.log().contains("Root Token:").then_some(()));
         bao
     }
 

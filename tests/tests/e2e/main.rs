@@ -16,7 +16,7 @@
 //! | `amqp` | AMQP 0-9-1 backends beside MQTT devices |
 //! | `official_plugins` | rmqtt's plugins with real clients |
 //! | `compatibility` | the interface and the data directories of the released version |
-//! | `secrets`, `openbao` | where tokens and pepper come from |
+//! | `secrets`, `openbao`, `hashicorp_vault` | where tokens and pepper come from |
 //! | `config`, `cli`, `errors`, `lifecycle` | the program |
 //! | `limits`, `malformed`, `storms`, `retained` | what a client with a valid login may not do to others |
 //! | `audit` | who did what, in the log |
@@ -62,6 +62,7 @@ mod faulty_node;
 mod filters;
 mod flow_control;
 mod haproxy;
+mod hashicorp_vault;
 mod hostile;
 mod input;
 #[cfg(unix)]

@@ -61,7 +61,7 @@ fn tokens_of_a_cluster_rotate_in_openbao_without_one_wrong_answer() {
 
 /// `ciqadamq secrets check` with this configuration and environment: exit code and text.
 #[track_caller]
-fn check(dir: &Path, config: &str, env: &[(&str, &str)]) -> (Option<i32>, String) {
+pub fn check(dir: &Path, config: &str, env: &[(&str, &str)]) -> (Option<i32>, String) {
     let path = dir.join("test.toml");
     fs::write(&path, config).unwrap();
     let mut command = command(dir);

@@ -180,7 +180,7 @@ keys! {
     secrets.vault.path = VaultPath;
     secrets.vault.field = VaultPath;
     secrets.vault.kv_version = Int::<u8>(1, 2);
-    secrets.vault.auth = Choice(&[
+    secrets.vault.auth ("VAULT_AUTH") = Choice(&[
         ("token", VaultAuth::Token),
         ("approle", VaultAuth::AppRole),
         ("kubernetes", VaultAuth::Kubernetes),

@@ -6,9 +6,11 @@
 
 mod call;
 mod config;
+mod mount;
 mod session;
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,7 +18,7 @@ use ciqadamq_core::{Secret, SecretName};
 use serde::Deserialize;
 use vaultrs::api::{kv1::requests::GetSecretRequest, kv2::requests::ReadSecretRequest};
 
-use crate::error::ReadError;
+use crate::error::{NOT_KV_1, NOT_KV_2, ReadError};
 use crate::http::{Answer, SetupError};
 use crate::hyperion::AT_LEAST;
 use crate::json::{Field, Fields, parse};
@@ -35,6 +37,8 @@ pub struct Vault {
     config: VaultConfig,
     api: Api,
     session: Session,
+    /// The mount is known to have the configured version of the KV engine.
+    is_version_confirmed: AtomicBool,
 }
 
 impl Vault {
@@ -42,7 +46,7 @@ impl Vault {
     pub fn new(config: VaultConfig) -> Result<Self, SetupError> {
         let api = Api::new(&config)?;
         let session = Session::new(config.login.clone());
-        Ok(Self { config, api, session })
+        Ok(Self { config, api, session, is_version_confirmed: AtomicBool::new(false) })
     }
 
     /// Records refused AppRole logins in `file`, so that a restarted process does not repeat them.
@@ -69,7 +73,28 @@ impl Vault {
             KvVersion::V1 => self.api.call(GetSecretRequest { mount, path }, Some(token)).await?,
             KvVersion::V2 => self.api.call(ReadSecretRequest { mount, path, version: None }, Some(token)).await?,
         };
-        read_answer(name, self.config.kv_version, &self.config.field(name), &answer)
+        let outcome = read_answer(name, self.config.kv_version, &self.config.field(name), &answer);
+        match &outcome {
+            Ok(Found::Value { .. }) => self.is_version_confirmed.store(true, Ordering::Relaxed),
+            // The two versions have different paths, so the wrong one looks like a missing secret or a missing right.
+            Ok(Found::Absent) | Err(ReadError::Forbidden) => self.confirm_version(token).await?,
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    /// Fails only if the vault names another version than the configured one.
+    async fn confirm_version(&self, token: &Secret) -> Result<(), ReadError> {
+        if self.is_version_confirmed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let Some(found) = mount::kv_version(&self.api, &self.config.mount, token).await else { return Ok(()) };
+        match (self.config.kv_version, found) {
+            (KvVersion::V1, KvVersion::V2) => return Err(ReadError::Nonsense(NOT_KV_1)),
+            (KvVersion::V2, KvVersion::V1) => return Err(ReadError::Nonsense(NOT_KV_2)),
+            _ => self.is_version_confirmed.store(true, Ordering::Relaxed),
+        }
+        Ok(())
     }
 }
 
@@ -102,6 +127,14 @@ impl Source for Vault {
 
     async fn upkeep(&self) -> Option<Duration> {
         self.session.upkeep(&self.api).await
+    }
+
+    fn renewal_problem(&self) -> Option<&'static str> {
+        self.session.renewal_problem()
+    }
+
+    async fn log_out(&self) -> Result<(), ReadError> {
+        self.session.log_out(&self.api).await
     }
 }
 

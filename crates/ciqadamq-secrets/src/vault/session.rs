@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 use vaultrs::api::auth::approle::requests::LoginWithApproleRequest;
 use vaultrs::api::auth::kubernetes::requests::LoginWithKubernetesRequest;
-use vaultrs::api::token::requests::{LookupTokenSelfRequest, RenewTokenSelfRequest};
+use vaultrs::api::token::requests::{LookupTokenSelfRequest, RenewTokenSelfRequest, RevokeTokenSelfRequest};
 
 use super::call::Api;
 use super::config::{Credential, Login};
@@ -32,6 +32,10 @@ const UPKEEP: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 const UPKEEP_AGAIN: Duration = Duration::from_secs(5);
 /// Longer leases than this are none that anybody sees the end of; the clock's range ends somewhere.
 const LEASE_SECS_MAX: u64 = 10 * 366 * 24 * 3600;
+
+const RENEWAL_FORBIDDEN: &str = "the vault refuses to renew the token, which may expire; check that it is valid, and \
+    that its policy allows auth/token/lookup-self and auth/token/renew-self";
+const NOT_RENEWABLE: &str = "the vault token will expire and cannot be renewed; replace it";
 
 /// A token in use.
 struct Lease {
@@ -60,11 +64,17 @@ pub(super) struct Session {
     pub(super) refusal: LastRefusal,
     /// Held over the login's request: everybody who comes meanwhile needs that very token.
     lease: Mutex<Option<Lease>>,
+    renewal_problem: parking_lot::Mutex<Option<&'static str>>,
 }
 
 impl Session {
     pub(super) fn new(login: Login) -> Self {
-        Self { login, refusal: LastRefusal::default(), lease: Mutex::new(None) }
+        Self {
+            login,
+            refusal: LastRefusal::default(),
+            lease: Mutex::new(None),
+            renewal_problem: parking_lot::Mutex::default(),
+        }
     }
 
     /// A token to read with.
@@ -113,6 +123,31 @@ impl Session {
         }
     }
 
+    pub(super) fn renewal_problem(&self) -> Option<&'static str> {
+        *self.renewal_problem.lock()
+    }
+
+    /// Revokes the token of a role. A token that the operator has supplied is not this node's to revoke.
+    pub(super) async fn log_out(&self, api: &Api) -> Result<(), ReadError> {
+        if let Login::Token(_) = self.login {
+            return Ok(());
+        }
+        let lease = self.lease.lock().await.take();
+        let Some(lease) = lease.filter(|lease| !lease.is_over()) else { return Ok(()) };
+        let answer = api.call(RevokeTokenSelfRequest {}, Some(&lease.token)).await?;
+        // The vault does not store a batch token, and so cannot revoke it.
+        if answer.status == 400 { Ok(()) } else { answer.check_status() }
+    }
+
+    /// Logs a problem once, when it begins.
+    fn set_renewal_problem(&self, problem: Option<&'static str>, lease: &Lease) {
+        let before = std::mem::replace(&mut *self.renewal_problem.lock(), problem);
+        if let Some(problem) = problem.filter(|_| problem != before) {
+            let left = lease.lifetime.map(|lifetime| lifetime.saturating_sub(lease.since.elapsed()));
+            warn!(left_secs = left.map(|left| left.as_secs()), "{problem}");
+        }
+    }
+
     async fn look_after(&self, api: &Api, place: &mut Option<Lease>) -> Result<Option<Duration>, ReadError> {
         let lease = match place {
             Some(lease) if !lease.is_over() => lease,
@@ -120,6 +155,10 @@ impl Session {
         };
         if !lease.known {
             self.learn(api, lease).await?;
+        }
+        if !lease.known {
+            // The operator may correct the policy.
+            return Ok(Some(UPKEEP.1));
         }
         if lease.due_in().is_some_and(|due| due.is_zero()) {
             match self.prolong(api, lease).await {
@@ -139,22 +178,14 @@ impl Session {
     async fn prolong(&self, api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
         let before = lease.lifetime.unwrap_or_default();
         if lease.renewable {
-            let renew = RenewTokenSelfRequest { increment: None };
-            let answer = api.call(renew, Some(&lease.token)).await?;
-            answer.check_status()?;
-            let auth = auth(&answer)?;
-            lease.since = Instant::now();
-            lease.lifetime = secs(auth.lease_duration);
-            lease.renewable = auth.renewable;
-            debug!(lease_secs = auth.lease_duration, "vault token renewed");
+            renew(api, lease).await?;
             if lease.lifetime.is_none_or(|lifetime| lifetime * 2 >= before) {
                 return Ok(());
             }
         }
         match &self.login {
             Login::Token(Credential::Value(_)) => {
-                let left = lease.lifetime.map(|l| l.saturating_sub(lease.since.elapsed()).as_secs());
-                warn!(left_secs = left, "the vault token will expire and cannot be renewed; replace it");
+                self.set_renewal_problem(Some(NOT_RENEWABLE), lease);
                 // Said once; when it is over, reads fail.
                 lease.lifetime = None;
                 Ok(())
@@ -166,28 +197,24 @@ impl Session {
         }
     }
 
-    /// How long a token that we were given lives.
+    /// Finds out how long a supplied token lives, and whether it may renew itself. It stays unknown if it may not.
     async fn learn(&self, api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
-        let answer = api.call(LookupTokenSelfRequest {}, Some(&lease.token)).await?;
-        // A token may be forbidden to look itself up; then nobody knows when it ends.
-        if answer.status == 403 {
-            lease.known = true;
-            return Ok(());
-        }
-        answer.check_status()?;
-        #[derive(Deserialize)]
-        struct Envelope {
-            data: Told,
-        }
-        #[derive(Deserialize)]
-        struct Told {
-            ttl: u64,
-            #[serde(default)]
-            renewable: bool,
-        }
-        let Envelope { data } = parse(&answer.body, AUTH)?;
-        (lease.since, lease.lifetime, lease.renewable) = (Instant::now(), secs(data.ttl), data.renewable);
-        lease.known = true;
+        let needs_renewal = match look_up(api, lease).await {
+            Ok(()) => lease.renewable && lease.lifetime.is_some(),
+            // A renewal also tells the lifetime.
+            Err(ReadError::Forbidden) => true,
+            Err(error) => return Err(error),
+        };
+        // Renewing now shows a missing right while the operator still has time to add it.
+        let renewed = if needs_renewal { renew(api, lease).await } else { Ok(()) };
+        let problem = match renewed {
+            Ok(()) => None,
+            Err(ReadError::Forbidden) => Some(RENEWAL_FORBIDDEN),
+            Err(ReadError::Status(400)) => Some(NOT_RENEWABLE),
+            Err(error) => return Err(error),
+        };
+        lease.known = problem != Some(RENEWAL_FORBIDDEN);
+        self.set_renewal_problem(problem, lease);
         Ok(())
     }
 
@@ -225,7 +252,8 @@ impl Session {
                 self.call_approle(api, login).await?
             }
             Login::Kubernetes { mount, role, jwt_file } => {
-                let jwt = get(Credential::File(jwt_file.clone())).await.map_err(file)?;
+                let hint = |problem| format!("{problem} (deploy/kubernetes/vault mounts the service account token)");
+                let jwt = get(Credential::File(jwt_file.clone())).await.map_err(hint).map_err(file)?;
                 let login = LoginWithKubernetesRequest { mount: mount.clone(), role: role.clone(), jwt: text(&jwt) };
                 api.call(login, None).await?
             }
@@ -243,6 +271,37 @@ impl Session {
         let lifetime = secs(auth.lease_duration);
         Ok(Lease { token, since: Instant::now(), lifetime, renewable: auth.renewable, known: true })
     }
+}
+
+async fn look_up(api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        data: Told,
+    }
+    #[derive(Deserialize)]
+    struct Told {
+        ttl: u64,
+        #[serde(default)]
+        renewable: bool,
+    }
+    let answer = api.call(LookupTokenSelfRequest {}, Some(&lease.token)).await?;
+    answer.check_status()?;
+    let Envelope { data } = parse(&answer.body, AUTH)?;
+    lease.since = Instant::now();
+    lease.lifetime = secs(data.ttl);
+    lease.renewable = data.renewable;
+    Ok(())
+}
+
+async fn renew(api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
+    let answer = api.call(RenewTokenSelfRequest { increment: None }, Some(&lease.token)).await?;
+    answer.check_status()?;
+    let auth = auth(&answer)?;
+    lease.since = Instant::now();
+    lease.lifetime = secs(auth.lease_duration);
+    lease.renewable = auth.renewable;
+    debug!(lease_secs = auth.lease_duration, "vault token renewed");
+    Ok(())
 }
 
 #[derive(Deserialize)]

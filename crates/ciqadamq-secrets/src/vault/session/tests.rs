@@ -58,24 +58,31 @@ fn token() -> Login {
 }
 
 const MONTH: Canned = (200, "", r#"{"data":{"ttl":2592000,"renewable":true}}"#);
+const RENEWED: Canned = (200, "", r#"{"auth":{"client_token":"s.token","lease_duration":2592000,"renewable":true}}"#);
+const FORBIDDEN: Canned = (403, "", "{}");
 
 #[tokio::test]
 async fn a_token_that_could_not_be_looked_up_is_looked_up_again() {
-    let vault = vault(vec![(503, "", "{}"), (200, "", "<html>"), MONTH]).await;
+    let vault = vault(vec![(503, "", "{}"), (200, "", "<html>"), MONTH, RENEWED]).await;
     let session = Session::new(token());
     for _ in 0..2 {
         assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP_AGAIN));
     }
     assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP.1), "a month is long, and looked at every minute");
-    assert_eq!(*vault.asked.lock(), ["/v1/auth/token/lookup-self"; 3]);
+    assert_eq!(vault.asked.lock()[..3], ["/v1/auth/token/lookup-self"; 3]);
+    assert_eq!(vault.asked.lock()[3], "/v1/auth/token/renew-self");
     assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP.1));
-    assert_eq!(vault.asked.lock().len(), 3, "what is known is not asked again");
+    assert_eq!(vault.asked.lock().len(), 4, "what is known is not asked again");
 }
 
 #[tokio::test]
-async fn a_token_that_may_not_look_itself_up_is_left_alone() {
-    let vault = vault(vec![(403, "", "{}")]).await;
-    assert_eq!(Session::new(token()).upkeep(&vault.api).await, None);
+async fn a_token_that_may_not_renew_itself_is_reported_until_it_may() {
+    let vault = vault(vec![FORBIDDEN, FORBIDDEN, MONTH, FORBIDDEN, FORBIDDEN, RENEWED]).await;
+    let session = Session::new(token());
+    for problem in [Some(RENEWAL_FORBIDDEN), Some(RENEWAL_FORBIDDEN), None] {
+        assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP.1));
+        assert_eq!(session.renewal_problem(), problem);
+    }
 }
 
 #[tokio::test]
