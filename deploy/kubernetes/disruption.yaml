@@ -1,4 +1,5 @@
-# Evict one pod at a time, because logins need two of the three.
+# Refuses to evict a ready pod while another is not ready, because logins need two of the three. It covers
+# `kubectl drain` and rollout.sh, but not `kubectl delete pod`.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -12,9 +12,10 @@ spec:
     start: 1
   # Start all pods together, because none is ready without the others.
   podManagementPolicy: Parallel
-  # Replace one pod at a time, and wait until it is ready.
+  # rollout.sh replaces the pods. Do not use RollingUpdate: with Parallel, it deletes a ready pod while another is not
+  # ready, and it ignores the PodDisruptionBudget.
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   minReadySeconds: 10
   selector:
     matchLabels: *labels
@@ -24,6 +25,7 @@ spec:
     spec:
       # Longer than a drain takes.
       terminationGracePeriodSeconds: 30
+      # The component in vault/ mounts a token for Vault's Kubernetes login.
       automountServiceAccountToken: false
       # Service links would add dozens of unused environment variables.
       enableServiceLinks: false
@@ -35,13 +37,13 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Spread the pods, so that a failed machine costs only one.
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: *labels
+      # One pod for each machine, so that a failed machine costs only one. This needs three machines.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: *labels
       containers:
         - name: ciqadamq
           image: ciqadamq
@@ -51,6 +53,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # The mounted secret. A new token applies within seconds of being mounted, without a restart.
+            - {name: SECRETS_PROVIDER, value: files}
+            - {name: SECRETS_DIR, value: /run/secrets/ciqadamq}
           ports:
             - {name: mqtt, containerPort: 1883}
             - {name: websocket, containerPort: 8083}
@@ -91,6 +96,7 @@ spec:
         - name: secrets
           secret:
             secretName: ciqadamq
+            # Give every Secret volume this mode. The node refuses a TLS key with the default mode, 0644.
             defaultMode: 0440
   # Each pod keeps its volume, because the data identifies the cluster member.
   volumeClaimTemplates:

@@ -66,7 +66,11 @@ pub enum TlsError {
         reason: String,
     },
     /// Anybody on the machine can use the key.
-    #[error("key file `{}` is readable by others; run chmod 600", path.display())]
+    #[error(
+        "key file `{}` is readable by others; run chmod 600, or in Kubernetes give its volume `defaultMode: 0440` and \
+         the pod an `fsGroup`",
+        path.display()
+    )]
     KeyExposed {
         /// The key's path as configured.
         path: PathBuf,

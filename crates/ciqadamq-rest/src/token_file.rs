@@ -29,7 +29,7 @@ pub enum TokenFileError {
         /// why it failed
         source: io::Error,
     },
-    /// not only the owner may read it
+    /// all users may access it
     #[error("token file `{}` is readable by others; run chmod 600 {}", path.display(), path.display())]
     Exposed {
         /// the file
@@ -58,7 +58,7 @@ pub enum TokenFileError {
 ///
 /// A new file is written under another name, flushed to disk and then linked into place, so that there is never half
 /// a token; of two processes that do so at once, both end with the same. An existing file is read with
-/// [`file_text`]. On Unix a file that the group or others may read is refused.
+/// [`file_text`]. On Unix a file that all users may access is refused.
 pub fn load_or_create_token_file(path: &Path) -> Result<Secret, TokenFileError> {
     if let Some(token) = load(path)? {
         return Ok(token);
@@ -88,7 +88,8 @@ fn load(path: &Path) -> Result<Option<Secret>, TokenFileError> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        if metadata.permissions().mode() & 0o077 != 0 {
+        // The group may have access, as with TLS keys: Kubernetes' `fsGroup` gives it to every file of a volume.
+        if metadata.permissions().mode() & 0o007 != 0 {
             return Err(TokenFileError::Exposed { path: path.into() });
         }
     }
@@ -221,8 +222,19 @@ mod tests {
         let path = dir.path().join("api-token");
         load_or_create_token_file(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         let error = load_or_create_token_file(&path).unwrap_err().to_string();
         assert!(error.contains("chmod 600") && error.contains("api-token"), "{error}");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_file_keeps_working_after_kubernetes_has_given_it_to_its_group() {
+        use std::os::unix::fs::PermissionsExt;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("api-token");
+        let token = load_or_create_token_file(&path).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
+        assert_eq!(text(&load_or_create_token_file(&path).unwrap()), text(&token));
     }
 }

@@ -27,6 +27,7 @@
 //! | `nodes` | what they say of each other, and how they are taken out and in |
 //! | `membership` | who has a vote on the routes, and gaps of a minute |
 //! | `haproxy` | HAProxy in front of them |
+//! | `kubernetes` | the manifests and the rollout script, with a real control plane |
 //! | `hostile` | what attacks found |
 #![allow(clippy::unwrap_used)]
 
@@ -67,6 +68,8 @@ mod hostile;
 mod input;
 #[cfg(unix)]
 mod kept_sessions;
+#[cfg(unix)]
+mod kubernetes;
 mod latest_state;
 mod leniency;
 mod lifecycle;

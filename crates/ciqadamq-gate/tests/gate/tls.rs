@@ -237,7 +237,11 @@ fn key_readable_by_others_is_refused_with_the_remedy() {
             Ok(_) => assert!(ok, "{mode:o} is taken"),
             Err(e) => {
                 assert!(!ok, "{mode:o}: {e}");
-                assert_eq!(e.to_string(), format!("key file `{}` is readable by others; run chmod 600", key.display()));
+                let text = e.to_string();
+                assert!(
+                    text.starts_with(&format!("key file `{}` is readable by others; run chmod 600", key.display()))
+                );
+                assert!(text.contains("`defaultMode: 0440`"), "{text}");
             }
         }
     }
