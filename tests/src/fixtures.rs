@@ -1,10 +1,11 @@
 //! The settings, accounts and archive format that the fixture generator and the compatibility tests share.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::mqtt::{Properties, Value, id};
-use crate::{Account, BrokerOptions, Connect, Version};
+use crate::{Account, BrokerOptions, Connect, Version, amqp};
 
 /// The file in an archive that maps a Client Identifier to the Packet Identifiers of its open exchanges.
 pub const PACKET_IDS: &str = "packet-ids.json";
@@ -15,6 +16,12 @@ pub const UNRELEASED_ID: u16 = 77;
 /// The backup file in the archive `backup`.
 pub const BACKUP: &str = "broker.backup";
 
+/// The number of sessions that read the stream.
+pub const STREAM_READERS: usize = 3;
+
+/// The delay of a message that no test waits for: 31 years.
+pub const DISTANT_DELAY_SECS: i32 = 1_000_000_000;
+
 /// A released version that has fixtures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
@@ -22,17 +29,20 @@ pub enum Release {
     V2_0,
     /// 2.1.0
     V2_1,
+    /// 2.2.0
+    V2_2,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 2] = [Self::V2_0, Self::V2_1];
+    pub const ALL: [Self; 3] = [Self::V2_0, Self::V2_1, Self::V2_2];
 
     /// The path of one of its fixtures.
     pub fn path(self, name: &str) -> PathBuf {
         let commit = match self {
             Self::V2_0 => "d2901d0",
             Self::V2_1 => "1762b51",
+            Self::V2_2 => "d5932c0",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -49,6 +59,31 @@ impl Release {
 pub fn options() -> BrokerOptions {
     let keys = ["mqtt.message_expiry_secs", "mqtt.session_expiry_secs", "mqtt.max_session_expiry_secs"];
     keys.iter().fold(BrokerOptions::new(), |options, key| options.set(key, i64::from(u32::MAX)))
+}
+
+/// The settings of the archives `queues-*`, which have the features of 2.2.0.
+pub fn queue_options(amqp: SocketAddr) -> BrokerOptions {
+    options()
+        .set("rabbitmq.amqp_addr", amqp.to_string())
+        .set("plugins.enable", ["rmqtt-delayed"])
+        .set("mqtt.stream_subscribers", STREAM_READERS as i64)
+        .set("auth.pepper", "the pepper of the fixtures")
+}
+
+/// An AMQP message with properties that MQTT cannot express.
+pub fn amqp_message(number: i64) -> amqp::Message {
+    amqp::Message::new("chatsync.ua", number.to_string()).with(|properties| {
+        properties.headers = amqp::table([("number", amqp::Value::Int(number))]);
+        properties.content_encoding = Some("identity".into());
+        properties.message_id = Some(format!("id-{number}"));
+        properties.priority = Some(3);
+        properties.timestamp = Some(1_800_000_000);
+    })
+}
+
+/// The AMQP queue with messages.
+pub fn amqp_queue() -> amqp::Queue {
+    amqp::Queue::quorum("inbox").with("x-max-length", 1000)
 }
 
 /// The credentials of a user in the fixtures.

@@ -60,7 +60,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
-    (Requirement::Programs(&["cc"]), &["faulty_node::"]),
+    (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
         Requirement::Probe(mount),

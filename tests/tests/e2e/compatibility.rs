@@ -2,4 +2,6 @@
 
 pub(crate) mod data;
 mod interface;
+#[cfg(unix)]
+mod queues;
 mod vault_refusal;

@@ -45,10 +45,17 @@ fn crash_after_the_first_start_loses_nothing() {
 
 #[test]
 fn backup_is_restored() {
-    let broker = open(Release::V2_1, "backup");
-    let output = broker.run(&["--config", "ciqadamq.toml", "restore", BACKUP]);
-    assert!(output.status.success(), "{output:?}");
-    check_without_wills(&broker);
+    for release in [Release::V2_1, Release::V2_2] {
+        let broker = open(release, "backup");
+        let output = broker.run(&["--config", "ciqadamq.toml", "restore", BACKUP]);
+        assert!(output.status.success(), "{output:?}");
+        check_without_wills(&broker);
+    }
+}
+
+#[test]
+fn node_that_was_held_at_cluster_version_2() {
+    check(&open(Release::V2_2, "version-2"));
 }
 
 #[test]
@@ -88,7 +95,7 @@ pub(crate) fn check_cluster(cluster: &Cluster) {
     check(&cluster[1]);
 }
 
-fn check(broker: &Broker) {
+pub(super) fn check(broker: &Broker) {
     check_without_wills(broker);
     assert_properties(&retained(broker, "will/due"));
     for topic in ["will/discarded", "will/distant"] {
@@ -97,7 +104,7 @@ fn check(broker: &Broker) {
 }
 
 /// Checks the parts that a backup also has.
-fn check_without_wills(broker: &Broker) {
+pub(super) fn check_without_wills(broker: &Broker) {
     check_users(broker);
     let mut backend = backend(broker);
     let ids = std::fs::read(broker.dir().join(PACKET_IDS)).unwrap();
@@ -113,19 +120,19 @@ fn check_without_wills(broker: &Broker) {
     eventually("a deleted user's message is cleared", || (!is_retained(broker, "updates")).then_some(()));
 }
 
-fn backend(broker: &Broker) -> Client {
+pub(super) fn backend(broker: &Broker) -> Client {
     broker.client(&account("root"), Version::V5, "")
 }
 
 #[track_caller]
-fn resume(broker: &Broker, userid: &str, version: Version, client_id: &str) -> Client {
+pub(super) fn resume(broker: &Broker, userid: &str, version: Version, client_id: &str) -> Client {
     let (client, connack) = broker.connect(&session(userid, version, client_id)).accepted();
     assert!(connack.session_present, "{client_id}");
     client
 }
 
 #[track_caller]
-fn assert_properties(message: &Message) {
+pub(super) fn assert_properties(message: &Message) {
     let mut found = message.properties.clone();
     found.0.retain(|(id, _)| ![id::MESSAGE_EXPIRY, id::SUBSCRIPTION_IDENTIFIER].contains(id));
     found.0.sort_by_key(|(id, _)| *id);

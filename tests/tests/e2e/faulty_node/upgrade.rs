@@ -55,44 +55,73 @@ fn released_binary_is_upgraded_node_by_node_and_then_refuses_the_store() {
     devices.check(node);
 }
 
-fn rolling_upgrade(old: Install, new: Install) -> (Cluster, Devices) {
-    let mut cluster = Cluster::prepare(3, |_| Traffic::options());
-    for node in cluster.ids() {
-        old(&mut cluster[node]);
-        cluster[node].spawn();
+#[test]
+#[ignore = "needs the binary of 2.2.0 in CIQADAMQ_2_2_BIN"]
+fn binary_of_2_2_is_upgraded_node_by_node_and_rolled_back() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_2_BIN").expect("set CIQADAMQ_2_2_BIN to the binary of 2.2.0"));
+    let mut upgrade = Upgrade::start(&|node| node.binary = Some(old.clone()));
+    for (node, is_old) in [(1, false), (2, false), (2, true), (3, false), (2, false)] {
+        upgrade.replace(node, &|node| node.binary = is_old.then(|| old.clone()));
     }
-    cluster.wait_ready();
-    cluster.wait_session_voters(&[1, 2, 3]);
-    let mut devices = Devices::create(&cluster[1]);
-    let traffic = Traffic::start(cluster.nodes(), &mut Random::from_env());
-    let mut replace = |cluster: &mut Cluster, node: u8, install: Install| {
-        assert_eq!(cluster[node].sigterm().code, Some(0));
-        install(&mut cluster[node]);
-        cluster[node].spawn();
+    upgrade.finish();
+}
+
+/// Three nodes under traffic.
+struct Upgrade {
+    cluster: Cluster,
+    devices: Devices,
+    traffic: Traffic,
+}
+
+impl Upgrade {
+    fn start(install: Install) -> Self {
+        let mut cluster = Cluster::prepare(3, |_| Traffic::options());
+        for node in cluster.ids() {
+            install(&mut cluster[node]);
+            cluster[node].spawn();
+        }
         cluster.wait_ready();
-        devices.publish(&cluster[node], 4);
-        traffic.wait_progress();
-    };
-
-    replace(&mut cluster, 1, new);
-    replace(&mut cluster, 2, new);
-    wait_for_status(&cluster, &["cluster version 1", "waiting for nodes [3]"]);
-    assert_eq!([version(&cluster[1]), version(&cluster[2])], [1, 1]);
-    replace(&mut cluster, 2, old);
-    replace(&mut cluster, 2, new);
-    replace(&mut cluster, 3, new);
-    wait_for_status(&cluster, &["cluster version 3"]);
-    eventually("every node is at version 3", || cluster.nodes().iter().all(|node| version(node) == 3).then_some(()));
-    // This node replays entries of both versions.
-    replace(&mut cluster, 1, new);
-
-    traffic.finish();
-    for node in cluster.nodes() {
-        devices.check(node);
-        assert_eq!(node.rest.metric("ciqadamq_sessions_divergences_total", &[]), 0.0);
-        assert!(!node.log().contains("diverged"));
+        cluster.wait_session_voters(&[1, 2, 3]);
+        let devices = Devices::create(&cluster[1]);
+        let traffic = Traffic::start(cluster.nodes(), &mut Random::from_env());
+        Self { cluster, devices, traffic }
     }
-    (cluster, devices)
+
+    fn replace(&mut self, node: u8, install: Install) {
+        assert_eq!(self.cluster[node].sigterm().code, Some(0));
+        install(&mut self.cluster[node]);
+        self.cluster[node].spawn();
+        self.cluster.wait_ready();
+        self.devices.publish(&self.cluster[node], 4);
+        self.traffic.wait_progress();
+    }
+
+    fn finish(mut self) -> (Cluster, Devices) {
+        self.traffic.finish();
+        for node in self.cluster.nodes() {
+            self.devices.check(node);
+            assert_eq!(node.rest.metric("ciqadamq_sessions_divergences_total", &[]), 0.0);
+            assert!(!node.log().contains("diverged"));
+        }
+        (self.cluster, self.devices)
+    }
+}
+
+fn rolling_upgrade(old: Install, new: Install) -> (Cluster, Devices) {
+    let mut upgrade = Upgrade::start(old);
+    upgrade.replace(1, new);
+    upgrade.replace(2, new);
+    wait_for_status(&upgrade.cluster, &["cluster version 1", "waiting for nodes [3]"]);
+    assert_eq!([version(&upgrade.cluster[1]), version(&upgrade.cluster[2])], [1, 1]);
+    upgrade.replace(2, old);
+    upgrade.replace(2, new);
+    upgrade.replace(3, new);
+    wait_for_status(&upgrade.cluster, &["cluster version 3"]);
+    let nodes = upgrade.cluster.nodes();
+    eventually("every node is at version 3", || nodes.iter().all(|node| version(node) == 3).then_some(()));
+    // This node replays entries of both versions.
+    upgrade.replace(1, new);
+    upgrade.finish()
 }
 
 fn version(node: &Broker) -> u32 {
