@@ -6,7 +6,7 @@
 mod api;
 mod cargo;
 mod chat;
-mod ci;
+mod checks;
 mod cluster;
 mod dist;
 mod e2e;
@@ -81,7 +81,7 @@ enum Task {
     PerfRabbitmq(rabbitmq::Measure),
     /// Measure the CPU time per message between MQTT devices and an AMQP backend, beside a real RabbitMQ
     PerfAmqp(rabbitmq::MeasureAmqp),
-    /// What has to pass before a change goes in: test, lint, and each fuzz target for a few seconds
+    /// The same as `test --with-checks`
     Ci,
     /// Throughput, latency and CPU of deliveries, alone or against other brokers
     #[command(disable_help_flag = true)]
@@ -139,7 +139,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Rabbitmq(args) => rabbitmq::compare(&args),
         Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
         Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
-        Task::Ci => ci::run(),
+        Task::Ci => test::everything(true),
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),
         Task::PerfConnects(args) => perf::run("perf-connects", &args),

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: builds the tests that are asked for, and runs them.
 
+use std::env;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -7,9 +8,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, cargo, execute, is_there, target_directory};
+use crate::checks::Checks;
 use crate::requirements::{KAFKA_TESTS, Setup};
 use crate::targets::Selection;
-use crate::{perf, simulate};
+use crate::{fuzz, perf, simulate};
 
 /// Ignored tests that check nothing: entry points of child processes, and benchmarks.
 const NOT_CHECKS: [&str; 6] = [
@@ -33,6 +35,9 @@ pub struct Args {
     /// Run the long checks, one at a time, instead of the other tests
     #[arg(long)]
     long: bool,
+    /// Also run lint, the API check and each fuzz target for ten seconds, as CI does
+    #[arg(long, conflicts_with_all = ["quick", "long", "package", "filter"])]
+    with_checks: bool,
     /// Only the tests of this package; the prefix `ciqadamq-` is optional
     #[arg(long, short)]
     package: Option<String>,
@@ -49,8 +54,27 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         let selection = Selection::matching(args.package.as_deref(), &args.filter)?;
         return Built::some(selection, &args.filter, args.long)?.run();
     }
-    let tested = Built::all(args.long)?.run();
-    if args.long { tested } else { tested.and(run_perf_and_doc_tests()).and(simulate::run(&simulate::Args::default())) }
+    if args.long { Built::all(true)?.run() } else { everything(args.with_checks) }
+}
+
+/// Runs all tests but the long ones. A failed step does not hide the others.
+pub fn everything(with_checks: bool) -> anyhow::Result<()> {
+    // Asked for before the build, which may replace the file.
+    let program = env::current_exe().context("this program has no name")?;
+    let tests = Built::all(false)?;
+    let checks = with_checks.then(|| Checks::start(program)).transpose()?;
+    let mut steps = vec![("tests", tests.run()), ("benchmark and documentation tests", run_perf_and_doc_tests())];
+    if let Some(checks) = checks {
+        steps.push(("checks", checks.finish()));
+        // Last, because the fuzzers' time limits need a processor.
+        steps.push(("fuzz", fuzz::run(&fuzz::Args::short())));
+    } else {
+        steps.push(("simulation", simulate::run(&simulate::Args::default())));
+    }
+    let failures: Vec<_> =
+        steps.into_iter().filter_map(|(name, outcome)| Some(format!("{name}: {:#}", outcome.err()?))).collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 fn quick() -> anyhow::Result<()> {
@@ -60,7 +84,7 @@ fn quick() -> anyhow::Result<()> {
 }
 
 /// Runs the tests that the main runner does not cover. The broker must be built.
-pub fn run_perf_and_doc_tests() -> anyhow::Result<()> {
+fn run_perf_and_doc_tests() -> anyhow::Result<()> {
     // The load generator is a workspace of its own; its tests measure the same broker.
     let mut measured = cargo(&["test", "--locked"])?;
     let measured = execute(measured.args(perf::package()?).env("CIQADAMQ_BIN", broker_binary(false)?));
@@ -148,13 +172,17 @@ impl Built {
         tests.args(&self.filter).args(self.setup.skipped().flat_map(skip));
         if self.long {
             tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
-            if std::env::var_os("CIQADAMQ_OLD_BIN").is_none() {
+            if env::var_os("CIQADAMQ_OLD_BIN").is_none() {
                 eprintln!("CIQADAMQ_OLD_BIN does not name a released binary: skipping the mixed-cluster test");
                 tests.args(skip("migration::mixed_cluster_"));
             }
-            if std::env::var_os("CIQADAMQ_2_1_BIN").is_none() {
+            if env::var_os("CIQADAMQ_2_1_BIN").is_none() {
                 eprintln!("CIQADAMQ_2_1_BIN does not name the binary of 2.1.0: skipping the upgrade from it");
                 tests.args(skip("::released_binary_"));
+            }
+            if env::var_os("CIQADAMQ_2_2_BIN").is_none() {
+                eprintln!("CIQADAMQ_2_2_BIN does not name the binary of 2.2.0: skipping the upgrade from it");
+                tests.args(skip("::binary_of_2_2_"));
             }
         }
         tests.env("CIQADAMQ_BIN", &self.broker).envs(self.setup.env.iter().cloned());

@@ -190,12 +190,15 @@ pub const CARGO_DEB: Tool = Tool {
 };
 
 /// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
+/// Its development profile is optimised too, and saves the link-time optimisation.
 pub const SEMVER_CHECKS: Tool = Tool {
     variable: "CIQADAMQ_SEMVER_CHECKS",
     program: Some("cargo-semver-checks"),
     path: "bin/cargo-semver-checks",
     works: |checks| is_there(Command::new(checks).arg("--version")),
-    install: |dir| cargo_install(dir, &["cargo-semver-checks@0.51.0"]),
+    install: |dir| {
+        cargo_install(dir, &["cargo-semver-checks@0.51.0", "--debug", "--config", "profile.dev.debug=false"])
+    },
 };
 
 impl Tool {

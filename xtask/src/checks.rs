@@ -1,34 +1,31 @@
-//! `cargo xtask ci`: everything a change has to pass.
+//! The checks that `cargo xtask test --with-checks` runs beside the tests, which wait most of the time.
 
-use std::env;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::{self, JoinHandle};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 
 use crate::cargo::{is_there, target_directory};
-use crate::{fuzz, test};
 
-/// Builds the tests and runs them. They wait most of the time, so lint, the simulation and the remaining builds use the idle processors.
-/// The fuzzers run last, because their time limits need a processor. A failed step does not hide the others.
-pub fn run() -> anyhow::Result<()> {
-    // Asked for before the build, which may put a new file in its place: the name of a file that has gone is of no use.
-    let program = env::current_exe().context("this program has no name")?;
-    let tests = test::Built::all(false)?;
-    let background = beside(program, &[&["lint"], &["simulate"], &["fuzz", "--build-only"]])?;
-    let steps = [
-        ("tests", tests.run()),
-        ("benchmark and documentation tests", test::run_perf_and_doc_tests()),
-        ("lint, simulation and fuzz build", background.join().unwrap_or_else(|_| bail!("a check has panicked"))),
-        ("fuzz", fuzz::run(&fuzz::Args::short())),
-    ];
-    let failures: Vec<_> =
-        steps.into_iter().filter_map(|(name, outcome)| Some(format!("{name}: {:#}", outcome.err()?))).collect();
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
+/// The API check comes after lint, whose dependencies it reuses.
+const TASKS: &[&[&str]] = &[&["lint"], &["simulate"], &["api"], &["fuzz", "--build-only"]];
+
+/// The running checks.
+pub struct Checks(JoinHandle<anyhow::Result<()>>);
+
+impl Checks {
+    /// `program` is this xtask.
+    pub fn start(program: PathBuf) -> anyhow::Result<Self> {
+        beside(program, TASKS).map(Self)
+    }
+
+    /// Waits for all of them.
+    pub fn finish(self) -> anyhow::Result<()> {
+        self.0.join().unwrap_or_else(|_| bail!("a check has panicked"))
+    }
 }
 
 /// Runs other tasks one after the other, at the lowest priority. Each says what it did when it has ended.
