@@ -22,8 +22,22 @@ fn start(plugin: &str, default_type: &str) -> (Server, Broker) {
 #[track_caller]
 fn wait_stored(redis: &Server, text: &str) {
     let dump = "local all = {} for i, key in ipairs(redis.call('KEYS', '*')) do all[i] = redis.call('DUMP', key) end return all";
+    wait_for_output(redis, dump, text);
+}
+
+/// rmqtt-session-storage writes the subscriptions into the hash field `3`, at CONNECT and at each change. Each write is a task
+/// of its own, so the first one can overwrite a later one. Waits for a text in that field, which is read with the prefix `stored`.
+#[track_caller]
+fn wait_subscriptions_stored(redis: &Server, text: &str) {
+    let field = "for _, key in ipairs(redis.call('KEYS', '*')) do local value = redis.pcall('HGET', key, '3') \
+        if type(value) == 'string' then return 'stored' .. string.gsub(value, '[^%w/]', '') end end";
+    wait_for_output(redis, field, text);
+}
+
+#[track_caller]
+fn wait_for_output(redis: &Server, script: &str, text: &str) {
     let mut client = programs::find("redis-cli");
-    client.args(["-u", &format!("redis://{}", redis.addr), "EVAL", dump, "0"]);
+    client.args(["-u", &format!("redis://{}", redis.addr), "EVAL", script, "0"]);
     eventually(&format!("`{text}` is in Redis"), || output(&mut client).contains(text).then_some(()));
 }
 
@@ -47,7 +61,9 @@ fn sessions_survive_a_restart() {
     let (redis, mut broker) = start("rmqtt-session-storage", "sled");
     let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600);
     let (mut phone, _) = broker.connect(&connect).accepted();
+    wait_subscriptions_stored(&redis, "stored");
     phone.subscribe(&[TOPIC]);
+    wait_subscriptions_stored(&redis, TOPIC);
     phone.disconnect();
     broker.rest.wait_offline("phone");
     backend(&broker).publish_ok(TOPIC, "while offline", 1);
