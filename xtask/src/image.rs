@@ -56,7 +56,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         }
     }
     execute(build.arg("."))?;
-    println!("built the image {0}; list it with\n  {1}", args.tag, engine.shell(&format!("images {}", args.tag)));
+    println!("{} has built the image {}", engine.program(), args.tag);
     match engine {
         _ if !args.test => Ok(()),
         Engine::Docker => e2e::run_in_containers(&args.tag),
@@ -65,9 +65,6 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 }
 
 impl Engine {
-    /// Buildah's settings, unless the environment has others. These work without a container runtime or overlay mounts.
-    const BUILDAH_DEFAULTS: [(&str, &str); 2] = [("BUILDAH_ISOLATION", "chroot"), ("STORAGE_DRIVER", "vfs")];
-
     fn find() -> anyhow::Result<Self> {
         // The client alone is not enough.
         if is_there(Command::new("docker").arg("info")) {
@@ -84,25 +81,20 @@ impl Engine {
         }
     }
 
-    fn environment(self) -> Vec<(&'static str, &'static str)> {
-        match self {
+    /// A variable that the engine needs, unless the user has set it.
+    fn environment(self) -> Option<(&'static str, &'static str)> {
+        let (name, value) = match self {
             // Before Docker 23, the default builder has no cache mounts.
-            Self::Docker => vec![("DOCKER_BUILDKIT", "1")],
-            Self::Buildah => {
-                Self::BUILDAH_DEFAULTS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect()
-            }
-        }
+            Self::Docker => ("DOCKER_BUILDKIT", "1"),
+            // This needs no container runtime.
+            Self::Buildah => ("BUILDAH_ISOLATION", "chroot"),
+        };
+        env::var_os(name).is_none().then_some((name, value))
     }
 
     fn command(self) -> Command {
         let mut command = Command::new(self.program());
         command.current_dir(root()).envs(self.environment());
         command
-    }
-
-    /// The same as a line for a shell.
-    fn shell(self, args: &str) -> String {
-        let settings: String = self.environment().iter().map(|(name, value)| format!("{name}={value} ")).collect();
-        format!("{settings}{} {args}", self.program())
     }
 }
