@@ -102,7 +102,7 @@ impl Metrics {
             let validity = dates.0.iter().find(|dated| dated.file.key == *key).map(|dated| dated.validity);
             match validity {
                 Some(validity) => {
-                    self.start.with_label_values(&[key]).set(seconds(validity.not_before));
+                    self.start.with_label_values(&[key]).set(seconds(validity.lifetime_start));
                     self.expiry.with_label_values(&[key]).set(seconds(validity.not_after));
                 }
                 // Removing fails only if the series does not exist.

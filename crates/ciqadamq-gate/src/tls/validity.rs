@@ -1,5 +1,6 @@
 //! The period in which the certificates of a PEM file are valid.
 
+use std::cmp;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,7 +10,7 @@ use x509_cert::der::Decode as _;
 
 use super::{TlsError, invalid, read_certs};
 
-/// A certificate expires soon within this time, or in the last quarter of its period if that is shorter. Automatic
+/// A certificate expires soon within this time, or in the last quarter of its lifetime if that is shorter. Automatic
 /// renewals happen earlier. `deploy/prometheus/alerts.yml` has the same rule.
 const SOON: Duration = Duration::from_secs(14 * 86_400);
 
@@ -21,6 +22,10 @@ pub struct Validity {
     pub not_before: SystemTime,
     /// Its end.
     pub not_after: SystemTime,
+    /// The start of the certificate that determines the end. Its lifetime decides when the end is near.
+    pub lifetime_start: SystemTime,
+    /// The position of that certificate in the file, from 1.
+    position: usize,
 }
 
 /// Where a moment lies in a [`Validity`].
@@ -45,7 +50,7 @@ impl Validity {
     pub fn of_chain(path: &Path) -> Result<Self, TlsError> {
         Self::read("certificate", path, |a, b| Self {
             not_before: a.not_before.max(b.not_before),
-            not_after: a.not_after.min(b.not_after),
+            ..cmp::min_by_key(a, b, |validity| validity.not_after)
         })
     }
 
@@ -56,7 +61,7 @@ impl Validity {
     pub fn of_authorities(path: &Path) -> Result<Self, TlsError> {
         Self::read("CA", path, |a, b| Self {
             not_before: a.not_before.min(b.not_before),
-            not_after: a.not_after.max(b.not_after),
+            ..cmp::max_by_key(a, b, |validity| validity.not_after)
         })
     }
 
@@ -66,8 +71,8 @@ impl Validity {
         if now < self.not_before {
             return Standing::NotYetValid;
         }
-        let period = self.not_after.duration_since(self.not_before).unwrap_or_default();
-        if left < SOON.min(period / 4) { Standing::ExpiresSoon } else { Standing::Valid }
+        let lifetime = self.not_after.duration_since(self.lifetime_start).unwrap_or_default();
+        if left < SOON.min(lifetime / 4) { Standing::ExpiresSoon } else { Standing::Valid }
     }
 
     /// Whether peers accept the certificates at this time.
@@ -79,26 +84,29 @@ impl Validity {
     pub fn problem(&self, now: SystemTime) -> Option<String> {
         let start = format_rfc3339_seconds(self.not_before);
         let end = format_rfc3339_seconds(self.not_after);
+        let remedy = match self.position {
+            1 => "renew it".into(),
+            position => format!("it is number {position} in the file, so replace that one"),
+        };
         match self.standing(now) {
             Standing::NotYetValid => {
                 Some(format!("has a certificate that is not valid before {start}; check the clock"))
             }
             Standing::Valid => None,
-            Standing::ExpiresSoon => Some(format!("has a certificate that expires at {end}; renew it")),
-            Standing::Expired => Some(format!("has a certificate that expired at {end}; renew it")),
+            Standing::ExpiresSoon => Some(format!("has a certificate that expires at {end}; {remedy}")),
+            Standing::Expired => Some(format!("has a certificate that expired at {end}; {remedy}")),
         }
     }
 
     fn read(what: &'static str, path: &Path, combine: fn(Self, Self) -> Self) -> Result<Self, TlsError> {
         let certificates = read_certs(what, path)?;
-        let periods = certificates.iter().filter_map(|der| {
+        let periods = certificates.iter().zip(1..).filter_map(|(der, position)| {
             // rustls decides whether a certificate is usable. One that this parser rejects only goes unwatched.
             let certificate = CertificateInner::<Raw>::from_der(der).ok()?;
             let validity = certificate.tbs_certificate().validity();
-            Some(Self {
-                not_before: UNIX_EPOCH + validity.not_before.to_unix_duration(),
-                not_after: UNIX_EPOCH + validity.not_after.to_unix_duration(),
-            })
+            let not_before = UNIX_EPOCH + validity.not_before.to_unix_duration();
+            let not_after = UNIX_EPOCH + validity.not_after.to_unix_duration();
+            Some(Self { not_before, not_after, lifetime_start: not_before, position })
         });
         periods.reduce(combine).ok_or_else(|| invalid(what, path, "its dates cannot be read"))
     }
@@ -118,7 +126,7 @@ mod tests {
     #[test]
     fn a_short_period_ends_soon_only_in_its_last_quarter() {
         let standings = |last: u64, days: [u64; 5]| {
-            let validity = Validity { not_before: day(10), not_after: day(last) };
+            let validity = Validity { not_before: day(10), not_after: day(last), lifetime_start: day(10), position: 1 };
             days.map(|number| validity.standing(day(number)))
         };
         let expected =
@@ -143,5 +151,15 @@ mod tests {
         };
         assert_eq!(years(Validity::of_chain(file.path()).unwrap()), ["2020", "2030"]);
         assert_eq!(years(Validity::of_authorities(file.path()).unwrap()), ["2010", "2060"]);
+
+        // A new server certificate does not shorten the warning time of an old intermediate.
+        let mut intermediate = CertificateParams::default();
+        intermediate.not_before = date_time_ymd(2020, 1, 1);
+        intermediate.not_after = date_time_ymd(2030, 1, 5);
+        let intermediate = intermediate.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+        std::fs::write(&file, pem(2030, 2031) + &intermediate).unwrap();
+        let chain = Validity::of_chain(file.path()).unwrap();
+        let problem = chain.problem(chain.not_before).unwrap();
+        assert!(problem.contains("expires at 2030-01-05") && problem.contains("number 2 in the file"), "{problem}");
     }
 }
