@@ -239,6 +239,8 @@ tests:
         values: 0+0x8 1+1x60
       - series: ciqadamq_cluster_node_up
         values: 1+0x70
+      - series: ciqadamq_secrets_renewal_failed
+        values: 0+0x8 1+0x60
       - series: ciqadamq_secrets_stale
         values: 0+0x8 1+0x60
       - series: ciqadamq_auth_logins_total{instance="a",result="wrong_password"}
@@ -262,6 +264,7 @@ tests:
           - {labels: '{alertname="CiqadamqMessagesRefused"}', value: 1}
           - {labels: '{alertname="CiqadamqForwardsDropped"}', value: 1}
           - {labels: '{alertname="CiqadamqSecretsStale"}', value: 1}
+          - {labels: '{alertname="CiqadamqVaultTokenNotRenewed"}', value: 1}
           - {labels: '{alertname="CiqadamqReloadFailed"}', value: 1}
           - {labels: '{alertname="CiqadamqGuessing"}', value: 1}
           - {labels: '{alertname="CiqadamqClientsGone"}', value: 1}

@@ -159,6 +159,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot read {{ $labels.secret }}; do not restart it meanwhile"
+      - alert: CiqadamqVaultTokenNotRenewed
+        expr: ciqadamq_secrets_renewal_failed == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew its vault token; /ready has the reason"
       - alert: CiqadamqReloadFailed
         expr: ciqadamq_config_reload_failed == 1
         for: 5m

@@ -72,9 +72,9 @@ fn line(config: &Config, finding: &Finding) -> String {
             "none",
             format!("read from {}, which is generated at the first start", config.db.api_token_file().display()),
         ),
-        State::Absent => ("none", without(*name, variable)),
+        State::Absent => ("none", format!("{}; store the secret, or set {variable}", without(*name))),
         State::Failed(error) => {
-            ("FAILED", format!("it {error}; {}; until then {}", error.remedy(), without(*name, variable)))
+            ("FAILED", format!("it {error}; {}, or set {variable}; until then {}", error.remedy(), without(*name)))
         }
     };
     let note = if note.is_empty() { note } else { format!(": {note}") };
@@ -82,12 +82,10 @@ fn line(config: &Config, finding: &Finding) -> String {
 }
 
 /// What it means that there is none.
-fn without(name: SecretName, variable: &str) -> String {
+fn without(name: SecretName) -> &'static str {
     match name {
-        SecretName::ApiToken => format!("the broker will not start; store the secret, or set {variable}"),
-        SecretName::Pepper => format!("the fast verifier is off; store the secret, or set {variable}"),
-        SecretName::ReplToken => {
-            format!("/internal/ is closed or accepts the management token; store the secret, or set {variable}")
-        }
+        SecretName::ApiToken => "the broker will not start",
+        SecretName::Pepper => "the fast verifier is off",
+        SecretName::ReplToken => "/internal/ is closed or accepts the management token",
     }
 }

@@ -1,7 +1,7 @@
 //! What is counted about reading secrets. Labels are few and fixed.
 
 use ciqadamq_core::SecretName;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 /// The metrics of one node's secrets.
 #[derive(Debug, Clone)]
@@ -9,6 +9,7 @@ pub(crate) struct Metrics {
     reads: IntCounterVec,
     changes: IntCounterVec,
     stale: IntGaugeVec,
+    renewal_failed: IntGauge,
 }
 
 impl Metrics {
@@ -29,11 +30,28 @@ impl Metrics {
                 ),
                 &["secret"],
             )?,
+            renewal_failed: IntGauge::new(
+                "ciqadamq_secrets_renewal_failed",
+                "1 while this node's vault token cannot be renewed",
+            )?,
         };
         registry.register(Box::new(metrics.reads.clone()))?;
         registry.register(Box::new(metrics.changes.clone()))?;
         registry.register(Box::new(metrics.stale.clone()))?;
         Ok(metrics)
+    }
+
+    /// Shows the series of a source at 0, because `increase()` misses the first sample of a series.
+    pub(crate) fn watch(&self, names: &[SecretName], registry: &Registry) -> prometheus::Result<()> {
+        for name in names {
+            self.changes.with_label_values(&[name.as_str()]);
+            self.stale.with_label_values(&[name.as_str()]);
+        }
+        registry.register(Box::new(self.renewal_failed.clone()))
+    }
+
+    pub(crate) fn renewal_failed(&self, has_failed: bool) {
+        self.renewal_failed.set(has_failed.into());
     }
 
     pub(crate) fn read(&self, name: SecretName, outcome: &str) {

@@ -71,6 +71,7 @@ pub struct Secrets {
     slots: Vec<Arc<Slot>>,
     troubles: Arc<Mutex<BTreeMap<SecretName, String>>>,
     health: Arc<Health>,
+    metrics: Metrics,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -111,6 +112,7 @@ impl Secrets {
         match &source {
             None => (fixed.api_token, fixed.repl_token) = (value(api_token), value(repl_token)),
             Some(source) => {
+                metrics.watch(&WATCHED, registry)?;
                 let trouble = announce(troubles.clone(), health.clone());
                 for (name, resolved) in WATCHED.into_iter().zip([api_token, repl_token]) {
                     let error = match &resolved {
@@ -131,7 +133,7 @@ impl Secrets {
                 }
             }
         }
-        let secrets = Self { source, fixed, slots, troubles, health, tasks: Mutex::default() };
+        let secrets = Self { source, fixed, slots, troubles, health, metrics, tasks: Mutex::default() };
         secrets.show();
         Ok(secrets)
     }
@@ -159,7 +161,7 @@ impl Secrets {
         let Some(source) = &self.source else { return };
         let mut tasks = self.tasks.lock();
         tasks.extend(self.slots.iter().map(|slot| tokio::spawn(slot.clone().run())));
-        tasks.push(tokio::spawn(keep_alive(source.clone(), self.health.clone())));
+        tasks.push(tokio::spawn(keep_alive(source.clone(), self.health.clone(), self.metrics.clone())));
     }
 
     /// Ends the watching, and revokes the token that this node has obtained from its vault. The values stay in force.
@@ -238,10 +240,12 @@ impl std::fmt::Debug for Secrets {
 }
 
 /// Keeps the source's own credential alive, and shows in `/ready` if that is impossible.
-async fn keep_alive(source: Arc<dyn Source>, health: Arc<Health>) {
+async fn keep_alive(source: Arc<dyn Source>, health: Arc<Health>, metrics: Metrics) {
     loop {
         let next = source.upkeep().await;
-        match source.renewal_problem() {
+        let problem = source.renewal_problem();
+        metrics.renewal_failed(problem.is_some());
+        match problem {
             Some(problem) => health.set(RENEWAL_CONDITION, Condition::Degraded(problem.into())),
             None => health.remove(RENEWAL_CONDITION),
         }

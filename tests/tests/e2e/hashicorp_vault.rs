@@ -7,6 +7,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, eventually, eventually_within, rando
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::backup::run;
 use crate::openbao::check;
 use crate::secrets::{nothing_shows, status};
 
@@ -81,6 +82,7 @@ fn a_token_that_may_not_renew_itself_is_reported_at_once() {
         let broker = Broker::start(options(&vault).env("VAULT_TOKEN", &token));
         let reason = eventually("/ready reports the token", || renewal_reason(&broker));
         assert!(reason.contains("auth/token/renew-self"), "{reason}");
+        assert_eq!(broker.rest.metric("ciqadamq_secrets_renewal_failed", &[]), 1.0);
         assert!(broker.log().lines().any(|line| line.contains("WARN") && line.contains("auth/token/renew-self")));
         let (code, said) = check_with(&vault, "", &[("VAULT_TOKEN", &token)]);
         assert!(code == Some(0) && said.contains("warning: the vault refuses to renew"), "{code:?} {said}");
@@ -111,7 +113,7 @@ fn a_wrong_kv_version_is_named() {
 }
 
 #[test]
-fn a_check_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
+fn commands_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
     let vault = OpenBao::start_hashicorp();
     write_documented_policy(&vault);
     let (role_id, secret_id) = vault.app_role("ciqadamq", "1h", "1h");
@@ -126,7 +128,8 @@ fn a_check_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
     wait_revoked("the check has revoked its token");
 
     let mut broker = Broker::start(options);
-    assert_eq!(live_tokens(&vault).len(), before.len() + 1);
+    run(&broker, "users list", 0);
+    eventually("only the node has a token", || (live_tokens(&vault).len() == before.len() + 1).then_some(()));
     assert_eq!(broker.sigterm().code, Some(0));
     wait_revoked("the node has revoked its token");
 

@@ -151,7 +151,11 @@ fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failu
     let setup = settings::secrets(local).map_err(|error| wrong(&error))?;
     let Some(source) = setup.source else { return Ok(configured.or(setup.configured.api_token)) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| wrong(&error))?;
-    match (runtime.block_on(source.read(name)), configured) {
+    let found = runtime.block_on(source.read(name));
+    if let Err(error) = runtime.block_on(source.log_out()) {
+        eprintln!("warning: this command's vault token stays valid until it expires: the vault {error}");
+    }
+    match (found, configured) {
         (Ok(Found::Value { secret, .. }), _) => Ok(Some(secret)),
         (_, Some(configured)) => Ok(Some(configured)),
         (Ok(Found::Absent), None) if name == SecretName::ReplToken => local_token(local, SecretName::ApiToken),

@@ -145,6 +145,8 @@ impl Session {
         if let Some(problem) = problem.filter(|_| problem != before) {
             let left = lease.lifetime.map(|lifetime| lifetime.saturating_sub(lease.since.elapsed()));
             warn!(left_secs = left.map(|left| left.as_secs()), "{problem}");
+        } else if problem.is_none() && before.is_some() {
+            info!("the vault token can be renewed again");
         }
     }
 
