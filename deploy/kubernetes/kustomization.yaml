@@ -3,7 +3,7 @@
 #   --from-literal=repl-token="$(openssl rand -hex 32)" --from-literal=pepper="$(openssl rand -hex 32)"
 # kubectl -n mqtt apply -k deploy/kubernetes
 #
-# After a later apply, run `deploy/kubernetes/rollout.sh -n mqtt`. The pods keep their old image and configuration until then.
+# After a later apply, run `deploy/kubernetes/rollout.sh -n mqtt`. Running pods keep their old image and configuration until then.
 #
 # Create the secret yourself, to keep it out of the repository. docs/operating/deploy.md explains these files.
 apiVersion: kustomize.config.k8s.io/v1beta1

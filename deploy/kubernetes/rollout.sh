@@ -60,6 +60,10 @@ while true; do
   if [ -n "$pod" ] && obstacle=$(evict "$@"); then
     say "evicted $pod"
     deadline=$(($(date +%s) + timeout))
+  elif [ -n "$pod" ] && ! echo "$obstacle" | grep -Eq 'TooManyRequests|NotFound|Conflict'; then
+    # Only the budget, or a pod that has just changed, is a reason to try again.
+    echo "error: cannot evict $pod: $obstacle" >&2
+    exit 1
   elif [ "$(date +%s)" -ge "$deadline" ]; then
     echo "error: stopped after $timeout s: $obstacle. Repair the pod or apply the previous version, then run this again" >&2
     exit 1

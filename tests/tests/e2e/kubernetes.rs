@@ -111,7 +111,7 @@ fn pods_get_a_machine_each_and_no_rollout_costs_the_quorum() {
     let mut evict = plane.command("kubectl");
     evict.args(["create", "--raw", "/api/v1/namespaces/mqtt/pods/ciqadamq-3/eviction", "-f"]).arg(file.path());
     let refusal = text(&evict.output().unwrap());
-    assert!(refusal.contains("disruption budget"), "{refusal}");
+    assert!(refusal.contains("TooManyRequests") && refusal.contains("disruption budget"), "{refusal}");
 
     apply(&plane, "newName: registry.example/ciqadamq", "newName: repaired");
     let (has_succeeded, said) = roll_out(&plane, PATIENCE.as_secs(), |pod| image(pod).starts_with("repaired"));
