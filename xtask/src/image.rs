@@ -29,6 +29,9 @@ pub struct Args {
     /// Then start containers from the image, and send messages through them
     #[arg(long)]
     test: bool,
+    /// Test the image that is there
+    #[arg(long, requires = "test")]
+    no_build: bool,
 }
 
 /// The program that builds and stores images.
@@ -38,9 +41,21 @@ enum Engine {
     Buildah,
 }
 
-/// Builds the image. `BUILD_IMAGE` and `RUNTIME_IMAGE` name other base images, as they do for Compose.
+/// Builds the image, and tests it if asked to.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let engine = Engine::find()?;
+    if !args.no_build {
+        build(engine, args)?;
+    }
+    match engine {
+        _ if !args.test => Ok(()),
+        Engine::Docker => e2e::run_in_containers(&args.tag),
+        Engine::Buildah => trial::run(&args.tag),
+    }
+}
+
+/// `BUILD_IMAGE` and `RUNTIME_IMAGE` name other base images, as they do for Compose.
+fn build(engine: Engine, args: &Args) -> anyhow::Result<()> {
     let mut build = engine.command();
     match engine {
         Engine::Docker => build.arg("build"),
@@ -57,11 +72,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     }
     execute(build.arg("."))?;
     println!("{} has built the image {}", engine.program(), args.tag);
-    match engine {
-        _ if !args.test => Ok(()),
-        Engine::Docker => e2e::run_in_containers(&args.tag),
-        Engine::Buildah => trial::run(&args.tag),
-    }
+    Ok(())
 }
 
 impl Engine {

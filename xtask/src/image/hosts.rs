@@ -17,15 +17,17 @@ const BINARY: &str = "/usr/local/bin/ciqadamq";
 
 /// Dropping this ends all processes, and removes the containers and the namespaces.
 pub(super) struct Hosts {
-    /// Namespaces and containers have the same names.
-    names: Vec<String>,
+    namespaces: Vec<String>,
+    containers: Vec<String>,
     brokers: Vec<Child>,
 }
 
 impl Hosts {
-    /// Creates a namespace for the clients, and the containers `node1` to `nodeN`.
+    /// Creates a namespace for the clients, and the hosts `node1` to `nodeN`.
+    ///
+    /// Each host has a second container for commands, because `buildah run` removes the mounts of other runs in its own.
     pub(super) fn create(image: &str, nodes: u8) -> anyhow::Result<Self> {
-        let mut hosts = Self { names: Vec::new(), brokers: Vec::new() };
+        let mut hosts = Self { namespaces: Vec::new(), containers: Vec::new(), brokers: Vec::new() };
         let hub = hosts.add_namespace(CLIENTS)?;
         ip(&format!("-n {hub} link add hub type bridge"))?;
         ip(&format!("-n {hub} address add {}/24 dev hub", Self::address(CLIENTS)))?;
@@ -36,10 +38,13 @@ impl Hosts {
             ip(&format!("-n {hub} link set node{node} master hub up"))?;
             ip(&format!("-n {name} address add {}/24 dev eth0", Self::address(node)))?;
             ip(&format!("-n {name} link set eth0 up"))?;
-            let mut container = Engine::Buildah.command();
-            container.args(["from", "--pull-never", "--name", &name]);
-            container.args((1..=nodes).map(|other| format!("--add-host=node{other}:{}", Self::address(other))));
-            output(container.arg(image))?;
+            for container in [name, command_container(node)] {
+                let mut create = Engine::Buildah.command();
+                create.args(["from", "--pull-never", "--name", &container]);
+                create.args((1..=nodes).map(|other| format!("--add-host=node{other}:{}", Self::address(other))));
+                output(create.arg(image))?;
+                hosts.containers.push(container);
+            }
         }
         Ok(hosts)
     }
@@ -60,31 +65,36 @@ impl Hosts {
         command
     }
 
-    /// Runs a program in a node's container, as the image's user. `options` are for `buildah run`.
-    pub(super) fn inside(&self, node: u8, options: &[String], program: &str) -> Command {
-        let mut command = self.beside(node, Engine::Buildah.program());
-        command.envs(Engine::Buildah.environment()).arg("run").args(options).args([&name(node), "--", program]);
-        command
+    /// Runs a program in the container of a single node that has started.
+    pub(super) fn inside(&self, node: u8, program: &str) -> Command {
+        self.run(node, &name(node), &[], program)
     }
 
-    /// Runs the broker's binary there.
+    /// Runs a command of the broker's binary on a node's network. `options` are for `buildah run`.
     pub(super) fn binary(&self, node: u8, options: &[String]) -> Command {
-        self.inside(node, options, BINARY)
+        self.run(node, &command_container(node), options, BINARY)
     }
 
     /// Starts the broker.
     pub(super) fn start(&mut self, node: u8, options: &[String], log: &Path) -> anyhow::Result<()> {
         let log = File::create(log).with_context(|| log.display().to_string())?;
-        let mut broker = self.binary(node, options);
+        let mut broker = self.run(node, &name(node), options, BINARY);
         broker.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.brokers.push(broker.spawn().context("buildah cannot be started")?);
         Ok(())
     }
 
+    /// The program runs as the image's user.
+    fn run(&self, node: u8, container: &str, options: &[String], program: &str) -> Command {
+        let mut command = self.beside(node, Engine::Buildah.program());
+        command.envs(Engine::Buildah.environment()).arg("run").args(options).args([container, "--", program]);
+        command
+    }
+
     fn add_namespace(&mut self, number: u8) -> anyhow::Result<String> {
         let name = name(number);
         ip(&format!("netns add {name}")).context("this needs root and the package iproute2")?;
-        self.names.push(name.clone());
+        self.namespaces.push(name.clone());
         ip(&format!("-n {name} link set lo up"))?;
         Ok(name)
     }
@@ -93,15 +103,15 @@ impl Hosts {
 impl Drop for Hosts {
     /// A failure only leaves something behind, and must not hide the result of the trial.
     fn drop(&mut self) {
-        for name in &self.names {
+        for name in &self.namespaces {
             let pids = ip(&format!("netns pids {name}")).unwrap_or_default();
             is_there(Command::new("kill").arg("-KILL").args(pids.split_whitespace()));
         }
         for broker in &mut self.brokers {
             broker.wait().ok();
         }
-        for name in &self.names {
-            is_there(Engine::Buildah.command().args(["rm", name]));
+        is_there(Engine::Buildah.command().arg("rm").args(&self.containers));
+        for name in &self.namespaces {
             ip(&format!("netns delete {name}")).ok();
         }
     }
@@ -109,6 +119,10 @@ impl Drop for Hosts {
 
 fn name(number: u8) -> String {
     format!("ciqadamq-{}-{number}", process::id())
+}
+
+fn command_container(node: u8) -> String {
+    format!("{}-commands", name(node))
 }
 
 fn ip(args: &str) -> anyhow::Result<String> {

@@ -34,9 +34,9 @@ fn single_node(image: &str, dir: &Path) -> anyhow::Result<()> {
     let mut hosts = Hosts::create(image, 1)?;
     hosts.start(1, &[], &dir.join("single.log"))?;
     wait_ready(&hosts, 1, &[])?;
-    let owner = output(hosts.inside(1, &[], "stat").args(["--format=%u", TOKEN_FILE]))?;
+    let owner = output(hosts.inside(1, "stat").args(["--format=%u", TOKEN_FILE]))?;
     ensure!(owner == UID, "the broker runs as user {owner}");
-    let token = output(hosts.inside(1, &[], "cat").arg(TOKEN_FILE))?;
+    let token = output(hosts.inside(1, "cat").arg(TOKEN_FILE))?;
     follow(hosts.beside(1, "timeout"), &script(), &token, dir)
 }
 
