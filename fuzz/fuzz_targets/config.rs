@@ -13,28 +13,11 @@ mod cluster_config;
 #[path = "../../crates/ciqadamq-config/src/settings/cluster.rs"]
 mod cluster_settings;
 extern crate self as ciqadamq_cluster;
-extern crate self as ciqadamq_gate;
 pub use cluster_config::{ClusterConfig, RaftSettings};
 
 mod settings {
     pub(crate) use crate::cluster_settings::cluster;
 }
-
-/// Only asked about files, which are not looked at here.
-pub fn tls_config(_: &Path, _: &Path, _: Option<&Path>) -> Result<(), String> {
-    unreachable!("a text alone names no files that are looked at")
-}
-
-/// The same.
-pub struct ClientTls;
-
-impl ClientTls {
-    pub fn new(ca: &Path) -> Result<Self, String> {
-        tls_config(ca, ca, None).map(|()| Self)
-    }
-}
-
-use std::path::Path;
 
 use libfuzzer_sys::{Corpus, fuzz_target};
 
