@@ -240,4 +240,8 @@ impl UserObserver for Authenticator {
             });
         }
     }
+
+    fn revokes_principals(&self) -> bool {
+        true
+    }
 }

@@ -102,4 +102,10 @@ pub trait UserDirectory: Send + Sync {
 pub trait UserObserver: Send + Sync {
     /// Must not block and must not call back into the directory's `execute`.
     fn user_changed(&self, change: &UserChange);
+
+    /// Whether this observer revokes the principals of open connections. It hears of a change before the others, so that
+    /// work which they start finds those principals revoked.
+    fn revokes_principals(&self) -> bool {
+        false
+    }
 }

@@ -239,7 +239,10 @@ impl UserDirectory for UserStore {
     }
 
     fn observe(&self, observer: Arc<dyn UserObserver>) {
-        self.observers.write().push(observer);
+        let mut observers = self.observers.write();
+        observers.push(observer);
+        // The sort is stable, so observers of one kind keep the order in which they registered.
+        observers.sort_by_key(|observer| !observer.revokes_principals());
     }
 
     fn status(&self) -> DirectoryStatus {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{ExecuteError, Rejection, UserDirectory, UserPatch};
+use ciqadamq_core::{ExecuteError, Rejection, UserChange, UserDirectory, UserObserver, UserPatch};
 use ciqadamq_user_store::{StoreConfig, UserStore};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::support::{Recorder, create, delete, list, open, person, update};
@@ -32,6 +33,30 @@ async fn one_of_many_concurrent_creations_wins() {
         let user = store.get(&format!("name{round}")).unwrap().unwrap();
         assert_eq!((user.userid.to_string(), user.revision), won.into_iter().next().unwrap().unwrap());
     }
+}
+
+#[tokio::test]
+async fn the_observer_that_revokes_principals_hears_of_a_change_first() {
+    struct Named(&'static str, Arc<Mutex<Vec<&'static str>>>);
+
+    impl UserObserver for Named {
+        fn user_changed(&self, _: &UserChange) {
+            self.1.lock().push(self.0);
+        }
+
+        fn revokes_principals(&self) -> bool {
+            self.0 == "auth"
+        }
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir.path().join("users"));
+    let heard = Arc::new(Mutex::new(Vec::new()));
+    for name in ["sessions", "retain", "auth", "cache"] {
+        store.observe(Arc::new(Named(name, heard.clone())));
+    }
+    store.execute(create("ua", "u")).await.unwrap();
+    assert_eq!(*heard.lock(), ["auth", "sessions", "retain", "cache"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
