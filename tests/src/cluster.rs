@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::broker::{Broker, Signal, random_token};
 use crate::detour::Detour;
 use crate::free_addresses;
+use crate::http::HttpError;
 use crate::options::{BrokerOptions, Toml};
 use crate::wait::eventually;
 
@@ -141,12 +142,9 @@ impl Cluster {
     #[track_caller]
     pub fn wait_why(&self, n: u8, text: &str) {
         let since = Instant::now();
-        loop {
-            let said = why(&self[n]);
-            if said.contains(text) {
-                return;
-            }
-            assert!(since.elapsed() < FORMED, "node {n} does not say that {text}, but {said}");
+        let node = &self[n];
+        while !ready_text(node).is_ok_and(|said| said.contains(text)) {
+            assert!(since.elapsed() < FORMED, "node {n} does not say that {text}, but {}", why(node));
             thread::sleep(Duration::from_millis(50));
         }
     }
@@ -218,11 +216,13 @@ impl Cluster {
     }
 }
 
+fn ready_text(node: &Broker) -> Result<String, HttpError> {
+    crate::http::request(node.rest.addr, "GET", "/ready", &[], None).map(|response| response.text())
+}
+
+/// For a failure's message only: the log may have a text before the API listens.
 fn why(node: &Broker) -> String {
-    match crate::http::request(node.rest.addr, "GET", "/ready", &[], None) {
-        Ok(response) => response.text(),
-        Err(error) => format!("{error:?}\n{}", node.log()),
-    }
+    ready_text(node).unwrap_or_else(|error| format!("{error:?}\n{}", node.log()))
 }
 
 impl std::ops::Index<u8> for Cluster {
