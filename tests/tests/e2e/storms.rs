@@ -290,18 +290,21 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
     }
 }
 
+/// Compares CPU times. On a busy machine, one of these hashes can outlast the default deadline of a waiting login.
 #[test]
 fn no_password_is_hashed_for_clients_that_are_gone() {
     const LEAVING: usize = 100;
     let options = BrokerOptions::new()
         .set("auth.cache_ttl_secs", 0)
         .set("auth.hash_concurrency", 1)
+        .set("auth.hash_deadline_secs", 60)
         .set("auth.argon2.m_cost", 65_536)
         .set("auth.argon2.t_cost", 4);
     let broker = Broker::start(options);
     let ua = broker.user("ua");
     for link in Link::both() {
         let before = broker.rest.metric("ciqadamq_auth_logins_total", &["gone"]);
+        let at_start = hashing_time(&broker);
         for n in 0..LEAVING {
             let mut connect = ua.connect(Version::COMMON[n % 2], &format!("leaving{n}"));
             connect.link = link.clone();
@@ -313,8 +316,12 @@ fn no_password_is_hashed_for_clients_that_are_gone() {
             let gone = broker.rest.metric("ciqadamq_auth_logins_total", &["gone"]) - before;
             (gone > LEAVING as f64 / 2.0).then_some(())
         });
+        let for_leaving = hashing_time(&broker) - at_start;
         // Nobody is held responsible for having left.
         assert!(broker.client(&ua, Version::V5, "staying").ping());
+        let for_one = hashing_time(&broker) - at_start - for_leaving;
+        // An idle thread may begin a hash before the broker notices that its client has left.
+        assert!(for_leaving < for_one * 20, "{link:?}: {for_leaving:?} for those who left, {for_one:?} for one login");
     }
 }
 
