@@ -11,25 +11,25 @@ use rmqtt::router::Router;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-use crate::attach::Logins;
-use crate::client_events::ClientEvents;
+use crate::access::owners::{ChangedUsers, Owners};
 use crate::cluster::Cluster;
 use crate::config::ConnectionConfig;
-use crate::delays::Delays;
 use crate::delivery::Dispatcher;
+use crate::delivery::routing::Routing;
+use crate::engine::client_events::ClientEvents;
 use crate::env::Env;
-use crate::failure::{COMMIT_WAIT, Failure};
+use crate::login::attach::Logins;
 use crate::metrics::Metrics;
-use crate::owners::{ChangedUsers, Owners};
-use crate::parked::Parked;
+use crate::publish::delays::Delays;
+use crate::publish::retention::Retention;
+use crate::publish::wills::Wills;
 use crate::recorder::Recorder;
-use crate::replay::Replay;
 use crate::replica::Replica;
-use crate::retention::Retention;
-use crate::routing::Routing;
+use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::sessions::Sessions;
-use crate::subscriptions::Subscriptions;
-use crate::wills::Wills;
+use crate::sessions::parked::Parked;
+use crate::sessions::replay::Replay;
+use crate::sessions::subscriptions::Subscriptions;
 
 /// Everything that a [`Broker`] is built from.
 pub(crate) struct BrokerDeps {

@@ -1,5 +1,10 @@
 //! The ways to the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
 
+pub(crate) mod calls;
+pub(crate) mod handover;
+pub(crate) mod remote;
+pub(crate) mod surveys;
+
 use std::sync::Arc;
 
 use ciqadamq_core::Forwarding;

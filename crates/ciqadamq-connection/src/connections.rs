@@ -21,24 +21,27 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::adapter::Adapter;
-use crate::adapter::router::AllRoutes;
+use crate::access::owners::ChangedUsers;
+use crate::amqp::Connector;
 use crate::broker::{Broker, BrokerDeps, Restored};
-use crate::calls::{self, Calls};
-use crate::client_events::{self, ClientEvents};
 use crate::cluster::Cluster;
-use crate::dollar_levels::{self, EscapingRouter};
+use crate::cluster::calls::{self, Calls};
+use crate::cluster::handover::HandoverService;
+use crate::cluster::surveys::{self, Surveys};
+use crate::engine::adapter::Adapter;
+use crate::engine::adapter::router::AllRoutes;
+use crate::engine::client_events::{self, ClientEvents};
+use crate::engine::dollar_levels::{self, EscapingRouter};
+use crate::engine::session_hooks::Reports;
+use crate::engine::stream_hooks;
 use crate::env::Env;
-use crate::import::{Importer, Rebuilt};
-use crate::maintenance::{LogWatch, Maintenance};
-use crate::owners::ChangedUsers;
-use crate::queue_client::Connector;
+use crate::mqtt;
+use crate::publish::retention::{RetainedBy, Retention};
 use crate::replica::Replica;
-use crate::reports::Reports;
-use crate::retention::{RetainedBy, Retention};
 use crate::sessions::Sessions;
-use crate::surveys::{self, Surveys};
-use crate::{broadcasts, client, store};
+use crate::sessions::maintenance::{LogWatch, Maintenance};
+use crate::store;
+use crate::store::import::{Importer, Rebuilt};
 
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
@@ -173,7 +176,7 @@ impl Connections {
         let closed = self.env.metrics().closed_before_connect.clone();
         gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
         let restored = self.restored.clone();
-        gate.serve_with(Arc::new(move |accepted| client::spawn(restored.clone(), accepted)))
+        gate.serve_with(Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted)))
     }
 
     /// Gives sessions to the clients of the plugin that speaks AMQP.
@@ -211,7 +214,7 @@ impl Connections {
         let restored = Restored::default();
         let peers = cluster.as_ref().map(|cluster| cluster.peers.clone());
         let calls = Arc::new(Calls::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));
-        let events = Arc::new(ClientEvents::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));
+        let events = Arc::new(ClientEvents::new(env.clone(), sessions.clone(), peers.clone()));
         let surveys = Arc::new(Surveys::new(env.clone(), sessions.clone(), peers));
         let log_watch = Arc::new(LogWatch::new(sessions.clone(), health.clone()));
         let changed_users = Arc::new(ChangedUsers::default());
@@ -221,7 +224,8 @@ impl Connections {
         if let Some(cluster) = &cluster {
             cluster.services.offer(calls::SERVICE, calls.clone());
             cluster.services.offer(surveys::SERVICE, surveys.clone());
-            cluster.services.offer(client_events::SERVICE, events.clone());
+            let handover = HandoverService::new(events.clone(), restored.clone());
+            cluster.services.offer(client_events::SERVICE, Arc::new(handover));
         }
         let setup =
             Setup { is_clustered: cluster.is_some(), cluster: None, retention: None, directory, changed_users, health };
@@ -312,7 +316,7 @@ impl Connections {
         let mut tasks = self.tasks.lock();
         tasks.spawn(self.sessions.replica().clone().send_deferred());
         tasks.spawn(Reports::new(self.env.clone(), self.sessions.clone()).fire_reports());
-        tasks.spawn(broadcasts::fire_offline_hooks(self.env.clone(), self.sessions.clone()));
+        tasks.spawn(stream_hooks::fire_offline_hooks(self.env.clone(), self.sessions.clone()));
         tasks.spawn(broker.delays().clone().run());
         tasks.spawn(broker.wills().clone().publish_due_wills());
         tasks.spawn(broker.dispatcher().clone().deliver_published());

@@ -1,5 +1,12 @@
 //! Sends a routed message on its way: into the log, and after the commit to its direct recipients.
 
+pub(crate) mod backlog;
+pub(crate) mod mailbox;
+pub(crate) mod message;
+pub(crate) mod queue;
+pub(crate) mod routing;
+pub(crate) mod turns;
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -10,20 +17,20 @@ use rmqtt::types::{self as engine, MsgID, QoS, Reason};
 use tokio::task::yield_now;
 use tracing::warn;
 
-use crate::backlog::Backlog;
 use crate::cluster::Cluster;
+use crate::cluster::remote::{Header, Remote, decode_frame};
 use crate::config::ConnectionConfig;
-use crate::content;
+use crate::delivery::backlog::Backlog;
+use crate::delivery::mailbox::Mailbox;
+use crate::delivery::message::{Delivery, DropCause, Message, seconds};
+use crate::delivery::queue::{BATCH, Mark};
+use crate::delivery::routing::{Logging, Plan, Routed, Routing, Target};
 use crate::env::{Env, guarded};
-use crate::failure::Failure;
-use crate::mailbox::Mailbox;
-use crate::message::{Delivery, DropCause, Message, seconds};
-use crate::queue::{BATCH, Mark};
-use crate::remote::{Header, Remote, decode_frame};
+use crate::publish::retention::Retention;
+use crate::replica::content;
+use crate::replica::failure::Failure;
 use crate::replica::{Commit, Committed, Flush, Replica};
-use crate::retention::Retention;
-use crate::routing::{Logging, Plan, Routed, Routing, Target};
-use crate::session::EngineSession;
+use crate::sessions::session::EngineSession;
 
 /// Takes messages to the log, to this node's mailboxes and to the other nodes.
 pub(crate) struct Dispatcher {
@@ -268,7 +275,7 @@ impl Dispatcher {
         }
     }
 
-    /// Queues earlier messages as [`crate::queue::Queue::insert`] does. A full queue drops them.
+    /// Queues earlier messages as [`crate::delivery::queue::Queue::insert`] does. A full queue drops them.
     pub(crate) async fn insert(&self, mailbox: &Mailbox, mark: &mut Mark, deliveries: Vec<Delivery>) {
         // The mailbox then has every retained message that the log had published when these were read.
         self.replica.reach(0).await;

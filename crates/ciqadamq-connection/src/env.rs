@@ -12,10 +12,10 @@ use rmqtt::types::{Id, ListenerId};
 use tracing::warn;
 
 use crate::config::ConnectionConfig;
-use crate::failure::Failure;
-use crate::message::Message;
+use crate::delivery::message::Message;
 use crate::metrics::Metrics;
 use crate::recorder::Recorder;
+use crate::replica::failure::Failure;
 
 /// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
 pub(crate) const TCP_LISTENER: ListenerId = 1;

@@ -1,10 +1,14 @@
 //! Serves the operator's requests. Each node keeps its own history and traces in memory, and a request merges them.
 
+pub(crate) mod control;
 mod diagnosis;
 mod groups;
+pub(crate) mod listing;
+pub(crate) mod named_queues;
 mod publish;
 mod queues;
 mod retained;
+pub(crate) mod timeline;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
@@ -15,11 +19,11 @@ use ciqadamq_core::{
 use ciqadamq_session_log::Availability;
 
 pub(crate) use self::queues::{purge_direct, read_direct};
+use crate::cluster::surveys::Call;
 use crate::connections::Connections;
-use crate::failure::Failure;
-use crate::listing::{Search, VISITS_MAX};
-use crate::surveys::Call;
-use crate::{recorder, timeline};
+use crate::operations::listing::{Search, VISITS_MAX};
+use crate::recorder;
+use crate::replica::failure::Failure;
 
 #[async_trait]
 impl Operations for Connections {

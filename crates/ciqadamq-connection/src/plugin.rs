@@ -10,9 +10,9 @@ use rmqtt::macros::Plugin;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
 use tracing::{info, warn};
 
-use crate::adapter::Adapter;
 use crate::config::ConnectionConfig;
 use crate::connections::{ConnectionDeps, Connections};
+use crate::engine::adapter::Adapter;
 use crate::env::{AMQP_LISTENER, Env, OTHER_LISTENER, TCP_LISTENER};
 use crate::metrics::Metrics;
 

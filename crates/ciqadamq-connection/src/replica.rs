@@ -3,7 +3,10 @@
 //! Locks are taken in the order state, [`Inner`], mailbox. None is held across an await.
 
 mod commit;
+pub(crate) mod content;
 mod driver;
+pub(crate) mod failure;
+pub(crate) mod notices;
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
@@ -22,11 +25,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::commit::{Commit, Committed};
-use crate::broadcasts::Broadcast;
-use crate::failure::{COMMIT_WAIT, Failure};
-use crate::mailbox::Mailbox;
+use crate::delivery::mailbox::Mailbox;
+use crate::engine::stream_hooks::Broadcast;
 use crate::metrics::Metrics;
-use crate::notices::{Inbox, Report};
+use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::replica::notices::{Inbox, Report};
 
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// The longest wait for this replica, or the others, to apply a committed entry.

@@ -2,6 +2,15 @@
 //!
 //! This part needs no other plugin, so it serves the API while the node starts.
 
+pub(crate) mod close;
+pub(crate) mod maintenance;
+pub(crate) mod parked;
+pub(crate) mod replay;
+pub(crate) mod session;
+pub(crate) mod subscriptions;
+pub(crate) mod table;
+pub(crate) mod view;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,14 +22,14 @@ use rmqtt::types::{ConnectInfo, DisconnectInfo};
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
-use crate::close::Close;
-use crate::content::Contents;
 use crate::env::Env;
-use crate::failure::Failure;
+use crate::replica::content::Contents;
+use crate::replica::failure::Failure;
 use crate::replica::{Flush, Replica};
-use crate::session::{EngineSession, Session};
-use crate::table::{LOCK_WAIT, Table};
-use crate::view::View;
+use crate::sessions::close::Close;
+use crate::sessions::session::{EngineSession, Session};
+use crate::sessions::table::{LOCK_WAIT, Table};
+use crate::sessions::view::View;
 
 pub(crate) struct Sessions {
     env: Arc<Env>,

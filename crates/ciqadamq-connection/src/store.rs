@@ -1,6 +1,8 @@
 //! The session log as operators know it: the plugin `ciqadamq-session-store`, with its limits and metrics.
 
+pub(crate) mod commits;
 mod gauges;
+pub(crate) mod import;
 mod retained;
 
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use tracing::{info, warn};
 use self::gauges::{Gauges, Totals};
 use self::retained::RetainedMessages;
 use crate::env::Env;
-use crate::retention::Retention;
+use crate::publish::retention::Retention;
 use crate::sessions::Sessions;
 
 const NAME: &str = "ciqadamq-session-store";

@@ -10,13 +10,13 @@ use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 use super::unavailable;
 use crate::broker::Broker;
 use crate::delivery::encode;
-use crate::failure::{COMMIT_WAIT, Failure};
-use crate::message::{Message, validate};
-use crate::notices::BEHIND;
+use crate::delivery::message::{Message, validate};
+use crate::delivery::routing::{Logging, Plan, Routed};
+use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::replica::notices::BEHIND;
 use crate::replica::{Commit, Flush};
-use crate::routing::{Logging, Plan, Routed};
-use crate::session::EngineSession;
-use crate::view::View;
+use crate::sessions::session::EngineSession;
+use crate::sessions::view::View;
 
 /// The Client Identifier that plugins see.
 const PUBLISHER: &str = "ciqadamq-rest";

@@ -4,11 +4,11 @@ use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage
 use ciqadamq_session_state::Millis;
 
 use super::unavailable;
+use crate::cluster::surveys::Call;
 use crate::connections::Connections;
-use crate::content::Stored;
-use crate::message::Delivery;
+use crate::delivery::message::Delivery;
+use crate::replica::content::Stored;
 use crate::sessions::Sessions;
-use crate::surveys::Call;
 
 /// A page ends with the message that reaches this size. Even without payloads, whole messages are read from the disk.
 const PAGE_BYTES: usize = 4 << 20;

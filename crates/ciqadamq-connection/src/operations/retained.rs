@@ -10,8 +10,8 @@ use tokio::task::yield_now;
 
 use super::publish::publisher;
 use crate::broker::Broker;
-use crate::calls::Calls;
-use crate::message::is_too_deep;
+use crate::cluster::calls::Calls;
+use crate::delivery::message::is_too_deep;
 use crate::replica::Replica;
 
 /// Topics that a search looks at before it releases the replica's lock.

@@ -8,8 +8,9 @@ use ciqadamq_session_state::{
 };
 
 use super::{Attached, Committed, Inner, Replica, Sending};
-use crate::close::Close;
-use crate::{broadcasts, notices};
+use crate::engine::stream_hooks;
+use crate::replica::notices;
+use crate::sessions::close::Close;
 
 impl Driver for Replica {
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
@@ -47,7 +48,7 @@ impl Driver for Replica {
     }
 
     fn streamed(&self, _: &State, notices: Vec<StreamNotice>) {
-        let queued = broadcasts::digest(notices, &self.log, &self.metrics);
+        let queued = stream_hooks::digest(notices, &self.log, &self.metrics);
         if self.fires_offline_message {
             self.broadcasts.extend(queued);
         }

@@ -11,14 +11,14 @@ use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use rmqtt::utils::StatsMergeMode;
 
-use crate::content::Stored;
 use crate::delivery::encode;
+use crate::delivery::message::{Message, seconds};
+use crate::delivery::routing::Plan;
 use crate::env::Env;
-use crate::failure::Failure;
-use crate::message::{Message, seconds};
+use crate::publish::retention::Retention;
 use crate::replica::Flush;
-use crate::retention::Retention;
-use crate::routing::Plan;
+use crate::replica::content::Stored;
+use crate::replica::failure::Failure;
 use crate::sessions::Sessions;
 
 type Listed = (TopicName, Retain, Option<Duration>);

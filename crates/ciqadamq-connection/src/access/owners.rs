@@ -1,0 +1,325 @@
+//! Keeps the replicated sessions in step with the user directory, which is a separate raft group.
+//!
+//! Every node checks a changed user's sessions, so the work survives any node's failure. Ending one twice does nothing.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ciqadamq_core::{
+    AUDIT, Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver,
+};
+use ciqadamq_session_state::{self as state, Command, Handle, Owner, Request, Subscription};
+use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{debug, info};
+
+use crate::access::event_topics;
+use crate::access::kept;
+use crate::env::Env;
+use crate::publish::retention::Retention;
+use crate::replica::Flush;
+use crate::replica::failure::Failure;
+use crate::sessions::Sessions;
+use crate::sessions::close::Close;
+use crate::sessions::table::LOCK_WAIT;
+
+/// A full check finds sessions that were committed after the change of their user.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// A kept session ends if the connection of its revoked login is still open after this long.
+const CLOSE_WAIT: Duration = Duration::from_secs(10);
+/// Users or sessions that are handled at once, so that they share commits.
+const CONCURRENCY: usize = 256;
+/// Names that the full check copies under one lock.
+const PAGE: usize = 1000;
+
+/// What the user directory says about a stored login.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Valid,
+    /// The login is revoked, but its session waits for a new login of the same user.
+    Kept,
+    Revoked,
+    /// The directory is unavailable, or is older than the login.
+    Unknown,
+}
+
+/// The users to check, each with the revision of its deletion if there was one. It holds at most one entry per user.
+#[derive(Default)]
+pub(crate) struct ChangedUsers {
+    names: Mutex<BTreeMap<Box<str>, Option<Revision>>>,
+    /// A disabled user also revokes the external logins with its userid, which have other names.
+    has_disabled: AtomicBool,
+    changed: Notify,
+}
+
+impl ChangedUsers {
+    fn recheck(&self, username: &str) {
+        self.add(username, None);
+    }
+
+    fn add(&self, username: &str, deleted_at: Option<Revision>) {
+        self.names
+            .lock()
+            .entry(username.into())
+            .and_modify(|known| *known = deleted_at.max(*known))
+            .or_insert(deleted_at);
+        self.changed.notify_one();
+    }
+}
+
+impl UserObserver for ChangedUsers {
+    fn user_changed(&self, change: &UserChange) {
+        self.has_disabled.fetch_or(change.after.as_ref().is_some_and(|user| user.disabled), Ordering::AcqRel);
+        self.add(change.username.as_str(), change.after.is_none().then_some(change.revision));
+    }
+}
+
+/// Judges the logins behind sessions, and ends the sessions of revoked users.
+pub(crate) struct Owners {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    retention: Arc<Retention>,
+    /// `None` if the built-in users are not in use.
+    admission: Option<Arc<dyn Admission>>,
+    directory: Option<Arc<dyn UserDirectory>>,
+    changed_users: Arc<ChangedUsers>,
+}
+
+impl Owners {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        retention: Arc<Retention>,
+        admission: Option<Arc<dyn Admission>>,
+        directory: Option<Arc<dyn UserDirectory>>,
+        changed_users: Arc<ChangedUsers>,
+    ) -> Self {
+        Self { env, sessions, retention, admission, directory, changed_users }
+    }
+
+    /// `None` if the built-in users are not in use.
+    pub(crate) fn admission(&self) -> Option<&dyn Admission> {
+        self.admission.as_deref()
+    }
+
+    /// Has a user's sessions checked again.
+    pub(crate) fn recheck(&self, username: &str) {
+        self.changed_users.recheck(username);
+    }
+
+    /// Rebuilds the identity behind a session or a Will, with the user's current rights.
+    pub(crate) fn judge(&self, client_id: &str, owner: &Owner) -> (Identity, Standing) {
+        let mut who = unverified(client_id, owner);
+        let (Some(admission), Some(userid)) = (self.admission(), &owner.userid) else {
+            return (who, Standing::Valid);
+        };
+        let Ok(userid) = UserId::new(userid) else { return (who, Standing::Revoked) };
+        let is_superuser = owner.login == Revision::EXTERNAL_SUPERUSER;
+        let mut principal =
+            Principal::new(&owner.username, userid, client_id, rand::random(), owner.login, is_superuser, false);
+        let is_behind = self.directory.as_ref().is_some_and(|directory| directory.revision() < owner.login);
+        let standing = match () {
+            () if is_behind && !owner.login.is_external() => Standing::Unknown,
+            () if admission.confirm(&principal) => Standing::Valid,
+            () if principal.is_withdrawn() => match self.directory.as_ref().map(|users| users.get(&owner.username)) {
+                Some(Ok(Some(user))) if user.userid == principal.userid && user.keeps_session(owner.login) => {
+                    principal = principal.with_permissions_of(&user);
+                    Standing::Kept
+                }
+                Some(Err(_)) => Standing::Unknown,
+                _ => Standing::Revoked,
+            },
+            () => Standing::Unknown,
+        };
+        who.principal = Some(Arc::new(principal));
+        (who, standing)
+    }
+
+    /// Whether the ACL still allows a stored subscription.
+    pub(crate) fn may_keep(&self, who: &Identity, Subscription { key, options }: &Subscription) -> bool {
+        let prefix = FilterPrefix::of(key.share.as_deref(), options.limit.map(|limit| limit as usize));
+        // A login of another plugin leaves no principal. It was checked when it subscribed.
+        event_topics::allows(self, &key.filter, who.principal.is_none(), who.principal.as_deref())
+            && self.admission().is_none_or(|admission| admission.may_keep(who, prefix, &key.filter))
+    }
+
+    pub(crate) async fn end_if_revoked(&self, client_id: &str) -> Result<bool, Failure> {
+        // A revoked client must go at once, also without a quorum.
+        if let Some(session) = self.sessions.table().get(client_id).filter(|session| session.is_revoked()) {
+            session.mailbox.request_close(Close::revoked());
+            session.wait_gone(LOCK_WAIT).await;
+        }
+        self.sessions.end(client_id, false, |owner| self.judge(client_id, owner).1 == Standing::Revoked).await
+    }
+
+    /// Runs until it is cancelled.
+    pub(crate) async fn follow_users(self: Arc<Self>) {
+        let mut full_check = Instant::now() + FULL_CHECK_INTERVAL;
+        loop {
+            if timeout_at(full_check, self.changed_users.changed.notified()).await.is_err()
+                || full_check <= Instant::now()
+            {
+                self.check_all_owners().await;
+                full_check = Instant::now() + FULL_CHECK_INTERVAL;
+            }
+            if !self.check_changed_users().await {
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Ends revoked sessions, and removes the forbidden subscriptions of this node's offline sessions.
+    pub(crate) async fn check_all_owners(&self) {
+        let replica = self.sessions.replica();
+        let mut after = Box::<str>::default();
+        loop {
+            let page: Vec<_> = replica.read(|state| {
+                state.sessions_after(&after).take(PAGE).map(|session| session.client_id.clone()).collect()
+            });
+            let Some(last) = page.last() else { break };
+            after = last.clone();
+            stream::iter(page).for_each_concurrent(CONCURRENCY, |client_id| self.check_session(client_id)).await;
+        }
+        let mut after = Unbounded;
+        loop {
+            let page: Vec<_> = replica.read(|state| {
+                state.retained_by_user().range((after, Unbounded)).take(PAGE).map(|(name, _)| name.clone()).collect()
+            });
+            page.iter().for_each(|username| self.changed_users.recheck(username));
+            let Some(last) = page.into_iter().last() else { break };
+            after = Excluded(last);
+            tokio::task::yield_now().await;
+        }
+        self.check_changed_users().await;
+    }
+
+    async fn check_session(&self, client_id: Box<str>) {
+        tokio::task::consume_budget().await;
+        let copy = |session: &state::Session| -> (Handle, Owner, Vec<Subscription>) {
+            let is_ours = session.node == self.env.scx().node.id() && session.connection().is_none();
+            (session.handle(), session.owner.clone(), if is_ours { session.subscriptions.clone() } else { Vec::new() })
+        };
+        let Some((handle, owner, subscriptions)) =
+            self.sessions.replica().read(|state| state.session(&client_id).map(copy))
+        else {
+            return;
+        };
+        let who = match self.judge(&client_id, &owner) {
+            (who, Standing::Valid) => who,
+            // Without a principal, the user's record decides. RabbitMQ permissions may be between two changes.
+            (who, Standing::Kept) if !subscriptions.is_empty() && kept::permissions(&who).is_none() => {
+                Identity { principal: None, ..who }
+            }
+            _ => return self.changed_users.recheck(&owner.username),
+        };
+        for subscription in subscriptions {
+            if !self.may_keep(&who, &subscription) {
+                // The client's next CONNECT checks again.
+                let session = (handle, state::SessionIdentity::new(&client_id, &owner));
+                let request = Request::Unsubscribe(subscription.key);
+                drop(self.sessions.replica().change_session(session, request, Flush::Later).await);
+            }
+        }
+    }
+
+    /// Returns `false` if some must be checked again.
+    async fn check_changed_users(&self) -> bool {
+        if self.changed_users.has_disabled.swap(false, Ordering::AcqRel) {
+            self.sessions
+                .replica()
+                .scan("", |session| {
+                    if session.owner.login.is_external() {
+                        self.changed_users.recheck(&session.owner.username);
+                    }
+                    true
+                })
+                .await;
+        }
+        let names = std::mem::take(&mut *self.changed_users.names.lock());
+        let checks = stream::iter(names).map(|(username, deleted_at)| async move {
+            let outcome = self.check_user(&username, deleted_at).await;
+            outcome
+                .inspect_err(|reason| {
+                    debug!(username = &*username, %reason, "the user's sessions will be checked again");
+                    self.changed_users.add(&username, deleted_at);
+                })
+                .is_ok()
+        });
+        checks.buffer_unordered(CONCURRENCY).boxed().fold(true, |all, is_done| async move { all && is_done }).await
+    }
+
+    async fn check_user(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
+        tokio::task::consume_budget().await;
+        if deleted_at.is_some() {
+            self.sessions.replica().catch_up().await?;
+        }
+        let copy = |session: &state::Session| {
+            (session.client_id.clone(), session.owner.clone(), session.connection().is_some())
+        };
+        let sessions: Vec<_> = self.sessions.replica().read(|state| state.sessions_of(username).map(copy).collect());
+        for (client_id, owner, is_online) in sessions {
+            match self.judge(&client_id, &owner).1 {
+                Standing::Kept if is_online => self.end_unless_closed(&client_id, &owner).await?,
+                Standing::Valid | Standing::Kept => {}
+                Standing::Unknown => return Err(Failure::other("the user directory is unavailable")),
+                Standing::Revoked => {
+                    // The auth plugin reports the sessions that are online.
+                    if self.end_if_revoked(&client_id).await? && !is_online {
+                        self.admission().inspect(|admission| admission.report_revoked(username, &client_id));
+                    }
+                }
+            }
+        }
+        self.clear_retained_of(username, deleted_at).await
+    }
+
+    /// The connection's own node closes it. If that node's directory lags, only the end of the session stops its deliveries.
+    async fn end_unless_closed(&self, client_id: &str, owner: &Owner) -> Result<(), Failure> {
+        let replica = self.sessions.replica();
+        let is_old_connection = |session: &state::Session| session.connection().is_some() && session.owner == *owner;
+        let is_open = || replica.read(|state| state.session(client_id).is_some_and(is_old_connection));
+        if !replica.until(CLOSE_WAIT, || !is_open()).await {
+            replica.catch_up().await?;
+            self.sessions.end(client_id, false, |_| is_open()).await?;
+        }
+        Ok(())
+    }
+
+    async fn clear_retained_of(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
+        let owned = self.sessions.replica().read(|state| {
+            let topics = state.retained_by_user().get(username).into_iter().flatten();
+            topics
+                .filter_map(|topic| Some((topic.clone(), state.retained_at(topic)?.owner.as_ref()?.login)))
+                .collect::<Vec<_>>()
+        });
+        let Some(directory) = self.directory.as_ref().filter(|_| !owned.is_empty() && self.retention.tracks_retained())
+        else {
+            return Ok(());
+        };
+        let revision = directory.revision();
+        let is_absent = directory.get(username).map_err(Failure::other)?.is_none();
+        let Some(before) = is_absent.then_some(revision).or(deleted_at) else { return Ok(()) };
+        if owned.iter().all(|(_, login)| *login >= before) {
+            return Ok(());
+        }
+        let revoke = Command::Revoke { username: username.into(), before, clear_retained: true };
+        self.sessions.replica().propose(revoke, Flush::Now).await?.done().await?;
+        for (topic, _) in owned.iter().filter(|(_, login)| *login < before) {
+            self.env.metrics().retained_cleared.inc();
+            let (event, topic) = ("retained_cleared", &**topic);
+            info!(target: AUDIT, event, username, topic, "retained message of a deleted user cleared");
+        }
+        Ok(())
+    }
+}
+
+/// The identity behind a session, without its rights.
+pub(crate) fn unverified(client_id: &str, owner: &Owner) -> Identity {
+    Identity { client_id: client_id.into(), username: owner.username.to_string(), address: None, principal: None }
+}

@@ -1,0 +1,194 @@
+//! Sessions for the plugin that speaks AMQP.
+//!
+//! Such a connection logs in as a clean MQTT 5 session would, so that throttling, limits, revocation, hooks and listings
+//! treat both alike. Its window in the log holds the messages that named queues have assigned to it.
+
+mod assignments;
+mod lifecycle;
+mod publish;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use async_trait::async_trait;
+use ciqadamq_core::{
+    AUDIT, Principal, Publication, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Settlement,
+    StoredMessage, excerpt,
+};
+use ciqadamq_protocol::code;
+use ciqadamq_session_log::Payload;
+use ciqadamq_session_state::ShareId;
+use futures::FutureExt as _;
+use rmqtt::hook::Hook;
+use rmqtt::types::{Publish, QoS, Subscribe};
+use tokio::time::{Instant, Sleep, sleep_until};
+use tracing::warn;
+
+pub(crate) use self::lifecycle::Connector;
+use self::publish::Publications;
+use crate::access::event_topics;
+use crate::broker::Broker;
+use crate::operations::named_queues::{self, unavailable};
+use crate::replica::Flush;
+use crate::sessions::close::Close;
+use crate::sessions::session::Session;
+
+struct QueueClient {
+    broker: Arc<Broker>,
+    session: Arc<Session>,
+    hooks: Arc<dyn Hook>,
+    /// Another plugin accepted the login as a superuser's.
+    is_superuser: bool,
+    publications: Publications,
+    /// The log entry that other nodes must apply before they deliver this connection's direct messages.
+    barrier: u64,
+    /// The content of assigned messages that have not been read, by position.
+    unread: BTreeMap<u64, Option<Payload>>,
+    /// The queues whose deletion it must be told of.
+    queues: BTreeSet<ShareId>,
+    throttled_until: Option<Instant>,
+    /// When the credential expires, if that ends the connection.
+    expires_at: Option<Instant>,
+    /// Set to the earliest deadline. A deadline that moves later does not reset it.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+#[async_trait]
+impl QueueConnection<Publish> for QueueClient {
+    fn principal(&self) -> Option<&Principal> {
+        self.session.principal.as_deref()
+    }
+
+    fn is_superuser(&self) -> bool {
+        self.is_superuser || self.principal().is_some_and(|principal| principal.subject().superuser)
+    }
+
+    async fn may_subscribe(&self, filter: &str) -> bool {
+        let Ok(request) = Subscribe::from_v3(&filter.into(), QoS::AtLeastOnce, false, false) else { return false };
+        event_topics::allows(self.broker.owners(), filter, self.is_superuser, self.principal())
+            && self.hooks.client_subscribe_check_acl(&request).await.is_none_or(|verdict| verdict.success().is_some())
+    }
+
+    fn report_denial(&self, action: &'static str, subject: &str, reason: &str) {
+        let id = &self.session.engine.id;
+        if action == "publish" {
+            self.broker.recorder().refused_publish(id, subject, code::NOT_AUTHORIZED, Some(reason));
+        } else {
+            self.broker.recorder().refused_subscription(id, subject, reason);
+        }
+        if let Some(suppressed) = self.broker.env().log_budget().spend() {
+            warn!(
+                target: AUDIT,
+                event = "amqp_refused",
+                action,
+                subject = excerpt(subject),
+                reason = excerpt(reason),
+                username = id.username_ref(),
+                client_id = &*id.client_id,
+                address = id.remote_addr.map(tracing::field::display),
+                suppressed,
+                "AMQP request refused"
+            );
+        }
+    }
+
+    async fn request(&mut self, queue: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
+        self.check_open()?;
+        let replica = self.broker.replica();
+        replica.hold().await;
+        // A restart ends every consumer, so only other changes must be on disk.
+        let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
+        let flush = Flush::now_if(named_queues::is_change(&request));
+        let commit = replica.submit(flush, |node| node.request_queue(self.session.connection, queue, request.clone()));
+        let reply = named_queues::complete(replica, queue, &request, commit.await.map_err(unavailable)?).await?;
+        if joins {
+            self.queues.insert(ShareId(reply.id));
+            // The queue may be gone already.
+            self.session.mailbox.signal();
+        }
+        Ok(reply)
+    }
+
+    fn can_publish(&self) -> bool {
+        self.throttled_until.is_none() && !self.publications.is_full()
+    }
+
+    async fn publish(&mut self, publication: Publication<Publish>) -> Result<(), QueueError> {
+        self.stage(publication).await
+    }
+
+    fn set_credit(&mut self, queue: u64, limit: u64) {
+        let id = self.session.connection;
+        self.broker.replica().with_node(|node, state| node.set_credit(state, id, ShareId(queue), limit));
+    }
+
+    fn settle(&mut self, positions: &[u64], settlement: Settlement) {
+        for position in positions {
+            self.unread.remove(position);
+        }
+        self.broker.replica().with_node(|node, _| node.settle(self.session.connection, positions, settlement));
+    }
+
+    fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let has_news = self.session.mailbox.with(|state| {
+            state.waker.get_or_insert_with(|| cx.waker().clone());
+            state.is_signalled || state.close.is_some() || state.queue.front().is_some()
+        });
+        let is_ready = has_news || self.publications.poll_front(cx).is_ready() || self.poll_timer(cx);
+        if is_ready { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    async fn progress(&mut self) -> Result<QueueProgress, QueueError> {
+        self.throttled_until.take_if(|until| *until <= Instant::now());
+        let mut progress = QueueProgress::default();
+        self.complete_publications(&mut progress.outcomes).await?;
+        self.check_open()?;
+        self.take_assignments(&mut progress).await;
+        Ok(progress)
+    }
+
+    async fn read(&mut self, positions: &[u64]) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
+        self.read_assigned(positions).await
+    }
+
+    async fn close(self: Box<Self>, error: Option<String>) {
+        self.finish(error).await;
+    }
+}
+
+impl QueueClient {
+    /// Why the broker ends the connection, if it does.
+    fn close_reason(&self) -> Option<Box<Close>> {
+        if self.session.is_revoked() {
+            Some(Close::revoked())
+        } else if self.expires_at.is_some_and(|at| at <= Instant::now()) {
+            Some(Close::expired())
+        } else {
+            self.session.mailbox.with(|state| state.close.clone())
+        }
+    }
+
+    fn check_open(&self) -> Result<(), QueueError> {
+        let Some(close) = self.close_reason() else { return Ok(()) };
+        Err(match close.code {
+            _ if self.session.is_revoked() => {
+                unavailable("the user was deleted, or its password or permissions changed")
+            }
+            Some(code::ADMINISTRATIVE_ACTION) => unavailable("an administrator closed the connection"),
+            _ => unavailable(close.reason),
+        })
+    }
+
+    /// Whether a deadline may have passed.
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
+        let deadlines = [self.throttled_until, self.expires_at, self.publications.deadline()];
+        let Some(earliest) = deadlines.into_iter().flatten().min() else { return false };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
+        if earliest < timer.deadline() {
+            timer.as_mut().reset(earliest);
+        }
+        self.timer.take_if(|timer| timer.poll_unpin(cx).is_ready()).is_some()
+    }
+}

@@ -1,0 +1,75 @@
+//! Takes the messages that queues have put into the session's window, and reads their content.
+
+use std::time::Duration;
+
+use ciqadamq_codec::message_annex;
+use ciqadamq_core::{Assignment, QueueError, QueueProgress, Settlement, StoredMessage};
+use ciqadamq_session_state::Blob;
+use rmqtt::types::{Publish, Reason};
+
+use super::QueueClient;
+use crate::delivery::message::DropCause;
+use crate::operations::named_queues::unavailable;
+use crate::replica::content;
+
+impl QueueClient {
+    /// Only queues have consumers here, so what a plugin addresses to the session is dropped.
+    pub(super) async fn take_assignments(&mut self, progress: &mut QueueProgress) {
+        let Self { broker, session, unread, queues, .. } = self;
+        let (is_signalled, direct) =
+            session.mailbox.with(|state| (std::mem::take(&mut state.is_signalled), state.queue.drain()));
+        if !direct.is_empty() {
+            let cause = DropCause::Other(Reason::from_static("an AMQP connection has no subscriptions"));
+            broker.dispatcher().discard(&session.mailbox, direct, cause).await;
+        }
+        if !is_signalled {
+            return;
+        }
+        let replica = broker.replica();
+        replica.with_node(|node, state| {
+            let is_member = |queue| state.is_queue_member(session.handle.session, queue);
+            while let Some((position, source, delivery)) = node.poll_assigned(state, session.connection) {
+                let Some(queue) = source.filter(|queue| is_member(*queue)) else {
+                    node.settle(session.connection, &[position], Settlement::Remove);
+                    continue;
+                };
+                unread.insert(position, replica.log.payload(delivery.payload));
+                let deliveries = delivery.deliveries();
+                progress.assignments.push(Assignment { queue: queue.0, position, bytes: delivery.size, deliveries });
+            }
+            progress.deleted.extend(queues.extract_if(.., |queue| !is_member(*queue)).map(|queue| queue.0));
+        });
+    }
+
+    pub(super) async fn read_assigned(
+        &mut self,
+        positions: &[u64],
+    ) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
+        let payloads: Vec<_> = positions.iter().map(|position| self.unread.remove(position).flatten()).collect();
+        let cached: Option<Vec<Blob>> = payloads.iter().map(|payload| payload.as_ref()?.cached()).collect();
+        let blobs = match cached {
+            Some(blobs) => blobs,
+            None => content::read(payloads).await.map_err(unavailable)?,
+        };
+        self.check_open()?;
+        let replica = self.broker.replica();
+        let now = replica.log.now();
+        let mut messages = Vec::with_capacity(blobs.len());
+        for (position, blob) in positions.iter().zip(blobs) {
+            let mut message = content::decode(&blob.0).ok_or_else(|| unavailable("a stored message is malformed"))?;
+            // An event has no date.
+            message.publish.create_time.get_or_insert(now);
+            // The log enforces only an expiry that is shorter than the limit for sessions.
+            if message.expires_at(Duration::ZERO) <= now {
+                replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
+                let hooks = self.broker.scx().extends.hook_mgr();
+                hooks.message_dropped(None, message.from, message.publish, Reason::MessageExpiration).await;
+                messages.push(None);
+                continue;
+            }
+            self.broker.metrics().sent.inc();
+            messages.push(Some(StoredMessage { message: message.publish, annex: message_annex(&blob.0).to_vec() }));
+        }
+        Ok(messages)
+    }
+}

@@ -1,0 +1,123 @@
+//! The login and the end of an AMQP connection.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ciqadamq_core::{QueueConnection, QueueConnector, QueueLogin, QueueLoginRefusal};
+use ciqadamq_protocol::code;
+use ciqadamq_session_state::Detach;
+use rmqtt::codec::v5;
+use rmqtt::types::{ConnectInfo, Id, Publish, Reason};
+
+use super::QueueClient;
+use crate::broker::{Broker, Restored};
+use crate::env::{AMQP_LISTENER, guarded};
+use crate::login::authentication::{authenticate, expiry};
+use crate::login::denial::Denial;
+use crate::replica::failure::Failure;
+use crate::sessions::close::Close;
+
+pub(crate) struct Connector(pub(crate) Restored);
+
+#[async_trait]
+impl QueueConnector<Publish> for Connector {
+    async fn connect(&self, login: QueueLogin) -> Result<Box<dyn QueueConnection<Publish>>, QueueLoginRefusal> {
+        let broker = self.0.wait().await.map_err(|_| QueueLoginRefusal::Unavailable)?;
+        let info = connect_info(broker, &login);
+        let id = info.id().clone();
+        broker.recorder().connecting(&info);
+        broker.scx().handshakings.inc();
+        let outcome = log_in(broker, info).await;
+        broker.scx().handshakings.dec();
+        let client = outcome.map_err(|denial| {
+            denial.report(broker.env(), &id);
+            match denial.code {
+                code::BAD_USER_NAME_OR_PASSWORD => QueueLoginRefusal::Credentials,
+                code::QUOTA_EXCEEDED => QueueLoginRefusal::TooManyConnections,
+                code::SERVER_UNAVAILABLE => QueueLoginRefusal::Unavailable,
+                _ => QueueLoginRefusal::NotAllowed,
+            }
+        })?;
+        broker.scx().connections.inc();
+        guarded(client.hooks.session_created()).await;
+        guarded(client.hooks.client_connected()).await;
+        // A drain that began during the login has not seen this connection.
+        if broker.sessions().is_draining() {
+            client.session.mailbox.request_close(Close::shutting_down());
+        }
+        Ok(Box::new(client))
+    }
+}
+
+fn connect_info(broker: &Broker, login: &QueueLogin) -> ConnectInfo {
+    let client_id = format!("amqp-{:016x}", rand::random::<u64>());
+    let username = broker.owners().admission().map_or(&*login.username, |auth| auth.username_of(&login.username));
+    let id = Id::new(
+        broker.scx().node.id(),
+        AMQP_LISTENER,
+        Some(login.local),
+        Some(login.peer),
+        client_id.as_str().into(),
+        Some(username.into()),
+    );
+    let connect = v5::Connect {
+        clean_start: true,
+        client_id: client_id.into(),
+        username: Some(login.username.as_str().into()),
+        password: Some(login.password.expose().to_vec().into()),
+        ..v5::Connect::default()
+    };
+    ConnectInfo::V5(id, Box::new(connect))
+}
+
+async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, Denial> {
+    let login = authenticate(broker, info, pending()).await?;
+    let expires_at = expiry(broker, &login).await?;
+    if !broker.replica().has_operations() {
+        return Err(Denial::unavailable(Failure::OldVersion.to_string()));
+    }
+    let (session, attached) = broker.logins().attach(&login).await?;
+    Ok(QueueClient {
+        broker: broker.clone(),
+        hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
+        session,
+        is_superuser: login.is_superuser,
+        publications: Default::default(),
+        barrier: attached.barrier,
+        unread: Default::default(),
+        queues: Default::default(),
+        throttled_until: None,
+        expires_at,
+        timer: None,
+    })
+}
+
+impl QueueClient {
+    pub(super) async fn finish(mut self, error: Option<String>) {
+        let broker = self.broker.clone();
+        let session = self.session.clone();
+        let is_orderly = error.is_none();
+        let reason = error.map_or(Reason::ConnectDisconnect(None), Reason::from);
+        let close = self.close_reason().unwrap_or_else(|| Close::lost(reason));
+        broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
+        session.mailbox.with(|state| state.has_ended = true);
+        broker.subscriptions().remove_routes(&session).await;
+        guarded(self.drain_publications()).await;
+        broker.replica().detach(session.connection, Detach::default());
+        broker.replica().hurry();
+        if is_orderly {
+            // The client's next connection finds its messages back in their queues. Without a quorum it has none.
+            drop(broker.replica().catch_up().await);
+        }
+        guarded(self.hooks.client_disconnected(close.reason_for_hooks())).await;
+        if !session.mailbox.is_superseded() {
+            guarded(self.hooks.session_terminated(close.reason_for_hooks())).await;
+        }
+        if let Some(principal) = &session.principal {
+            broker.sessions().principals().remove(&principal.client_id, principal.tag);
+        }
+        broker.sessions().table().remove(session);
+        broker.scx().connections.dec();
+    }
+}

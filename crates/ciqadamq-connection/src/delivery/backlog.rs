@@ -1,0 +1,61 @@
+//! The node's budget for direct messages that are queued beyond `max_mqueue_len`.
+//!
+//! A queue may grow only while it is smaller than what is left of the budget. The longest queues therefore stop first,
+//! and clients that take nothing cannot use up the memory that the others need.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::config::ConnectionConfig;
+use crate::delivery::message::Delivery;
+use crate::delivery::queue::{Limit, Mark, Queue};
+
+/// The budget is at most this many full queues.
+const QUEUES_MAX: usize = 6;
+
+pub(crate) struct Backlog {
+    per_queue: Limit,
+    budget: usize,
+    used: Arc<AtomicUsize>,
+}
+
+impl Backlog {
+    pub(crate) fn new(config: &ConnectionConfig) -> Self {
+        Self {
+            per_queue: Limit { messages: config.listener.max_mqueue_len, bytes: config.queue_bytes_max },
+            budget: config.queue_bytes_max.saturating_mul(QUEUES_MAX),
+            used: Arc::default(),
+        }
+    }
+
+    /// Appends a message within the limit, and returns what was dropped.
+    pub(crate) fn push(&self, queue: &mut Queue, delivery: Delivery) -> Vec<Delivery> {
+        let dropped = queue.push(delivery, self.limit());
+        self.charge(queue, 1);
+        dropped
+    }
+
+    /// Inserts all messages at a mark, or returns them if the queue is already full.
+    pub(crate) fn insert(&self, queue: &mut Queue, mark: &mut Mark, deliveries: Vec<Delivery>) -> Vec<Delivery> {
+        if queue.is_full(self.limit()) {
+            return deliveries;
+        }
+        let count = deliveries.len();
+        queue.insert(mark, deliveries);
+        self.charge(queue, count);
+        Vec::new()
+    }
+
+    fn limit(&self) -> Limit {
+        let left = self.budget.saturating_sub(self.used.load(Ordering::Relaxed));
+        Limit { bytes: self.per_queue.bytes.min(left), ..self.per_queue }
+    }
+
+    /// Charges those of the last `count` messages that are beyond the length limit. Each message is charged once.
+    fn charge(&self, queue: &Queue, count: usize) {
+        let surplus = queue.counts().0.saturating_sub(self.per_queue.messages);
+        for Delivery { message, .. } in queue.newest_first().take(count.min(surplus)) {
+            message.charge_to(&self.used);
+        }
+    }
+}

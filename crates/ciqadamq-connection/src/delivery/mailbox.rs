@@ -1,0 +1,106 @@
+//! The way into a connection's task: direct messages, news from the log, and the request to close.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+
+use ciqadamq_session_state::CloseReason;
+use parking_lot::Mutex;
+use rmqtt::context::ServerContext;
+use rmqtt::types::Id;
+
+use crate::delivery::queue::Queue;
+use crate::sessions::close::Close;
+
+/// It exists before the connection has its session, so that no message falls between the two.
+pub(crate) struct Mailbox {
+    pub(crate) id: Id,
+    scx: ServerContext,
+    state: Mutex<State>,
+    is_superseded: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) queue: Queue,
+    /// The log may have something to send.
+    pub(crate) is_signalled: bool,
+    /// The log's messages that were sent and are not acknowledged.
+    pub(crate) logged_in_flight: usize,
+    /// The number of SUBSCRIBEs in progress. Nothing is sent meanwhile, so that Retained Messages can go first.
+    pub(crate) subscribing: u32,
+    pub(crate) waker: Option<Waker>,
+    /// The socket or the window is full, so a new message need not wake the task.
+    pub(crate) is_blocked: bool,
+    pub(crate) close: Option<Box<Close>>,
+    /// It takes no more messages.
+    pub(crate) has_ended: bool,
+}
+
+impl Mailbox {
+    pub(crate) fn new(scx: ServerContext, id: Id) -> Self {
+        Self { id, scx, state: Mutex::default(), is_superseded: AtomicBool::new(false) }
+    }
+
+    /// Runs `f` under the lock, and keeps the node's queue gauges in step.
+    pub(crate) fn with<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let before = state.queue.counts();
+        let result = f(&mut state);
+        let after = state.queue.counts();
+        if after.0 != before.0 {
+            self.scx.stats.message_queues.incs(after.0 as isize - before.0 as isize);
+        }
+        if after.1 != before.1 {
+            self.scx.stats.out_inflights.incs(after.1 as isize - before.1 as isize);
+        }
+        result
+    }
+
+    pub(crate) fn signal(&self) {
+        self.with(|state| {
+            state.is_signalled = true;
+            state.wake();
+        });
+    }
+
+    /// Asks the connection to end. The first request counts.
+    pub(crate) fn request_close(&self, close: Box<Close>) {
+        self.with(|state| {
+            state.close.get_or_insert(close);
+            state.wake();
+        });
+    }
+
+    /// The log has taken the session from this connection, and deals with its Will.
+    pub(crate) fn supersede(&self, reason: CloseReason) {
+        self.with(|state| {
+            state.close.get_or_insert_with(|| Close::by_log(reason));
+            self.is_superseded.store(true, Ordering::Release);
+            state.wake();
+        });
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Ordering::Acquire)
+    }
+
+    /// The session's waiting and unacknowledged messages, given the lengths of its backlog and window in the log.
+    pub(crate) fn counts(&self, (backlog, window): (usize, usize)) -> (usize, usize) {
+        let ((waiting, in_flight), sent) = self.with(|state| (state.queue.counts(), state.logged_in_flight));
+        (waiting + backlog + window.saturating_sub(sent), in_flight + sent)
+    }
+}
+
+impl Drop for Mailbox {
+    fn drop(&mut self) {
+        self.with(|state| state.queue = Queue::default());
+    }
+}
+
+impl State {
+    pub(crate) fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}

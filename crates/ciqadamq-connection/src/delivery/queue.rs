@@ -1,0 +1,214 @@
+//! The direct messages of one connection: those that wait, and those in flight. No I/O and no clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU16;
+
+use ciqadamq_session_state::{Millis, PACKET_IDS};
+use rmqtt::types::{HashMap, QoS};
+
+use crate::delivery::message::Delivery;
+
+/// Messages that a loop over a whole queue handles before it lets other tasks run.
+pub(crate) const BATCH: usize = 32;
+/// Entries for which an empty collection keeps its memory.
+const IDLE_CAPACITY: usize = 8;
+/// The Packet Identifiers above those of the log.
+const DIRECT_IDS: u16 = u16::MAX - PACKET_IDS;
+
+/// A queue is full when it has reached both limits.
+#[derive(Clone, Copy)]
+pub(crate) struct Limit {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
+}
+
+/// A QoS 1 or 2 message that was sent and whose exchange is not complete.
+pub(crate) struct InFlight {
+    pub(crate) delivery: Delivery,
+    /// The client has sent PUBREC.
+    pub(crate) is_received: bool,
+}
+
+/// A PUBLISH to write.
+pub(crate) struct Outbound {
+    pub(crate) delivery: Delivery,
+    pub(crate) packet_id: Option<NonZeroU16>,
+    pub(crate) dup: bool,
+}
+
+/// What the connection can take.
+#[derive(Clone, Copy)]
+pub(crate) struct Window {
+    /// Further QoS 1 and 2 messages.
+    pub(crate) quota: usize,
+    /// No new message is sent while more bytes than this are in flight.
+    pub(crate) bytes_max: usize,
+}
+
+/// The end of the queue at an earlier moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Mark(u64);
+
+#[derive(Default)]
+pub(crate) struct Queue {
+    waiting: VecDeque<Delivery>,
+    waiting_bytes: usize,
+    in_flight: HashMap<NonZeroU16, InFlight>,
+    in_flight_bytes: usize,
+    pushed: u64,
+    /// Counts through [`DIRECT_IDS`].
+    next_id: u16,
+}
+
+impl Queue {
+    pub(crate) fn front(&self) -> Option<&Delivery> {
+        self.waiting.front()
+    }
+
+    /// The number of messages that wait, and the number in flight.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.waiting.len(), self.in_flight.len())
+    }
+
+    pub(crate) fn is_full(&self, limit: Limit) -> bool {
+        self.waiting.len() >= limit.messages && self.waiting_bytes >= limit.bytes
+    }
+
+    /// Appends a message, and returns what was dropped: a full queue refuses QoS 0, and otherwise drops its oldest.
+    ///
+    /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
+    pub(crate) fn push(&mut self, delivery: Delivery, limit: Limit) -> Vec<Delivery> {
+        if self.is_full(limit) && delivery.qos == QoS::AtMostOnce {
+            return vec![delivery];
+        }
+        let (mut dropped, mut freed) = (Vec::new(), 0);
+        while freed < delivery.size
+            && self.is_full(limit)
+            && let Some(oldest) = self.pop_waiting()
+        {
+            freed = freed.saturating_add(oldest.size);
+            dropped.push(oldest);
+        }
+        self.append(delivery);
+        dropped
+    }
+
+    /// Appends a message regardless of the limit.
+    pub(crate) fn append(&mut self, delivery: Delivery) {
+        self.pushed += 1;
+        self.waiting_bytes += delivery.size as usize;
+        self.waiting.push_back(delivery);
+    }
+
+    pub(crate) fn newest_first(&self) -> impl DoubleEndedIterator<Item = &Delivery> {
+        self.waiting.iter().rev()
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        Mark(self.pushed)
+    }
+
+    /// Inserts messages ahead of all that were appended since `mark`, regardless of the limit. The mark moves behind them.
+    ///
+    /// A Retained Message that is also among the appended ones follows that copy instead, because older values of its
+    /// topic may precede it.
+    pub(crate) fn insert(&mut self, mark: &mut Mark, deliveries: Vec<Delivery>) {
+        let at = self.waiting.len().saturating_sub((self.pushed - mark.0) as usize);
+        let later = self.waiting.split_off(at);
+        let live = later.iter().enumerate().filter_map(|(at, delivery)| Some((retained_value(delivery)?, at)));
+        let live: HashMap<_, _> = live.collect();
+        let mut following: BTreeMap<usize, Vec<Delivery>> = BTreeMap::new();
+        for delivery in deliveries {
+            match retained_value(&delivery).and_then(|value| live.get(&value).copied()) {
+                Some(at) => following.entry(at).or_default().push(delivery),
+                None => {
+                    mark.0 += 1;
+                    self.append(delivery);
+                }
+            }
+        }
+        for (at, delivery) in later.into_iter().enumerate() {
+            self.waiting.push_back(delivery);
+            following.remove(&at).into_iter().flatten().for_each(|delivery| self.append(delivery));
+        }
+    }
+
+    /// Whether [`pop`](Self::pop) has work to do.
+    pub(crate) fn can_pop(&self, window: Window) -> bool {
+        let has_room =
+            self.in_flight.len() < DIRECT_IDS.into() && window.quota > 0 && self.in_flight_bytes <= window.bytes_max;
+        self.waiting.front().is_some_and(|next| next.qos == QoS::AtMostOnce || has_room)
+    }
+
+    /// The next message to write. At QoS 1 and 2 it is in flight from now on.
+    pub(crate) fn pop(&mut self, window: Window) -> Option<Outbound> {
+        let delivery = self.can_pop(window).then(|| self.pop_waiting())??;
+        let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.free_id());
+        if let Some(id) = packet_id {
+            self.in_flight_bytes += delivery.size as usize;
+            self.in_flight.insert(id, InFlight { delivery: delivery.clone(), is_received: false });
+        }
+        Some(Outbound { delivery, packet_id, dup: false })
+    }
+
+    pub(crate) fn get_mut(&mut self, id: NonZeroU16) -> Option<&mut InFlight> {
+        self.in_flight.get_mut(&id)
+    }
+
+    /// Ends an exchange.
+    pub(crate) fn settle(&mut self, id: NonZeroU16) -> Option<InFlight> {
+        let sent = self.in_flight.remove(&id)?;
+        self.in_flight_bytes -= sent.delivery.size as usize;
+        if self.in_flight.is_empty() && self.in_flight.capacity() > IDLE_CAPACITY {
+            self.in_flight.shrink_to_fit();
+        }
+        Some(sent)
+    }
+
+    /// Removes the waiting messages that have expired.
+    pub(crate) fn expire(&mut self, now: Millis) -> Vec<Delivery> {
+        let is_expired = |delivery: &Delivery| delivery.expires_at <= now;
+        if !self.waiting.iter().any(is_expired) {
+            return Vec::new();
+        }
+        let (expired, rest): (Vec<_>, Vec<_>) = self.waiting.drain(..).partition(is_expired);
+        self.waiting = rest.into();
+        self.waiting_bytes -= expired.iter().map(|delivery| delivery.size as usize).sum::<usize>();
+        expired
+    }
+
+    /// Removes everything.
+    pub(crate) fn drain(&mut self) -> Vec<Delivery> {
+        (self.waiting_bytes, self.in_flight_bytes) = (0, 0);
+        self.in_flight.drain().map(|(_, sent)| sent.delivery).chain(self.waiting.drain(..)).collect()
+    }
+
+    fn pop_waiting(&mut self) -> Option<Delivery> {
+        let delivery = self.waiting.pop_front()?;
+        self.waiting_bytes -= delivery.size as usize;
+        if self.waiting.is_empty() && self.waiting.capacity() > IDLE_CAPACITY {
+            self.waiting = VecDeque::new();
+        }
+        Some(delivery)
+    }
+
+    /// [`can_pop`](Self::can_pop) has checked that there is one.
+    fn free_id(&mut self) -> NonZeroU16 {
+        loop {
+            let id = NonZeroU16::MIN.saturating_add(PACKET_IDS + self.next_id);
+            self.next_id = (self.next_id + 1) % DIRECT_IDS;
+            if !self.in_flight.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+}
+
+/// The topic and payload of a message that was published with the RETAIN flag.
+fn retained_value(delivery: &Delivery) -> Option<(&str, &[u8])> {
+    let publish = &delivery.message.publish;
+    publish.retain.then(|| (&*publish.topic, &*publish.payload))
+}
+
+#[cfg(test)]
+mod tests;

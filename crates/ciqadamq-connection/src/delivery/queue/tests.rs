@@ -1,0 +1,92 @@
+#![allow(clippy::unwrap_used)]
+
+use ciqadamq_protocol::QoS::{AtLeastOnce, AtMostOnce};
+
+use super::*;
+
+const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX };
+
+/// The expiry time doubles as the message's number.
+fn message(number: Millis, qos: QoS) -> Delivery {
+    Delivery {
+        message: crate::delivery::message::Message::placeholder().into(),
+        size: 10,
+        expires_at: number,
+        qos,
+        retain: false,
+        subscription_ids: None,
+        follows: 0,
+    }
+}
+
+fn queue_of(count: Millis, qos: QoS) -> Queue {
+    let mut queue = Queue::default();
+    (0..count).for_each(|number| queue.append(message(number, qos)));
+    queue
+}
+
+fn numbers(deliveries: Vec<Delivery>) -> Vec<Millis> {
+    deliveries.iter().map(|delivery| delivery.expires_at).collect()
+}
+
+#[test]
+fn a_queue_is_full_only_at_both_limits() {
+    for (messages, bytes, kept) in [(3, 0, 3), (3, 50, 5), (8, 50, 8)] {
+        let mut queue = Queue::default();
+        let dropped = (0..10).flat_map(|n| queue.push(message(n, AtLeastOnce), Limit { messages, bytes })).collect();
+        assert_eq!(numbers(dropped), Vec::from_iter(0..10 - kept));
+        assert_eq!(numbers(queue.drain()), Vec::from_iter(10 - kept..10));
+    }
+}
+
+#[test]
+fn a_full_queue_refuses_qos_0() {
+    let mut queue = queue_of(2, AtLeastOnce);
+    assert_eq!(numbers(queue.push(message(2, AtMostOnce), Limit { messages: 2, bytes: 0 })), [2]);
+    assert_eq!(numbers(queue.drain()), [0, 1]);
+}
+
+#[test]
+fn a_backlog_over_the_limit_keeps_its_size() {
+    let (mut queue, offline) = (queue_of(10, AtLeastOnce), Limit { messages: 2, bytes: 0 });
+    assert_eq!(numbers(queue.push(message(10, AtLeastOnce), offline)), [0]);
+    assert_eq!(numbers(queue.push(Delivery { size: 30, ..message(11, AtLeastOnce) }, offline)), [1, 2, 3]);
+}
+
+#[test]
+fn overflow_and_expiry_spare_messages_in_flight() {
+    let mut queue = queue_of(3, AtLeastOnce);
+    queue.pop(OPEN).unwrap();
+    assert_eq!(numbers(queue.push(message(3, AtLeastOnce), Limit { messages: 2, bytes: 0 })), [1]);
+    assert_eq!(numbers(queue.expire(2)), [2]);
+    assert_eq!(numbers(queue.drain()), [0, 3]);
+    assert_eq!((queue.waiting_bytes, queue.in_flight_bytes), (0, 0));
+}
+
+#[test]
+fn inserted_messages_precede_those_that_arrived_since_the_mark() {
+    let mut queue = queue_of(1, AtLeastOnce);
+    let mut mark = queue.mark();
+    queue.append(message(3, AtLeastOnce));
+    queue.insert(&mut mark, vec![message(1, AtLeastOnce)]);
+    queue.insert(&mut mark, vec![message(2, AtLeastOnce)]);
+    assert_eq!(numbers(queue.drain()), [0, 1, 2, 3]);
+}
+
+#[test]
+fn unacknowledged_bytes_close_the_window() {
+    let (mut queue, window) = (queue_of(3, AtLeastOnce), Window { bytes_max: 15, ..OPEN });
+    assert_eq!(std::iter::from_fn(|| queue.pop(window)).count(), 2);
+    queue.settle(NonZeroU16::MIN.saturating_add(PACKET_IDS)).unwrap();
+    assert!(queue.can_pop(window));
+}
+
+#[test]
+fn packet_identifiers_avoid_the_logs_range_and_those_in_use() {
+    let mut queue = Queue::default();
+    (0..20_000).for_each(|number| queue.append(message(number, AtLeastOnce)));
+    let ids: Vec<_> = std::iter::from_fn(|| queue.pop(OPEN)).map(|out| out.packet_id.unwrap()).collect();
+    assert!(ids.iter().map(|id| id.get()).eq(PACKET_IDS + 1..=65_535));
+    queue.settle(ids[7]).unwrap();
+    assert_eq!(queue.pop(OPEN).unwrap().packet_id, Some(ids[7]));
+}

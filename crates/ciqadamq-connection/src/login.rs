@@ -1,0 +1,5 @@
+//! From a CONNECT to a session: authentication, ownership and takeover.
+
+pub(crate) mod attach;
+pub(crate) mod authentication;
+pub(crate) mod denial;

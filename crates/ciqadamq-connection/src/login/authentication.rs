@@ -1,0 +1,92 @@
+//! Runs the authentication hooks for a login of any protocol.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{LoginVerdict, login_tag};
+use ciqadamq_protocol::code;
+use rmqtt::codec::v3;
+use rmqtt::types::{ConnectAckReason, ConnectInfo};
+use rmqtt::utils::timestamp;
+use tokio::time::{Instant, timeout};
+
+use crate::broker::Broker;
+use crate::engine::official;
+use crate::login::attach::Login;
+use crate::login::denial::Denial;
+use crate::sessions::close::CREDENTIAL_EXPIRED;
+
+/// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
+const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
+/// Keeps the timer of a credential that expires in the far future within its range.
+const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
+/// `departure` ends if the client leaves meanwhile.
+pub(crate) async fn authenticate(
+    broker: &Broker,
+    info: ConnectInfo,
+    departure: impl Future<Output = ()>,
+) -> Result<Login, Denial> {
+    let (scx, listener) = (broker.scx(), &broker.config().listener);
+    let arrival = broker.logins().next_arrival();
+    if scx.busy_check_enable && scx.node.sys_is_busy() {
+        return Err(Denial::unavailable("the node is overloaded"));
+    }
+    if broker.replica().is_cut_off() {
+        return Err(Denial::no_quorum());
+    }
+    scx.extends.hook_mgr().client_connect(&info).await;
+    if listener.max_clientid_len > 0 && info.client_id().len() > listener.max_clientid_len {
+        let detail = "the client id is longer than mqtt.max_clientid_len";
+        return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "client_id_too_long", detail));
+    }
+    let (admission, tag) = (broker.owners().admission(), login_tag(info.id()));
+    // In a storm of logins, no password is hashed for a client that has left.
+    let watch_socket = async {
+        departure.await;
+        if let Some(admission) = admission {
+            admission.abandon(tag);
+        }
+        pending().await
+    };
+    let hooks = scx.extends.hook_mgr().client_authenticate(&info, listener.allow_anonymous);
+    let outcome = tokio::select! {
+        biased;
+        outcome = timeout(AUTHENTICATION_WAIT, hooks) => outcome,
+        never = watch_socket => never,
+    };
+    let principal = match admission.and_then(|admission| admission.take_verdict(tag)) {
+        Some(LoginVerdict::Accepted(principal)) => Some(principal),
+        Some(LoginVerdict::Unavailable) => return Err(Denial::audited(code::SERVER_UNAVAILABLE)),
+        Some(LoginVerdict::QuotaExceeded) => return Err(Denial::audited(code::QUOTA_EXCEEDED)),
+        None => None,
+    };
+    let (reason, is_superuser, auth_info) =
+        outcome.map_err(|_| Denial::unavailable("the authentication plugins did not decide in time"))?;
+    let code = match reason {
+        _ if reason.success() => {
+            return Ok(Login { info: Arc::new(info), principal, is_superuser, auth_info, arrival });
+        }
+        ConnectAckReason::V5(reason) => reason.into(),
+        ConnectAckReason::V3(v3::ConnectAckReason::BadUserNameOrPassword) => code::BAD_USER_NAME_OR_PASSWORD,
+        ConnectAckReason::V3(_) => code::NOT_AUTHORIZED,
+    };
+    Err(match admission {
+        Some(_) => Denial::audited(code),
+        None => Denial::new(code, "not_authenticated", "no authentication plugin accepted the login"),
+    })
+}
+
+/// When the connection must end because its credential does. An expired credential is refused here, because
+/// rmqtt-auth-jwt accepts one for a minute or longer, and its holder could empty the session's queue.
+pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
+    let Some(expire_at) = login.auth_info.as_ref().and_then(|auth| auth.expire_at) else { return Ok(None) };
+    if !official::disconnects_at_expiry(broker.scx()).await {
+        return Ok(None);
+    }
+    match expire_at.checked_sub(timestamp()) {
+        Some(remaining) => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
+        None => Err(Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED)),
+    }
+}

@@ -1,0 +1,241 @@
+//! The task of one connection.
+//!
+//! It waits in one place, [`Client::poll_work`], for the socket, the mailbox, the log and its timer. It never blocks on
+//! a write, so a client that does not read cannot delay its own takeover or another client.
+
+mod batching;
+mod ending;
+mod handshake;
+mod inbound;
+mod outbound;
+mod pacer;
+mod pipeline;
+mod publish;
+mod socket;
+
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use ciqadamq_core::Principal;
+use ciqadamq_gate::Accepted;
+use ciqadamq_protocol::code;
+use futures::FutureExt as _;
+use rmqtt::hook::Hook;
+use rmqtt::types::Reason;
+use tokio::task::{unconstrained, yield_now};
+use tokio::time::{Instant, Sleep, sleep_until};
+use tracing::warn;
+
+use self::outbound::Logged;
+use self::pacer::Pacer;
+use self::pipeline::Pipeline;
+use self::socket::Socket;
+use crate::broker::{Broker, Restored};
+use crate::sessions::close::Close;
+use crate::sessions::session::{EngineSession, Session};
+
+/// Packets after which a busy task lets the others run. A publisher therefore cannot run far ahead of
+/// the tasks that write its messages.
+const TURN: usize = 1024;
+/// Queueing or sending this many copies of messages counts as one packet.
+const FAN_OUT_DISCOUNT: usize = 16;
+/// The longest pause after one packet of a client that exceeds its publish rate.
+pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(1);
+/// How long a connection that is taken over may go on reading what has arrived, which may end in a DISCONNECT.
+const TAKEOVER_READ: Duration = Duration::from_millis(500);
+/// Unwritten responses at which reading stops, in bytes.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024;
+
+/// `Err` ends the connection.
+type Flow<T = ()> = Result<T, Box<Close>>;
+
+struct Client {
+    broker: Arc<Broker>,
+    session: Arc<Session>,
+    engine: EngineSession,
+    hooks: Arc<dyn Hook>,
+    principal: Option<Arc<Principal>>,
+    socket: Socket,
+    pipeline: Pipeline,
+    logged: Logged,
+    pacer: Pacer,
+    /// The log entry that other nodes must apply before they deliver this connection's direct messages.
+    barrier: u64,
+    /// Set to the earliest deadline. A deadline that moves later does not reset it.
+    timer: Option<Pin<Box<Sleep>>>,
+    throttled_until: Option<Instant>,
+    takeover_deadline: Option<Instant>,
+    /// When the credential expires, if that ends the connection.
+    expires_at: Option<Instant>,
+    /// Work since the task last yielded; see [`TURN`].
+    work: usize,
+    /// The protocol machine may hold further packets.
+    has_input: bool,
+    has_assigned_id: bool,
+    /// Direct messages of it may be on their way to other nodes.
+    has_forwarded: bool,
+    is_v5: bool,
+    /// A Mosquitto bridge, which must not get its own messages back.
+    is_bridge: bool,
+    /// Another plugin accepted the login as a superuser's.
+    is_superuser: bool,
+}
+
+/// Serves a connection in a task, which `Connections::drain` stops.
+pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
+    // The rare phases are boxed, so that an idle connection does not hold their memory.
+    let handshake = Box::pin(async move {
+        let Ok(broker) = restored.wait().await else {
+            warn!(peer = %accepted.peer, "connection closed: the sessions are not restored yet");
+            return None;
+        };
+        handshake::run(broker.clone(), accepted).await
+    });
+    tokio::spawn(async move {
+        let Some(mut client) = handshake.await else { return };
+        // A hook that panics must not leave the session attached. `TURN` replaces tokio's budget, which counts locks.
+        let ended = AssertUnwindSafe(unconstrained(client.run())).catch_unwind().await;
+        let close =
+            ended.unwrap_or_else(|_| Close::new(code::UNSPECIFIED_ERROR, Reason::from_static("internal error")));
+        Box::pin(client.finish(close)).await;
+    });
+}
+
+impl Client {
+    async fn run(&mut self) -> Box<Close> {
+        if let Err(close) = Box::pin(self.accept()).await {
+            return close;
+        }
+        loop {
+            if let Err(close) = self.step().await {
+                return close;
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Flow {
+        let has_messages = poll_fn(|cx| self.poll_work(cx)).await?;
+        self.spend(1).await;
+        if !self.pipeline.is_empty() {
+            Box::pin(self.advance_pipeline()).await?;
+        }
+        if has_messages {
+            self.send_queued().await?;
+        }
+        self.handle_input().await
+    }
+
+    /// Writes and reads what the socket allows. Ready when there is work, with `true` if messages can be sent.
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Flow<bool>> {
+        self.socket.flush(cx);
+        if self.expires_at.is_some_and(|at| at <= Instant::now()) {
+            return Poll::Ready(Err(Close::expired()));
+        }
+        let (has_messages, close) = self.poll_session(cx);
+        let takeover = match close {
+            Some(close) if close.code != Some(code::SESSION_TAKEN_OVER) || self.session.mailbox.is_superseded() => {
+                return Poll::Ready(Err(close));
+            }
+            takeover => takeover,
+        };
+        self.throttled_until.take_if(|until| *until <= Instant::now());
+        let may_read = self.may_read();
+        if may_read && !self.has_input {
+            self.has_input = self.socket.poll_read(cx).map_err(|reason| Close::lost(*reason))?.is_ready();
+        }
+        if let Some(close) = takeover {
+            let deadline = *self.takeover_deadline.get_or_insert_with(|| Instant::now() + TAKEOVER_READ);
+            if !self.has_input && !self.socket.has_unread_input() || deadline <= Instant::now() {
+                return Poll::Ready(Err(close));
+            }
+        }
+        let has_work = self.pipeline.poll_front(cx).is_ready() || may_read && self.has_input;
+        if self.poll_timer(cx)? || has_work || has_messages {
+            return Poll::Ready(Ok(has_messages));
+        }
+        self.work = 0;
+        Poll::Pending
+    }
+
+    /// Returns whether messages can be sent, and the request to close if there is one.
+    fn poll_session(&self, cx: &Context<'_>) -> (bool, Option<Box<Close>>) {
+        let (window, is_writable) = (self.window(), self.socket.is_writable());
+        if self.session.is_revoked() {
+            return (false, Some(Close::revoked()));
+        }
+        self.session.mailbox.with(|state| {
+            let can_send =
+                is_writable && state.close.is_none() && state.subscribing == 0 && self.logged.can_send(state, window);
+            state.is_blocked = !can_send && state.queue.counts().0 > 0;
+            if !can_send {
+                state.waker.get_or_insert_with(|| cx.waker().clone());
+            }
+            (can_send, state.close.clone())
+        })
+    }
+
+    /// Enforces the deadlines that have passed, and returns whether the timer fired.
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Flow<bool> {
+        let stall_timeout = self.broker.config().stall_timeout;
+        let (keep_alive, stall) = (self.socket.keep_alive_deadline(), self.socket.stall_deadline(stall_timeout));
+        let silence = self.pacer.deadline().map(|at| self.socket.instant(at));
+        let deadlines = [
+            keep_alive,
+            stall,
+            silence,
+            self.throttled_until,
+            self.takeover_deadline,
+            self.expires_at,
+            self.pipeline.deadline(),
+        ];
+        let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
+        if earliest < timer.deadline() {
+            timer.as_mut().reset(earliest);
+        }
+        if timer.poll_unpin(cx).is_pending() {
+            return Ok(false);
+        }
+        self.timer = None;
+        let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= Instant::now());
+        if has_passed(self.pipeline.deadline()) {
+            self.pipeline.time_out();
+        }
+        if has_passed(silence) {
+            self.pacer.widen(self.socket.now());
+            self.logged.resume();
+        }
+        if has_passed(stall) && !self.socket.check_progress() {
+            return Err(Close::new(code::QUOTA_EXCEEDED, Reason::ConnectReadWriteTimeout));
+        }
+        if has_passed(keep_alive) {
+            // The client is not silent if the broker is behind with its packets.
+            if !self.has_input || self.is_output_full() {
+                return Err(Close::new(code::KEEP_ALIVE_TIMEOUT, Reason::ConnectKeepaliveTimeout));
+            }
+            self.socket.restart_keep_alive();
+        }
+        Ok(true)
+    }
+
+    fn may_read(&self) -> bool {
+        self.throttled_until.is_none() && !self.pipeline.is_full() && !self.is_output_full()
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.socket.mqtt.output().len() > RESPONSE_BYTES_MAX + self.broker.config().listener.max_packet_size as usize
+    }
+
+    /// Counts work, and yields at the end of a turn.
+    async fn spend(&mut self, work: usize) {
+        self.work += work;
+        if self.work >= TURN {
+            self.work = 0;
+            yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The end of a connection: its last messages, its Will, detaching, and the hooks.
+
+use ciqadamq_core::AUDIT;
+use ciqadamq_session_state::Detach;
+use rmqtt::inflight::{MomentStatus, OutInflightMessage};
+use rmqtt::types::{QoS, Reason};
+use tracing::{debug, warn};
+
+use super::Client;
+use crate::delivery::message::{DropCause, seconds};
+use crate::env::guarded;
+use crate::sessions::close::Close;
+
+impl Client {
+    /// The session is free before this waits for the socket.
+    pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
+        broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
+        session.mailbox.with(|state| state.has_ended = true);
+        broker.subscriptions().remove_routes(&session).await;
+        guarded(self.leave(&close)).await;
+        // A hook that panics must not leave the session attached.
+        broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
+        session
+            .principal
+            .as_ref()
+            .inspect(|principal| broker.sessions().principals().remove(&principal.client_id, principal.tag));
+        broker.sessions().table().remove(session);
+        let mut socket = { *self }.socket;
+        socket.close(close.code).await;
+        broker.scx().connections.dec();
+        socket.linger().await;
+    }
+
+    async fn leave(&mut self, close: &Close) {
+        let disconnect = match &close.reason {
+            Reason::ConnectDisconnect(disconnect) if close.code.is_none() => disconnect.clone(),
+            _ => None,
+        };
+        let expiry_secs = match self.session.expiry_secs {
+            0 => 0,
+            _ => seconds(self.engine.fitter.session_expiry_interval(disconnect.as_ref())),
+        };
+        let reason = disconnect.is_none().then(|| close.reason.clone());
+        if let Err(error) = self.engine.disconnected_set(disconnect, reason).await {
+            warn!(client_id = &*self.engine.id.client_id, %error, "session storage did not record a disconnect");
+        }
+        if expiry_secs > 0 {
+            self.broker.parked().park(&self.engine);
+        }
+        let has_stalled = matches!(close.reason, Reason::ConnectReadWriteTimeout);
+        if has_stalled {
+            self.report_stall();
+        }
+        self.detach(Detach { publish_will: close.publish_will, expiry_secs: Some(expiry_secs), truncate: has_stalled })
+            .await;
+        self.hooks.client_disconnected(close.reason_for_hooks()).await;
+        let mailbox = &self.session.mailbox;
+        self.broker
+            .dispatcher()
+            .discard(mailbox, mailbox.with(|state| state.queue.drain()), DropCause::Other(close.reason_for_hooks()))
+            .await;
+        if expiry_secs == 0 && !mailbox.is_superseded() {
+            self.hooks.session_terminated(close.reason_for_hooks()).await;
+        } else if expiry_secs > 0
+            && !self.logged.in_flight.is_empty()
+            && !matches!(close.reason, Reason::ConnectKicked(_))
+        {
+            self.hooks.offline_inflight_messages(self.in_flight_messages()).await;
+        }
+    }
+
+    /// Also completes what the client has published. A failure of that is logged, and the connection is ending already.
+    async fn detach(&mut self, detach: Detach) {
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        let info = self.engine.connect_info().await.ok().filter(|_| detach.publish_will);
+        let delay = info.and_then(|info| Some(info.last_will()?.will_delay_interval().unwrap_or_default()));
+        if delay.is_some_and(|delay| delay.is_zero() || detach.expiry_secs == Some(0)) {
+            // The Will follows the connection's messages, on every node.
+            drop(self.drain_pipeline().await);
+            if self.has_forwarded {
+                broker.dispatcher().flush_forwarded().await;
+            }
+            if !session.mailbox.is_superseded() {
+                let will = broker.wills().prepare_will(&session.engine, || session.is_revoked()).await;
+                broker
+                    .replica()
+                    .with_node(|node, state| node.detach_with_will(state, session.connection, detach, will));
+            }
+        }
+        broker.replica().detach(session.connection, detach);
+        drop(self.drain_pipeline().await);
+    }
+
+    fn report_stall(&self) {
+        let (broker, id) = (&self.broker, &self.engine.id);
+        broker.metrics().stalled.inc();
+        if let Some(suppressed) = broker.env().log_budget().spend() {
+            warn!(
+                target: AUDIT,
+                event = "client_too_slow",
+                username = id.username_ref(),
+                client_id = &*id.client_id,
+                address = id.remote_addr.map(tracing::field::display),
+                suppressed,
+                "connection closed: the client stopped reading"
+            );
+        }
+    }
+
+    fn in_flight_messages(&self) -> Vec<OutInflightMessage> {
+        let all = self.logged.in_flight.iter().map(|(id, sent)| {
+            let status = match sent.delivery.qos {
+                _ if sent.is_received => MomentStatus::UnComplete,
+                QoS::ExactlyOnce => MomentStatus::UnReceived,
+                _ => MomentStatus::UnAck,
+            };
+            let (from, publish) = sent.delivery.to_publish(Some(*id));
+            OutInflightMessage::new(status, from, publish)
+        });
+        all.collect()
+    }
+}

@@ -1,0 +1,145 @@
+//! Dispatches the client's packets.
+
+use std::num::{NonZeroU16, NonZeroU32};
+
+use ciqadamq_protocol::{Event, Violation, code};
+use rmqtt::codec::v5::SubscriptionOptions;
+use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
+use tokio::time::Instant;
+
+use super::pipeline::{Ack, Response};
+use super::{Client, Flow};
+use crate::sessions::close::Close;
+use crate::sessions::subscriptions::Changes;
+
+/// The work of changing a subscription, in packets.
+const SUBSCRIPTION_WORK: usize = 8;
+
+impl Client {
+    /// Handles the packets that have been read, until reading must pause.
+    pub(super) async fn handle_input(&mut self) -> Flow {
+        while self.has_input && self.may_read() {
+            let event = self.socket.mqtt.poll_event().map_err(|violation| self.violation(violation))?;
+            let Some(event) = event else {
+                self.has_input = false;
+                break;
+            };
+            self.broker.recorder().received(&self.engine.id, &event);
+            let is_ping = matches!(event, Event::Ping);
+            self.handle(event).await?;
+            self.hooks.client_keepalive(is_ping).await;
+            self.engine.keepalive(is_ping).await;
+            if let Some(pause) = self.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
+                self.broker.metrics().throttled.inc();
+                self.throttled_until = Some(Instant::now() + pause.min(super::THROTTLE_MAX));
+            }
+            self.spend(1).await;
+        }
+        Ok(())
+    }
+
+    fn violation(&self, violation: Violation) -> Box<Close> {
+        self.broker.env().report_violation(&self.engine.id, &violation);
+        Close::new(violation.code, Reason::ProtocolError(violation.reason.into()))
+    }
+
+    async fn handle(&mut self, event: Event) -> Flow {
+        match event {
+            Event::Publish(packet) => Box::pin(self.on_publish(packet)).await?,
+            Event::DuplicatePublish(packet_id) => {
+                self.broker.scx().metrics.client_publish_duplicate_inc();
+                let code = self.pipeline.waiting_code(packet_id).unwrap_or(code::SUCCESS);
+                self.respond(None, Response::Acknowledge(Ack { packet_id, qos: QoS::ExactlyOnce, code }));
+            }
+            Event::Release { packet_id, known } => {
+                let commit = if self.session.is_persistent {
+                    Some(Box::pin(self.release_inbound(packet_id)).await?)
+                } else {
+                    None
+                };
+                self.respond(commit, Response::Complete(packet_id, known));
+            }
+            Event::Acknowledged(packet_id) => self.on_settled(packet_id, QoS::AtLeastOnce).await,
+            Event::Completed(packet_id) | Event::Rejected(packet_id) => {
+                self.on_settled(packet_id, QoS::ExactlyOnce).await
+            }
+            Event::Received(packet_id) => self.on_received(packet_id),
+            Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
+            Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
+            Event::Ping => self.respond(None, Response::Pong),
+            Event::Disconnect { packet, publish_will } => {
+                let packet = packet.map_or(Disconnect::V3, |packet| Disconnect::V5(*packet));
+                return Err(Box::new(Close {
+                    code: None,
+                    reason: Reason::ConnectDisconnect(Some(packet)),
+                    publish_will,
+                }));
+            }
+            Event::Connect { .. } => {
+                return Err(Close::new(code::PROTOCOL_ERROR, Reason::from_static("second CONNECT")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn on_subscribe(
+        &mut self,
+        packet_id: NonZeroU16,
+        id: Option<NonZeroU32>,
+        filters: impl Iterator<Item = (TopicFilter, SubscriptionOptions)>,
+    ) -> Flow {
+        self.drain_pipeline().await?;
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        let can_share = broker.scx().extends.shared_subscription().await.is_supported();
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
+        for (filter, mut options) in filters {
+            let is_shared = filter.starts_with("$share/");
+            // MQTT-3.8.3-4
+            if is_shared && options.no_local {
+                return Err(self
+                    .violation(Violation { code: code::PROTOCOL_ERROR, reason: "No Local in a Shared Subscription" }));
+            }
+            if self.is_bridge {
+                (options.no_local, options.retain_as_published) = (!is_shared, true);
+            }
+            let parsed = match self.is_v5 || self.is_bridge {
+                true => Subscribe::from_v5(&filter, &options, can_share, true, id),
+                false => Subscribe::from_v3(&filter, options.qos, can_share, true),
+            };
+            let code = match parsed {
+                Ok(subscription) => changes.subscribe(subscription).await.ack_reason.into(),
+                Err(_) if is_shared && !can_share => code::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
+                Err(_) => code::TOPIC_FILTER_INVALID,
+            };
+            broker.recorder().subscribed(&self.engine.id, &filter, code);
+            codes.push(code);
+            self.spend(SUBSCRIPTION_WORK).await;
+        }
+        changes.commit().await?;
+        broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
+        self.socket.mqtt.suback(packet_id, &codes);
+        Ok(())
+    }
+
+    async fn on_unsubscribe(&mut self, packet_id: NonZeroU16, filters: impl Iterator<Item = TopicFilter>) -> Flow {
+        self.drain_pipeline().await?;
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
+        for filter in filters {
+            codes.push(match Unsubscribe::from(&filter, true, true) {
+                Err(_) => code::TOPIC_FILTER_INVALID,
+                Ok(request) => match changes.unsubscribe(request).await {
+                    Ok(true) => code::SUCCESS,
+                    Ok(false) => code::NO_SUBSCRIPTION_EXISTED,
+                    // MQTT 3 has no UNSUBACK that refuses.
+                    Err(error) => return Err(Close::new(code::UNSPECIFIED_ERROR, error.into())),
+                },
+            });
+            self.spend(SUBSCRIPTION_WORK).await;
+        }
+        changes.commit().await?;
+        broker.recorder().sent_codes(&self.engine.id, "UNSUBACK", packet_id, &codes);
+        self.socket.mqtt.unsuback(packet_id, &codes);
+        Ok(())
+    }
+}

@@ -1,0 +1,360 @@
+//! Sends the mailbox and the session's window in the log to the client, and handles the client's acknowledgements.
+
+use std::collections::BTreeMap;
+use std::num::{NonZeroU16, NonZeroU32};
+
+use ciqadamq_codec::to_qos;
+use ciqadamq_protocol::{Expiry, Outgoing};
+use ciqadamq_session_state::{self as state, Millis, PACKET_IDS, PayloadId};
+use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
+use tracing::error;
+
+use super::{Client, Flow};
+use crate::access::kept;
+use crate::delivery::mailbox::State;
+use crate::delivery::message::{Delivery, DropCause};
+use crate::delivery::queue::{InFlight, Outbound, Queue, Window};
+use crate::replica::SKEW_TOLERATED;
+use crate::replica::content::Stored;
+
+/// The most queued bytes that are encoded for one write. A slow link gets fewer.
+const BATCH_BYTES: usize = 128 * 1024;
+/// The window may exceed Receive Maximum by this much, which hides the commit time of acknowledgements.
+const WINDOW_SLACK: u16 = 1024;
+/// Well below the number of Packet Identifiers, so that none is reused before the end of its exchange is on disk.
+const WINDOW_MAX: NonZeroU16 = NonZeroU16::new(32_768).unwrap();
+
+/// The connection's progress with the messages in the log.
+#[derive(Default)]
+pub(super) struct Logged {
+    /// The oldest one that waits. Newer direct messages wait behind it.
+    next: Option<PayloadId>,
+    /// It is worth asking the log again, although the log has sent no signal.
+    is_due: bool,
+    pub(super) in_flight: BTreeMap<NonZeroU16, InFlight>,
+}
+
+enum Next {
+    Direct(Outbound),
+    /// The Packet Identifier and the DUP flag.
+    Logged(Option<NonZeroU16>, bool),
+}
+
+/// What is left of a batch.
+struct Budget {
+    /// By the size of messages in their queue.
+    queued: usize,
+    /// By their approximate size on the link.
+    encoded: usize,
+}
+
+impl Budget {
+    fn is_spent(&self) -> bool {
+        self.queued == 0 || self.encoded == 0
+    }
+
+    fn spend(&mut self, queued: u32, encoded: usize) {
+        self.queued = self.queued.saturating_sub(queued as usize);
+        self.encoded = self.encoded.saturating_sub(encoded);
+    }
+
+    fn spend_direct(&mut self, delivery: &Delivery) {
+        let publish = &delivery.message.publish;
+        self.spend(delivery.size, publish.topic.len() + publish.payload.len());
+    }
+}
+
+impl Logged {
+    /// The connection may have room again for a message that waits in the log.
+    pub(super) fn resume(&mut self) {
+        self.is_due |= self.next.is_some();
+    }
+
+    pub(super) fn can_send(&self, mailbox: &State, window: Window) -> bool {
+        mailbox.is_signalled || self.is_due || self.is_behind(&mailbox.queue) && mailbox.queue.can_pop(window)
+    }
+
+    /// Whether the first direct message is older than all that waits in the log.
+    fn is_behind(&self, queue: &Queue) -> bool {
+        queue.front().is_some_and(|direct| self.next.is_none_or(|next| direct.follows < next.0))
+    }
+}
+
+impl Client {
+    pub(super) fn window(&self) -> Window {
+        let quota = if self.pacer.room() > 0 { self.socket.mqtt.send_quota() } else { 0 };
+        Window { quota, bytes_max: self.broker.config().queue_bytes_max }
+    }
+
+    /// Encodes the next batch of messages.
+    pub(super) async fn send_queued(&mut self) -> Flow {
+        let began = self.socket.now();
+        let batch_bytes = self.socket.begin_batch(began);
+        let (batch, has_logged) = match self.take_direct(self.budget(batch_bytes)) {
+            Some(batch) => (batch, false),
+            None => (Box::pin(self.take_merged(self.budget(batch_bytes))).await?, true),
+        };
+        // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
+        self.work += batch.len() / super::FAN_OUT_DISCOUNT;
+        let log = &self.broker.replica().log;
+        let (now, skew) = (log.now(), log.clock_skew());
+        for next in batch {
+            let before = self.socket.mqtt.output().len();
+            match (self.send(&next, now, skew).await, next.packet_id) {
+                (Ok(()), Some(id)) => {
+                    self.pacer.sent(id, self.socket.mqtt.output().len() - before, began);
+                    if is_logged(id) {
+                        self.logged.in_flight.insert(id, InFlight { delivery: next.delivery, is_received: false });
+                    }
+                }
+                (Ok(()), None) => {}
+                (Err(cause), _) => Box::pin(self.skip(next, *cause)).await,
+            }
+        }
+        self.socket.end_batch();
+        if has_logged {
+            self.session.mailbox.with(|state| state.logged_in_flight = self.logged.in_flight.len());
+        }
+        Ok(())
+    }
+
+    /// PUBACK, PUBCOMP, or a PUBREC that refuses the message.
+    pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS) {
+        self.logged.resume();
+        let settled = if is_logged(packet_id) {
+            let (replica, sent) = (self.broker.replica(), self.logged.in_flight.remove(&packet_id));
+            if sent.as_ref().is_some_and(|sent| !sent.is_received) {
+                self.pacer.acknowledged(packet_id, self.socket.last_read());
+            }
+            let resumed = replica.with_node(|node, state| {
+                let delivery = node.settled(state, self.session.connection, packet_id, to_qos(qos))?;
+                sent.is_none().then(|| Stored::new(&replica.log, delivery))
+            });
+            self.session.mailbox.with(|state| state.logged_in_flight = self.logged.in_flight.len());
+            if self.logged.in_flight.is_empty() {
+                // This frees the tree's last node.
+                self.logged.in_flight.clear();
+            }
+            match resumed {
+                Some(stored) => Some(Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await),
+                None => sent.map(|sent| sent.delivery.to_publish(Some(packet_id))),
+            }
+        } else {
+            let sent = self.session.mailbox.with(|state| state.queue.settle(packet_id));
+            if sent.as_ref().is_some_and(|sent| !sent.is_received) {
+                self.pacer.acknowledged(packet_id, self.socket.last_read());
+            }
+            sent.map(|sent| sent.delivery.to_publish(Some(packet_id)))
+        };
+        if let Some((from, publish)) = settled {
+            self.socket.note_progress();
+            self.hooks.message_acked(from, &publish).await;
+        }
+    }
+
+    /// PUBREC. After PUBREL the client forgets the message, so the log yields the PUBREL only after the commit.
+    pub(super) fn on_received(&mut self, packet_id: NonZeroU16) {
+        let mark = |sent: Option<&mut InFlight>| sent.map(|sent| !std::mem::replace(&mut sent.is_received, true));
+        let (is_new, is_known) = if is_logged(packet_id) {
+            let is_known =
+                self.broker.replica().with_node(|node, state| node.received(state, self.session.connection, packet_id));
+            self.broker.replica().hurry();
+            // The exchange of a superseded connection goes on elsewhere. A PUBREL from here would end it too early.
+            (mark(self.logged.in_flight.get_mut(&packet_id)), is_known || self.session.mailbox.is_superseded())
+        } else {
+            let is_new = self.session.mailbox.with(|state| mark(state.queue.get_mut(packet_id)));
+            (is_new, is_new.inspect(|_| self.socket.mqtt.release(packet_id)).is_some())
+        };
+        if is_new == Some(true) {
+            self.socket.note_progress();
+            self.pacer.acknowledged(packet_id, self.socket.last_read());
+            self.logged.resume();
+        }
+        if !is_known || !is_logged(packet_id) {
+            self.broker.recorder().sent(&self.engine.id, || format!("PUBREL id={packet_id}"));
+        }
+        if !is_known {
+            self.socket.mqtt.release_unknown(packet_id);
+        }
+    }
+
+    fn budget(&self, batch_bytes: usize) -> Budget {
+        let encoded = match self.pacer.room() {
+            // Only QoS 0 messages can be sent.
+            0 => batch_bytes,
+            room => batch_bytes.min(room),
+        };
+        Budget { queued: BATCH_BYTES, encoded }
+    }
+
+    /// The next direct messages. `None` if the log must be asked too.
+    fn take_direct(&self, mut budget: Budget) -> Option<Vec<Outbound>> {
+        let mut window = self.window();
+        let mut batch = Vec::new();
+        self.session.mailbox.with(|state| {
+            if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
+                return None;
+            }
+            while !budget.is_spent()
+                && state.subscribing == 0
+                && let Some(next) = state.queue.pop(window)
+            {
+                budget.spend_direct(&next.delivery);
+                window.quota -= usize::from(next.packet_id.is_some());
+                batch.push(next);
+            }
+            Some(batch)
+        })
+    }
+
+    /// The next messages of both kinds, oldest first.
+    async fn take_merged(&mut self, budget: Budget) -> Flow<Vec<Outbound>> {
+        let (order, stored) = self.merge(budget);
+        let mut loaded = Vec::new();
+        match self.broker.sessions().contents().load(&stored).await {
+            Ok(all) => loaded.extend(all.into_iter().map(Some)),
+            Err(failure) => {
+                error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
+                if !self.broker.replica().log.has_only_copy() {
+                    // Another node has a copy.
+                    return Err(failure.into());
+                }
+                // The log drops the messages that cannot be read.
+                for one in stored.chunks(1) {
+                    loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
+                }
+            }
+        }
+        let mut loaded = loaded.into_iter();
+        let batch = order.into_iter().filter_map(|next| match next {
+            Next::Direct(outbound) => Some(outbound),
+            Next::Logged(packet_id, dup) => Some(Outbound { delivery: loaded.next()??, packet_id, dup }),
+        });
+        Ok(batch.collect())
+    }
+
+    /// Also writes the PUBRELs that are due.
+    fn merge(&mut self, mut budget: Budget) -> (Vec<Next>, Vec<Stored>) {
+        let has_room = self.pacer.room() > 0;
+        let mut window = self.window();
+        let mut taken = 0;
+        let mut order = Vec::new();
+        let mut stored = Vec::new();
+        let Self { broker, session, logged, socket, engine, .. } = self;
+        let (id, window_max) =
+            (session.connection, engine.fitter.max_inflight().saturating_add(WINDOW_SLACK).min(WINDOW_MAX));
+        broker.replica().with_node(|node, state| {
+            session.mailbox.with(|mailbox| {
+                mailbox.is_signalled = false;
+                logged.is_due = loop {
+                    logged.next = node.next_payload(state, id);
+                    window.quota = if has_room { socket.mqtt.send_quota().saturating_sub(taken) } else { 0 };
+                    if budget.is_spent() || mailbox.subscribing > 0 {
+                        break true;
+                    }
+                    if logged.is_behind(&mailbox.queue)
+                        && let Some(next) = mailbox.queue.pop(window)
+                    {
+                        budget.spend_direct(&next.delivery);
+                        taken += usize::from(next.packet_id.is_some());
+                        order.push(Next::Direct(next));
+                        continue;
+                    }
+                    match node.poll_send(state, id, window.quota > 0) {
+                        Some(state::Outbound::Release(packet_id)) => {
+                            broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
+                            socket.mqtt.release(packet_id);
+                        }
+                        Some(state::Outbound::Publish { delivery, packet_id, dup }) => {
+                            budget.spend(delivery.size, delivery.size as usize);
+                            taken += usize::from(packet_id.is_some());
+                            order.push(Next::Logged(packet_id, dup));
+                            stored.push(Stored::new(&broker.replica().log, delivery));
+                        }
+                        None => break false,
+                    }
+                };
+            });
+            logged.next = node.next_payload(state, id);
+            if window.quota > 0 {
+                node.widen(state, id, window_max);
+            }
+        });
+        if logged.next.is_some() && window.quota > 0 && !logged.is_due {
+            // Only the window holds the next message back.
+            broker.replica().hurry();
+        }
+        (order, stored)
+    }
+
+    /// Drops a message instead of sending it.
+    async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, cause: DropCause) {
+        let Self { broker, session, logged, .. } = self;
+        match packet_id {
+            Some(id) if is_logged(id) => drop(
+                broker
+                    .replica()
+                    .with_node(|node, state| node.settled(state, session.connection, id, to_qos(delivery.qos))),
+            ),
+            Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
+            None => {}
+        }
+        logged.resume();
+        broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
+    }
+
+    /// rmqtt and its plugins compare a message's date with the wall clock, so they are shown the date on that clock.
+    async fn check_expiry(&self, from: &From, publish: &mut Publish, skew: Millis) -> MessageExpiryCheckResult {
+        let created = publish.create_time;
+        publish.create_time = created.map(|time| time.saturating_add(skew));
+        let remaining = self.hooks.message_expiry_check(from.clone(), publish).await;
+        publish.create_time = created;
+        remaining
+    }
+
+    /// Encodes one PUBLISH, or says why the message is dropped.
+    async fn send(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Box<DropCause>> {
+        let &Outbound { ref delivery, packet_id, dup } = next;
+        let (from, mut publish) = delivery.to_publish(packet_id);
+        if !kept::may_deliver(self.broker.owners().admission(), &self.session, &publish).await {
+            return Err(DropCause::Other(Reason::from_static("the user may no longer read the topic")).into());
+        }
+        publish.dup = dup;
+        let extension = delivery.extension(self.broker.config().listener.message_expiry_interval);
+        let mut remaining = self.check_expiry(&from, &mut publish, skew + extension).await;
+        if remaining.is_expiry()
+            && let current = self.broker.replica().log.clock_skew()
+            && (current - skew).abs() >= SKEW_TOLERATED
+        {
+            // The wall clock has jumped during this batch.
+            remaining = Box::pin(self.check_expiry(&from, &mut publish, current + extension)).await;
+        }
+        // A QoS 2 exchange that has begun is completed (MQTT-4.3.3-7).
+        let has_begun = dup && delivery.qos == QoS::ExactlyOnce;
+        if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
+            return Err(DropCause::Other(Reason::MessageExpiration).into());
+        }
+        let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
+        let expiry = match delivery.message.expiry_interval() {
+            Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
+            None if delivery.message.publish.retain => Expiry::None,
+            None => remaining.map_or(Expiry::None, Expiry::Server),
+        };
+        let publish = self.hooks.message_delivered(from, &publish).await.unwrap_or(publish);
+        let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
+        let (qos, retain) = (delivery.qos, publish.retain);
+        let outgoing = Outgoing { message: &publish, qos, retain, dup, packet_id, subscription_ids, expiry };
+        if self.socket.mqtt.publish(outgoing).is_err() {
+            // Discarded as if it had been sent (MQTT-3.1.2-25).
+            self.broker.metrics().too_large.inc();
+            return Err(DropCause::TooLarge.into());
+        }
+        self.broker.recorder().sent_publish(&self.engine.id, &publish);
+        self.broker.metrics().sent.inc();
+        Ok(())
+    }
+}
+
+fn is_logged(packet_id: NonZeroU16) -> bool {
+    packet_id.get() <= PACKET_IDS
+}

@@ -1,0 +1,157 @@
+//! Wills: runs their hooks and proposes them.
+
+use std::sync::Arc;
+
+use ciqadamq_session_log::Payload;
+use ciqadamq_session_state::{self as state, Command, Epoch, Owner, Retain, State, UserEvent};
+use futures::{StreamExt as _, stream};
+use rmqtt::types::{From, Publish};
+use tracing::error;
+
+use crate::access::owners::{Owners, Standing};
+use crate::delivery::message::Message;
+use crate::delivery::routing::{Logging, Routing};
+use crate::delivery::{Dispatcher, encode};
+use crate::env::{Env, guarded};
+use crate::replica::Flush;
+use crate::replica::content;
+use crate::sessions::Sessions;
+use crate::sessions::session::EngineSession;
+use crate::sessions::table::LOCK_WAIT;
+use crate::sessions::view::View;
+
+/// Due Wills that are handled at once.
+const CONCURRENCY: usize = 64;
+
+struct Due {
+    client_id: Box<str>,
+    epoch: Epoch,
+    owner: Owner,
+    payload: Option<Payload>,
+}
+
+/// Publishes Wills, for connections that end and for sessions that have none.
+pub(crate) struct Wills {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    owners: Arc<Owners>,
+    routing: Arc<Routing>,
+    dispatcher: Arc<Dispatcher>,
+}
+
+impl Wills {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        owners: Arc<Owners>,
+        routing: Arc<Routing>,
+        dispatcher: Arc<Dispatcher>,
+    ) -> Self {
+        Self { env, sessions, owners, routing, dispatcher }
+    }
+
+    /// Runs a connection's Will through the hooks. `None` if nothing is to be published.
+    pub(crate) async fn prepare_will(
+        &self,
+        engine: &EngineSession,
+        is_revoked: impl Fn() -> bool,
+    ) -> Option<Box<state::Message>> {
+        let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
+        let will = will.create_time(self.dispatcher.now());
+        let from = From::from_lastwill(engine.id.clone());
+        let publish = self
+            .env
+            .scx()
+            .extends
+            .hook_mgr()
+            .hook(engine.clone())
+            .message_publish(from.clone(), &will)
+            .await
+            .unwrap_or(will);
+        if is_revoked() || UserEvent::may_match(&publish.topic) {
+            return None;
+        }
+        self.prepare(engine, Arc::new(Message::new(from, publish))).await
+    }
+
+    /// Routes a message that the log publishes for all subscribers, clean ones included.
+    pub(crate) async fn prepare(&self, engine: &EngineSession, message: Arc<Message>) -> Option<Box<state::Message>> {
+        let msg_id = self.dispatcher.archive(engine, &message).await;
+        let retain = self.dispatcher.retain(engine, &message, msg_id).await.unwrap_or_else(|failure| {
+            self.env.report_unstored(&message, &failure);
+            Retain::FlagOnly
+        });
+        let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::Will).await;
+        self.routing.report_if_unrouted(&routed).await;
+        let plan = plan.filter(|_| message.publish.target_clientid.is_none() || routed.count > 0)?;
+        encode(self.env.config(), &message, retain, plan)
+            .inspect_err(|failure| self.env.report_unstored(&message, failure))
+            .ok()
+    }
+
+    /// Publishes the Wills that have no connection to do so. Runs until it is cancelled.
+    pub(crate) async fn publish_due_wills(self: Arc<Self>) {
+        let due = stream::repeat(()).then(|()| self.next_due_will()).boxed();
+        due.for_each_concurrent(CONCURRENCY, |due| guarded(self.publish_due_will(due))).await;
+    }
+
+    async fn next_due_will(&self) -> Due {
+        loop {
+            let due = self.sessions.replica().with_node(|node, state| {
+                let (client_id, will) = node.poll_will(state)?;
+                Some(Due {
+                    client_id,
+                    epoch: will.epoch,
+                    owner: will.owner.clone(),
+                    payload: self.sessions.replica().log.payload(will.payload),
+                })
+            });
+            match due {
+                Some(due) => return due,
+                None => self.sessions.replica().will_due.notified().await,
+            }
+        }
+    }
+
+    /// The log asks again for a Will that this leaves unpublished.
+    async fn publish_due_will(&self, Due { client_id, epoch, owner, payload }: Due) {
+        // The ACL finds a principal by its Client Identifier. The Will's connection must therefore be gone, and only
+        // one task may stand in for it. The next connection is not accepted while the Will is due.
+        let Some(_lock) = self.sessions.table().lock(&format!("\0will/{client_id}"), LOCK_WAIT).await else { return };
+        if let Some(session) = self.sessions.table().get(&client_id).filter(|session| session.handle.epoch <= epoch)
+            && !session.wait_gone(LOCK_WAIT).await
+        {
+            return;
+        }
+        let details = content::read(vec![payload]).await.map(|mut all| all.pop()).unwrap_or_else(|reason| {
+            error!(client_id = &*client_id, %reason, "Will discarded: it cannot be read");
+            None
+        });
+        let (who, standing) = self.owners.judge(&client_id, &owner);
+        let stand_in = |state: &State| {
+            let is_due = state.due_will(&client_id).is_some_and(|will| will.epoch == epoch);
+            who.principal
+                .as_ref()
+                .filter(|_| is_due)
+                .inspect(|principal| self.sessions.principals().insert(Arc::clone(principal)));
+            is_due
+        };
+        if standing == Standing::Unknown || !self.sessions.replica().read(stand_in) {
+            return;
+        }
+        let view =
+            View { client_id: client_id.clone(), owner, details: details.unwrap_or_default(), ..View::default() };
+        let is_revoked = || {
+            standing == Standing::Revoked || who.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
+        };
+        let message = match self.sessions.engine_of(&view) {
+            Some(engine) => guarded(self.prepare_will(&engine, is_revoked)).await,
+            None => None,
+        };
+        who.principal.inspect(|principal| self.sessions.principals().remove(&client_id, principal.tag));
+        let replica = self.sessions.replica();
+        let identities =
+            message.as_ref().map(|will| replica.read(|state| state.identities_of(will))).unwrap_or_default();
+        drop(replica.propose_checked(Command::PublishWill { client_id, epoch, message }, identities, Flush::Now).await);
+    }
+}

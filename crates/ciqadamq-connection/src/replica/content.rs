@@ -1,0 +1,111 @@
+//! Reads and decodes the messages that the log holds.
+
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
+
+use ciqadamq_codec::{Decoder, from_qos};
+use ciqadamq_session_log::{Payload, SessionLog};
+use ciqadamq_session_state::{self as state, Blob, PayloadId};
+use parking_lot::Mutex;
+use rmqtt::types::{From, Publish};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::delivery::message::{Delivery, Message};
+use crate::replica::failure::{COMMIT_WAIT, Failure};
+
+const CACHE_SLOTS: usize = 4096;
+
+/// A delivery of the log. Its content stays readable after the state has released it.
+pub(crate) struct Stored {
+    pub(crate) delivery: state::Delivery,
+    payload: Option<Payload>,
+    /// See [`SessionLog::generation`].
+    generation: u64,
+}
+
+/// Lets the recipients of a message share one decoded copy. It keeps no message alive.
+pub(crate) struct Contents(Vec<Mutex<(Key, Weak<Message>)>>);
+
+/// A generation of the replica, and a payload in it.
+type Key = (u64, PayloadId);
+
+impl Stored {
+    /// The caller holds the state's lock.
+    pub(crate) fn new(log: &SessionLog, delivery: state::Delivery) -> Self {
+        Self { payload: log.payload(delivery.payload), generation: log.generation(), delivery }
+    }
+
+    fn with(&self, message: Arc<Message>) -> Delivery {
+        let (state::Delivery { size, expires_at, qos, retain, .. }, ids) =
+            (&self.delivery, self.delivery.subscription_ids());
+        let subscription_ids = (!ids.is_empty()).then(|| ids.into());
+        Delivery {
+            message,
+            size: *size,
+            expires_at: *expires_at,
+            qos: from_qos(*qos),
+            retain: *retain,
+            subscription_ids,
+            follows: 0,
+        }
+    }
+}
+
+impl Default for Contents {
+    fn default() -> Self {
+        Self(std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect())
+    }
+}
+
+impl Contents {
+    /// Loads deliveries, with at most one trip to the disk.
+    pub(crate) async fn load(&self, all: &[Stored]) -> Result<Vec<Delivery>, Failure> {
+        let mut loaded: Vec<Delivery> =
+            all.iter().map_while(|stored| self.decode(stored, || stored.payload.as_ref()?.cached())).collect();
+        let rest = &all[loaded.len()..];
+        if !rest.is_empty() {
+            let blobs = Box::pin(read(rest.iter().map(|stored| stored.payload.clone()).collect())).await?;
+            for (stored, blob) in rest.iter().zip(blobs) {
+                loaded.push(
+                    self.decode(stored, || Some(blob))
+                        .ok_or_else(|| Failure::other("a stored message is malformed"))?,
+                );
+            }
+        }
+        Ok(loaded)
+    }
+
+    /// The message, or an empty one if it cannot be read.
+    pub(crate) async fn for_hooks(&self, stored: &Stored) -> (From, Publish) {
+        let loaded = self.load(std::slice::from_ref(stored)).await.ok().and_then(|mut all| all.pop());
+        loaded.unwrap_or_else(|| stored.with(Arc::new(Message::placeholder()))).to_publish(None)
+    }
+
+    fn decode(&self, stored: &Stored, content: impl FnOnce() -> Option<Blob>) -> Option<Delivery> {
+        let id = (stored.generation, stored.delivery.payload);
+        let mut slot = self.0[stored.delivery.payload.0 as usize % CACHE_SLOTS].lock();
+        if slot.0 == id
+            && let Some(message) = slot.1.upgrade()
+        {
+            return Some(stored.with(message));
+        }
+        let message = Arc::new(decode(&content()?.0)?);
+        *slot = (id, Arc::downgrade(&message));
+        Some(stored.with(message))
+    }
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
+    thread_local!(static DECODER: RefCell<Decoder> = RefCell::default());
+    DECODER.with_borrow_mut(|decoder| decoder.message(bytes)).map(|(from, publish)| Message::new(from, publish))
+}
+
+/// Reads payloads off the network threads.
+pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Failure> {
+    let read = |payload: Option<Payload>| {
+        payload.ok_or_else(|| Failure::other("a stored message is missing"))?.read().map_err(Failure::other)
+    };
+    let reading = spawn_blocking(move || payloads.into_iter().map(read).collect());
+    timeout(COMMIT_WAIT, reading).await.map_err(|_| Failure::TimedOut)?.map_err(Failure::other)?
+}

@@ -1,0 +1,82 @@
+//! The reasons for closing a connection.
+
+use ciqadamq_protocol::code;
+use ciqadamq_session_state::CloseReason;
+use rmqtt::codec::v5::ToReasonCode as _;
+use rmqtt::types::{Disconnect, Reason};
+
+use crate::replica::failure::Failure;
+
+pub(crate) const CREDENTIAL_EXPIRED: &str = "the credential has expired";
+
+/// Why a connection ends.
+#[derive(Clone)]
+pub(crate) struct Close {
+    /// The Reason Code for DISCONNECT. `None` if the client has left.
+    pub(crate) code: Option<u8>,
+    pub(crate) reason: Reason,
+    pub(crate) publish_will: bool,
+}
+
+impl Close {
+    pub(crate) fn new(code: u8, reason: Reason) -> Box<Self> {
+        Box::new(Self { code: Some(code), reason, publish_will: true })
+    }
+
+    pub(crate) fn lost(reason: Reason) -> Box<Self> {
+        Box::new(Self { code: None, reason, publish_will: true })
+    }
+
+    pub(crate) fn by_plugin(reason: Reason) -> Box<Self> {
+        match reason {
+            // The authentication plugins give this reason at an expiry, and rmqtt takes it for a normal disconnection.
+            Reason::ConnectDisconnect(Some(Disconnect::Other(text))) => {
+                Self::new(code::NOT_AUTHORIZED, Reason::Error(text))
+            }
+            reason => Self::new(reason.to_reason_code().into(), reason),
+        }
+    }
+
+    /// The Will is published: it was accepted while the credential was valid, and others rely on it for presence.
+    pub(crate) fn expired() -> Box<Self> {
+        Self::new(code::NOT_AUTHORIZED, Reason::from_static(CREDENTIAL_EXPIRED))
+    }
+
+    pub(crate) fn by_administrator(publish_will: bool) -> Box<Self> {
+        Box::new(Self { code: Some(code::ADMINISTRATIVE_ACTION), reason: Reason::ConnectKicked(true), publish_will })
+    }
+
+    /// The Will goes as far as the ACL, which audits its refusal. It is never delivered.
+    pub(crate) fn revoked() -> Box<Self> {
+        Self::by_administrator(true)
+    }
+
+    pub(crate) fn shutting_down() -> Box<Self> {
+        Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
+    }
+
+    /// Plugins put the reason's text into their events, and rmqtt prints a DISCONNECT packet as Rust debug text.
+    /// The session still has the packet.
+    pub(crate) fn reason_for_hooks(&self) -> Reason {
+        match &self.reason {
+            Reason::ConnectDisconnect(_) => Reason::ConnectDisconnect(None),
+            other => other.clone(),
+        }
+    }
+
+    pub(crate) fn by_log(reason: CloseReason) -> Box<Self> {
+        match reason {
+            CloseReason::TakenOver => Self::new(code::SESSION_TAKEN_OVER, Reason::ConnectKicked(false)),
+            CloseReason::Administrative => Self::by_administrator(false),
+            CloseReason::NodeDown | CloseReason::Snapshot => {
+                Self::new(code::UNSPECIFIED_ERROR, Reason::from_static("the node fell behind the session log"))
+            }
+        }
+    }
+}
+
+impl From<Failure> for Box<Close> {
+    fn from(failure: Failure) -> Self {
+        Close::new(failure.code(), Reason::from(failure.to_string()))
+    }
+}

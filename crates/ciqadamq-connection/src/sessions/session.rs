@@ -1,0 +1,95 @@
+//! A session while it is connected to this node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{Identity, Principal};
+use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
+use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
+use tokio::time::timeout;
+
+use crate::delivery::mailbox::Mailbox;
+
+/// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
+pub(crate) type EngineSession = rmqtt::session::Session;
+
+pub(crate) struct Session {
+    pub(crate) engine: EngineSession,
+    pub(crate) mailbox: Arc<Mailbox>,
+    /// `None` if another plugin accepted the login.
+    pub(crate) principal: Option<Arc<Principal>>,
+    pub(crate) connection: ConnectionId,
+    pub(crate) handle: Handle,
+    pub(crate) identity: SessionIdentity,
+    /// The log serves its unshared subscriptions. It began before this connection, or may outlive it.
+    pub(crate) is_persistent: bool,
+    /// The Session Expiry Interval of the CONNECT.
+    pub(crate) expiry_secs: u32,
+    /// Sessions are numbered in the order in which they enter the table.
+    pub(crate) serial: u64,
+    /// The number of its CONNECT.
+    pub(crate) arrival: u64,
+    /// Shared with the next connection during a takeover.
+    pub(crate) slot: Arc<OwnedSemaphorePermit>,
+    /// Held across awaits while its subscriptions change, which plugins can ask for too.
+    pub(crate) changing: Mutex<()>,
+    /// Set when the connection has detached and left the table.
+    pub(crate) gone: SetOnce<()>,
+}
+
+impl Session {
+    /// Its counterpart in the replica. In a replica that has been replaced, its number may name another session.
+    pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
+        state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
+    }
+
+    /// Returns whether the connection has detached within `limit`.
+    pub(crate) async fn wait_gone(&self, limit: Duration) -> bool {
+        timeout(limit, self.gone.wait()).await.is_ok()
+    }
+}
+
+/// The subscriptions of a session, with bare filters.
+pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
+    // rmqtt's sessions hold them in memory and cannot fail here.
+    let subscriptions = engine.subscriptions().await.unwrap_or_default();
+    let subscriptions = subscriptions.read().await;
+    let all = subscriptions.iter().map(|(name, options)| {
+        let shared = name.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+        Subscribe {
+            topic_filter: shared.map_or_else(|| name.clone(), |(_, filter)| filter.into()),
+            opts: options.clone(),
+        }
+    });
+    all.collect()
+}
+
+/// The name under which a session lists a subscription.
+pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
+    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
+}
+
+pub(crate) fn identity(id: &Id, principal: Option<Arc<Principal>>) -> Identity {
+    Identity {
+        client_id: id.client_id.to_string(),
+        username: id.username.as_deref().unwrap_or_default().to_owned(),
+        address: id.remote_addr,
+        principal,
+    }
+}
+
+pub(crate) fn owner(who: &Identity) -> Owner {
+    match &who.principal {
+        Some(known) => Owner {
+            username: known.username.as_str().into(),
+            userid: Some(known.userid.as_str().into()),
+            login: known.login,
+        },
+        None => Owner { username: who.username.as_str().into(), ..Owner::default() },
+    }
+}
