@@ -27,10 +27,10 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
 pub(crate) use self::lifecycle::Connector;
-use self::publish::Publications;
 use crate::access::event_topics;
 use crate::broker::Broker;
 use crate::operations::named_queues::{self, unavailable};
+use crate::publish::Pipeline;
 use crate::replica::Flush;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
@@ -41,9 +41,8 @@ struct QueueClient {
     hooks: Arc<dyn Hook>,
     /// Another plugin accepted the login as a superuser's.
     is_superuser: bool,
-    publications: Publications,
-    /// The log entry that other nodes must apply before they deliver this connection's direct messages.
-    barrier: u64,
+    /// The messages that have no outcome yet.
+    pipeline: Pipeline<()>,
     /// The content of assigned messages that have not been read, by position.
     unread: BTreeMap<u64, Option<Payload>>,
     /// The queues whose deletion it must be told of.
@@ -112,7 +111,7 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn can_publish(&self) -> bool {
-        self.throttled_until.is_none() && !self.publications.is_full()
+        self.throttled_until.is_none() && !self.pipeline.is_full()
     }
 
     async fn publish(&mut self, publication: Publication<Publish>) -> Result<(), QueueError> {
@@ -136,7 +135,7 @@ impl QueueConnection<Publish> for QueueClient {
             state.waker.get_or_insert_with(|| cx.waker().clone());
             state.is_signalled || state.close.is_some() || state.queue.front().is_some()
         });
-        let is_ready = has_news || self.publications.poll_front(cx).is_ready() || self.poll_timer(cx);
+        let is_ready = has_news || self.pipeline.poll_front(cx).is_ready() || self.poll_timer(cx);
         if is_ready { Poll::Ready(()) } else { Poll::Pending }
     }
 
@@ -183,7 +182,7 @@ impl QueueClient {
 
     /// Whether a deadline may have passed.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
-        let deadlines = [self.throttled_until, self.expires_at, self.publications.deadline()];
+        let deadlines = [self.throttled_until, self.expires_at, self.pipeline.deadline()];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return false };
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
         if earliest < timer.deadline() {

@@ -20,6 +20,7 @@ use crate::engine::client_events::ClientEvents;
 use crate::env::Env;
 use crate::login::attach::Logins;
 use crate::metrics::Metrics;
+use crate::publish::Publisher;
 use crate::publish::delays::Delays;
 use crate::publish::retention::Retention;
 use crate::publish::wills::Wills;
@@ -56,6 +57,7 @@ pub(crate) struct Broker {
     events: Arc<ClientEvents>,
     logins: Logins,
     subscriptions: Subscriptions,
+    publisher: Arc<Publisher>,
     wills: Arc<Wills>,
     delays: Arc<Delays>,
 }
@@ -71,13 +73,7 @@ impl Broker {
         let replica = sessions.replica();
         let parked = Arc::new(Parked::new(env.clone(), replica.clone()));
         let routing = Arc::new(Routing::new(env.clone(), sessions.clone(), router, cluster.clone()));
-        let dispatcher = Arc::new(Dispatcher::new(
-            env.clone(),
-            replica.clone(),
-            routing.clone(),
-            retention.clone(),
-            cluster.clone(),
-        ));
+        let dispatcher = Arc::new(Dispatcher::new(env.clone(), replica.clone(), routing.clone(), cluster.clone()));
         let owners = Arc::new(Owners::new(
             env.clone(),
             sessions.clone(),
@@ -97,9 +93,16 @@ impl Broker {
             retention.clone(),
             replay,
         );
-        let wills =
-            Arc::new(Wills::new(env.clone(), sessions.clone(), owners.clone(), routing.clone(), dispatcher.clone()));
-        let delays = Arc::new(Delays::new(env.clone(), sessions.clone(), wills.clone()));
+        let publisher = Arc::new(Publisher::new(
+            env.clone(),
+            replica.clone(),
+            owners.clone(),
+            routing.clone(),
+            retention.clone(),
+            dispatcher.clone(),
+        ));
+        let wills = Arc::new(Wills::new(env.clone(), sessions.clone(), owners.clone(), publisher.clone()));
+        let delays = Arc::new(Delays::new(env.clone(), sessions.clone(), dispatcher.clone(), publisher.clone()));
         Self {
             env,
             sessions,
@@ -112,6 +115,7 @@ impl Broker {
             events,
             logins,
             subscriptions,
+            publisher,
             wills,
             delays,
         }
@@ -159,6 +163,10 @@ impl Broker {
 
     pub(crate) fn subscriptions(&self) -> &Subscriptions {
         &self.subscriptions
+    }
+
+    pub(crate) fn publisher(&self) -> &Publisher {
+        &self.publisher
     }
 
     pub(crate) fn wills(&self) -> &Arc<Wills> {

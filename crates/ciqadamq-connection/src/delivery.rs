@@ -1,4 +1,4 @@
-//! Sends a routed message on its way: into the log, and after the commit to its direct recipients.
+//! Hands messages to their direct recipients, on this node and on others.
 
 pub(crate) mod backlog;
 pub(crate) mod mailbox;
@@ -11,9 +11,8 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ciqadamq_codec::{encode_message, from_qos, to_qos};
-use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{self as state, Audience, Command, Retain, SessionId, SessionIdentity};
-use rmqtt::types::{self as engine, MsgID, QoS, Reason};
+use ciqadamq_session_state::{self as state, Audience, Command, Identities, Retain, SessionId, SessionIdentity};
+use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
 use tracing::warn;
 
@@ -24,36 +23,27 @@ use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::message::{Delivery, DropCause, Message, seconds};
 use crate::delivery::queue::{BATCH, Mark};
-use crate::delivery::routing::{Logging, Plan, Routed, Routing, Target};
+use crate::delivery::routing::{Plan, Routed, Routing, Target};
 use crate::env::{Env, guarded};
-use crate::publish::retention::Retention;
 use crate::replica::content;
 use crate::replica::failure::Failure;
-use crate::replica::{Commit, Committed, Flush, Replica};
-use crate::sessions::session::EngineSession;
+use crate::replica::{Commit, Flush, Replica};
 
-/// Takes messages to the log, to this node's mailboxes and to the other nodes.
+/// Takes messages to this node's mailboxes and to the other nodes.
 pub(crate) struct Dispatcher {
     env: Arc<Env>,
     replica: Arc<Replica>,
     routing: Arc<Routing>,
-    retention: Arc<Retention>,
     cluster: Arc<Cluster>,
     remote: Remote,
     backlog: Backlog,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(
-        env: Arc<Env>,
-        replica: Arc<Replica>,
-        routing: Arc<Routing>,
-        retention: Arc<Retention>,
-        cluster: Arc<Cluster>,
-    ) -> Self {
+    pub(crate) fn new(env: Arc<Env>, replica: Arc<Replica>, routing: Arc<Routing>, cluster: Arc<Cluster>) -> Self {
         let remote = Remote::new(env.clone(), cluster.clone());
         let backlog = Backlog::new(env.config());
-        Self { env, replica, routing, retention, cluster, remote, backlog }
+        Self { env, replica, routing, cluster, remote, backlog }
     }
 
     /// The log time.
@@ -65,63 +55,15 @@ impl Dispatcher {
         &self.remote
     }
 
-    /// Proposes a message that changes no Retained Message and no publisher's session. `None` if nobody waits for it.
-    pub(crate) async fn propose(&self, message: &Message, plan: Plan) -> Result<Option<Commit>, Failure> {
-        self.replica.check_disk()?;
-        let (flush, unawaited, identities) = (plan.flush, plan.unawaited, plan.identities());
-        let encoded = encode(
-            self.env.config(),
-            message,
-            if message.publish.retain { Retain::FlagOnly } else { Retain::No },
-            plan,
-        )?;
-        match unawaited {
-            Some(last_id) => self.replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None),
-            None => self.replica.propose_checked(Command::Publish(encoded), identities, flush).await.map(Some),
-        }
-    }
-
-    /// Publishes a plugin's message, and returns the number of recipients. If the log fails, the direct ones still get it.
-    pub(crate) async fn publish(&self, message: Arc<Message>, msg_id: Option<MsgID>) -> Result<usize, Failure> {
-        let availability = self.replica.hold().await;
-        let is_acknowledged = message.publish.qos != QoS::AtMostOnce;
-        let can_log = availability == Availability::Leased && self.replica.store_refusal().is_none();
-        if message.publish.retain && can_log && self.retention.logs_retained() && self.replica.has_operations() {
-            let published = Box::pin(self.publish_retained(message.clone(), msg_id)).await;
-            return published.inspect_err(|failure| self.env.report_unstored(&message, failure));
-        }
-        let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::IfNeeded).await;
-        let logged = async {
-            if is_acknowledged && !self.replica.may_acknowledge(availability) {
-                return Err(Failure::NoQuorum);
-            }
-            let commit = if let Some(plan) = plan { self.propose(&message, plan).await? } else { None };
-            match commit {
-                Some(commit) => Ok(commit.done().await?.durable()?.index),
-                None if routed.must_follow_log => Ok(self.replica.catch_up().await?.index),
-                None => Ok(0),
-            }
-        };
-        let (logged, count): (Result<u64, Failure>, _) = (logged.await, routed.count);
-        self.deliver(routed, *logged.as_ref().unwrap_or(&0)).await;
-        logged.inspect_err(|failure| self.env.report_unstored(&message, failure)).map(|_| count)
-    }
-
-    /// A plugin stores a Retained Message and publishes it in two steps, between which another may be stored. Storing it
-    /// again with its delivery keeps the stored one the last that subscribers get.
-    async fn publish_retained(&self, message: Arc<Message>, msg_id: Option<MsgID>) -> Result<usize, Failure> {
-        self.flush_forwarded().await;
-        let retain = self.retention.renewal(&message);
-        let (mut routed, plan) = self.routing.route(message.clone(), msg_id, Logging::Retained).await;
-        let Some(plan) = plan else { return Ok(0) };
-        let identities = plan.identities();
-        routed.is_retained = retain != Retain::FlagOnly;
-        let command = Command::Publish(encode(self.env.config(), &message, retain, plan)?);
-        let committed = self.replica.propose_checked(command, identities, Flush::Now).await?.done().await?.durable()?;
-        self.complete_retained(&mut routed, committed).await?;
-        let count = routed.count;
-        self.deliver(routed, committed.index).await;
-        Ok(count)
+    /// The log's form of a message. `annex` is what [`ciqadamq_codec::message_annex`] returns.
+    pub(crate) fn encode(
+        &self,
+        message: &Message,
+        annex: &[u8],
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Box<state::Message>, Failure> {
+        encode(self.env.config(), message, annex, retain, plan)
     }
 
     /// Waits until the other nodes have queued the direct messages sent so far. Call it before proposing a message that
@@ -130,24 +72,6 @@ impl Dispatcher {
         if let Some(forwarding) = self.cluster.forwarding() {
             forwarding.flush().await;
         }
-    }
-
-    /// Waits until every node has a message that [`Routed::is_retained`], and leaves it only the recipients that the log
-    /// does not serve. From version 3 on, each node hands it to its clean sessions in the order of the log.
-    pub(crate) async fn complete_retained(&self, routed: &mut Routed, committed: Committed) -> Result<(), Failure> {
-        if !routed.is_retained {
-            return Ok(());
-        }
-        self.replica.reach_everywhere(committed.index).await?;
-        if committed.version >= 3 {
-            routed.local.clear();
-            routed.nodes.clear();
-            self.replica.reach(committed.index).await;
-        } else {
-            // A clean session that subscribes meanwhile is either found now, or finds the message in its replica.
-            self.routing.find_clean_subscribers(routed).await;
-        }
-        Ok(())
     }
 
     /// Hands the messages that the log publishes to this node's clean sessions. Runs until it is cancelled.
@@ -251,9 +175,15 @@ impl Dispatcher {
     ) -> Option<Commit> {
         let (from, publish) = delivery.to_publish(None);
         let audience = Audience::Direct(session, delivery.subscription_ids.as_deref().unwrap_or_default().into());
-        let plan = Plan { addressee, flush: Flush::now_if(delivery.qos != QoS::AtMostOnce), ..Plan::to(audience) };
-        let proposed = self.propose(&Message::new(from, publish), plan).await;
-        proposed.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()?
+        let retain = if publish.retain { Retain::FlagOnly } else { Retain::No };
+        let proposing = async {
+            self.replica.check_disk()?;
+            let message = self.encode(&Message::new(from, publish), &[], retain, Plan::to(audience))?;
+            let identities = Identities { session: None, addressee };
+            let flush = Flush::now_if(delivery.qos != QoS::AtMostOnce);
+            self.replica.propose_checked(Command::Publish(message), identities, flush).await
+        };
+        proposing.await.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()
     }
 
     /// Queues deliveries for their connections. Never waits for a client.
@@ -299,55 +229,10 @@ impl Dispatcher {
             }
         }
     }
-
-    /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps Retained Messages, it gets this one.
-    pub(crate) async fn retain(
-        &self,
-        publisher: &EngineSession,
-        message: &Message,
-        msg_id: Option<MsgID>,
-    ) -> Result<Retain, Failure> {
-        let Message { from, publish, .. } = message;
-        if !publish.retain {
-            return Ok(Retain::No);
-        }
-        let expiry = Some(publisher.fitter.message_expiry_interval(publish));
-        if self.retention.logs_retained() {
-            return Ok(self.retention.retention(message, expiry));
-        }
-        let retainer = self.env.scx().extends.retain().await;
-        if retainer.enable() {
-            let retained = engine::Retain { msg_id, from: from.clone(), publish: publish.clone() };
-            retainer.set(&publish.topic, retained.clone(), expiry).await.map_err(Failure::other)?;
-            self.remote.broadcast_retained(&retained, expiry).await.map_err(Failure::other)?;
-        }
-        Ok(Retain::FlagOnly)
-    }
-
-    /// Gives a client's message to rmqtt-message-storage, if that is enabled, and returns its number there.
-    pub(crate) async fn archive(&self, publisher: &EngineSession, message: &Message) -> Option<MsgID> {
-        let archive = self.env.scx().extends.message_mgr().await;
-        let msg_id = archive.enable().then(|| archive.next_msg_id())?;
-        let expiry = publisher.fitter.message_expiry_interval(&message.publish);
-        if let Err(error) = archive.store(msg_id, message.from.clone(), message.publish.clone(), expiry, None).await {
-            self.env.report_unstored(message, &Failure::other(error));
-        }
-        Some(msg_id)
-    }
 }
 
-/// The log's form of a message.
+/// The log's form of a message, with this node's limit on its expiry.
 pub(crate) fn encode(
-    config: &ConnectionConfig,
-    message: &Message,
-    retain: Retain,
-    plan: Plan,
-) -> Result<Box<state::Message>, Failure> {
-    encode_with_annex(config, message, &[], retain, plan)
-}
-
-/// The same with bytes that [`ciqadamq_codec::message_annex`] returns.
-pub(crate) fn encode_with_annex(
     config: &ConnectionConfig,
     message: &Message,
     annex: &[u8],

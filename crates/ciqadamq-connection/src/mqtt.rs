@@ -9,8 +9,8 @@ mod handshake;
 mod inbound;
 mod outbound;
 mod pacer;
-mod pipeline;
 mod publish;
+mod responses;
 mod socket;
 
 use std::future::poll_fn;
@@ -32,9 +32,10 @@ use tracing::warn;
 
 use self::outbound::Logged;
 use self::pacer::Pacer;
-use self::pipeline::Pipeline;
+use self::responses::Response;
 use self::socket::Socket;
 use crate::broker::{Broker, Restored};
+use crate::publish::Pipeline;
 use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
 
@@ -60,11 +61,11 @@ struct Client {
     hooks: Arc<dyn Hook>,
     principal: Option<Arc<Principal>>,
     socket: Socket,
-    pipeline: Pipeline,
+    pipeline: Pipeline<Response>,
+    /// Once a message has failed, no later one is delivered or acknowledged. The client sends them all again, in order.
+    failure: Option<Box<Close>>,
     logged: Logged,
     pacer: Pacer,
-    /// The log entry that other nodes must apply before they deliver this connection's direct messages.
-    barrier: u64,
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
     timer: Option<Pin<Box<Sleep>>>,
     throttled_until: Option<Instant>,
@@ -76,8 +77,6 @@ struct Client {
     /// The protocol machine may hold further packets.
     has_input: bool,
     has_assigned_id: bool,
-    /// Direct messages of it may be on their way to other nodes.
-    has_forwarded: bool,
     is_v5: bool,
     /// A Mosquitto bridge, which must not get its own messages back.
     is_bridge: bool,
@@ -202,9 +201,6 @@ impl Client {
         }
         self.timer = None;
         let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= Instant::now());
-        if has_passed(self.pipeline.deadline()) {
-            self.pipeline.time_out();
-        }
         if has_passed(silence) {
             self.pacer.widen(self.socket.now());
             self.logged.resume();

@@ -1,5 +1,54 @@
-//! Publishes messages.
+//! The path of every new message, from MQTT, AMQP, the REST API, a plugin or a Will.
+//!
+//! 1. [`Publisher::authorize`] checks a client's message.
+//! 2. [`Publisher::stage`] finds the recipients, and proposes the message if it needs the log.
+//! 3. The message waits in its sender's [`Pipeline`], so that one sender's messages share commits.
+//! 4. [`Publisher::complete`] hands it to the direct recipients, and returns the [`Outcome`].
+//!
+//! A sender adds only its own responses. Wills and delayed messages end at [`Publisher::prepare`], because the log
+//! publishes them to all subscribers.
 
+mod complete;
 pub(crate) mod delays;
+mod origin;
+mod pipeline;
+mod plugin;
+mod refusal;
 pub(crate) mod retention;
+mod stage;
 pub(crate) mod wills;
+
+use std::sync::Arc;
+
+pub(crate) use self::complete::{Order, Outcome, Staged};
+pub(crate) use self::origin::{Envelope, Origin};
+pub(crate) use self::pipeline::{Entry, Pipeline};
+pub(crate) use self::refusal::{Refused, Sender};
+use self::retention::Retention;
+use crate::access::owners::Owners;
+use crate::delivery::Dispatcher;
+use crate::delivery::routing::Routing;
+use crate::env::Env;
+use crate::replica::Replica;
+
+pub(crate) struct Publisher {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    owners: Arc<Owners>,
+    routing: Arc<Routing>,
+    retention: Arc<Retention>,
+    dispatcher: Arc<Dispatcher>,
+}
+
+impl Publisher {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        replica: Arc<Replica>,
+        owners: Arc<Owners>,
+        routing: Arc<Routing>,
+        retention: Arc<Retention>,
+        dispatcher: Arc<Dispatcher>,
+    ) -> Self {
+        Self { env, replica, owners, routing, retention, dispatcher }
+    }
+}

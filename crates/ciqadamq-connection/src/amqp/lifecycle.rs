@@ -15,6 +15,7 @@ use crate::broker::{Broker, Restored};
 use crate::env::{AMQP_LISTENER, guarded};
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
+use crate::publish::Pipeline;
 use crate::replica::failure::Failure;
 use crate::sessions::close::Close;
 
@@ -83,8 +84,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         session,
         is_superuser: login.is_superuser,
-        publications: Default::default(),
-        barrier: attached.barrier,
+        pipeline: Pipeline::new(attached.barrier),
         unread: Default::default(),
         queues: Default::default(),
         throttled_until: None,

@@ -38,7 +38,7 @@ pub(crate) struct Routed {
     pub(crate) count: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
-    /// It changes a Retained Message in the log. See [`crate::delivery::Dispatcher::complete_retained`].
+    /// It changes a Retained Message in the log, which also delivers it to clean sessions.
     pub(crate) is_retained: bool,
 }
 
@@ -265,12 +265,6 @@ impl Routing {
             Some((self.sessions.table().mailbox_before(&client_id, horizon)?, delivery))
         }));
         subscribers
-    }
-
-    pub(crate) async fn report_if_unrouted(&self, routed: &Routed) {
-        if routed.count == 0 {
-            self.env.scx().extends.hook_mgr().message_nonsubscribed(routed.message.from.clone()).await;
-        }
     }
 
     async fn plan(&self, routed: &mut Routed, mut found: Found) -> Option<Plan> {

@@ -206,7 +206,7 @@ async fn forward(
         let broker = restored.wait().await?;
         let Ok(_turn) = broker.events().wait_turn(&copy).await else { return Ok(0) };
         let publish = broker.replica().in_log_time(copy.publish.clone());
-        broker.dispatcher().publish(Arc::new(Message::new(copy.from.clone(), publish)), msg_id).await
+        broker.publisher().publish_for_plugin(Arc::new(Message::new(copy.from.clone(), publish)), msg_id).await
     };
     let reason = match tokio::spawn(publishing).await {
         Ok(Ok(count)) => return Ok(count),

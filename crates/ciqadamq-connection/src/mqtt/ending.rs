@@ -79,9 +79,7 @@ impl Client {
         if delay.is_some_and(|delay| delay.is_zero() || detach.expiry_secs == Some(0)) {
             // The Will follows the connection's messages, on every node.
             drop(self.drain_pipeline().await);
-            if self.has_forwarded {
-                broker.dispatcher().flush_forwarded().await;
-            }
+            broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
             if !session.mailbox.is_superseded() {
                 let will = broker.wills().prepare_will(&session.engine, || session.is_revoked()).await;
                 broker

@@ -10,7 +10,6 @@ use ciqadamq_protocol::{Accept, Config, Connect, Event, Violation, code, peek_cl
 use rmqtt::codec::{v3, v5};
 use rmqtt::types::{ConnectAckReason, ConnectInfo, Id, Publish, Reason};
 
-use super::pipeline::Pipeline;
 use super::socket::Socket;
 use super::{Client, Flow};
 use crate::broker::Broker;
@@ -19,6 +18,7 @@ use crate::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::login::attach::Login;
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
+use crate::publish::Pipeline;
 use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
 
@@ -78,13 +78,12 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         logged: Default::default(),
         pacer: Default::default(),
-        barrier: attached.barrier,
-        has_forwarded: false,
         broker,
         session,
         principal: login.principal,
         socket,
-        pipeline: Pipeline::default(),
+        pipeline: Pipeline::new(attached.barrier),
+        failure: None,
         timer: None,
         throttled_until: None,
         takeover_deadline: None,

@@ -7,7 +7,7 @@ use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
 
-use super::pipeline::{Ack, Response};
+use super::responses::{Ack, Response};
 use super::{Client, Flow};
 use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
@@ -48,7 +48,7 @@ impl Client {
             Event::Publish(packet) => Box::pin(self.on_publish(packet)).await?,
             Event::DuplicatePublish(packet_id) => {
                 self.broker.scx().metrics.client_publish_duplicate_inc();
-                let code = self.pipeline.waiting_code(packet_id).unwrap_or(code::SUCCESS);
+                let code = self.waiting_code(packet_id).unwrap_or(code::SUCCESS);
                 self.respond(None, Response::Acknowledge(Ack { packet_id, qos: QoS::ExactlyOnce, code }));
             }
             Event::Release { packet_id, known } => {

@@ -4,44 +4,21 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ciqadamq_codec::fingerprint;
-use ciqadamq_protocol::{Violation, code};
-use ciqadamq_session_log::{Availability, Fault};
-use ciqadamq_session_state::{Audience, CloseReason, Command, Inbound, Request, Retain};
-use rmqtt::codec::v5::PublishAckReason;
+use ciqadamq_protocol::code;
+use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::{Audience, CloseReason, Inbound, Request, Retain};
 use rmqtt::session::SessionState;
-use rmqtt::types::{CodecPublish, From, Publish, PublishResult, QoS, Reason};
+use rmqtt::types::{CodecPublish, From, Publish, QoS};
 
-use super::pipeline::{Ack, Response};
-use super::{Client, Flow, THROTTLE_MAX};
-use crate::access::event_topics;
-use crate::delivery::encode;
-use crate::delivery::message::{Message, is_malformed, validate};
-use crate::delivery::routing::{Logging, Plan, Routed};
+use super::responses::{Ack, Response};
+use super::{Client, Flow};
+use crate::delivery::message::Message;
+use crate::delivery::routing::Plan;
 use crate::publish::delays::Verdict;
+use crate::publish::{Origin, Refused, Sender, Staged};
 use crate::replica::failure::Failure;
-use crate::replica::notices::BEHIND;
 use crate::replica::{Commit, Flush};
 use crate::sessions::close::Close;
-
-/// Why a message is refused.
-struct Refused {
-    code: u8,
-    /// `None` if a hook gave only a Reason Code.
-    reason: Option<String>,
-    /// Close the connection instead of acknowledging with `code`.
-    disconnect: bool,
-}
-
-impl Refused {
-    fn by_hook(verdict: &PublishResult, publish: &Publish) -> Self {
-        let reason = verdict.reason_string.as_deref();
-        // A hook can return only the Reason Codes of PUBACK, which has none for a Malformed Packet.
-        let is_unspecified = verdict.reason_code == PublishAckReason::UnspecifiedError;
-        let is_malformed = is_unspecified && is_malformed(publish) || asks_for_malformed(reason);
-        let code = if is_malformed { code::MALFORMED_PACKET } else { verdict.reason_code.into() };
-        Self { code, reason: reason.map(Into::into), disconnect: verdict.disconnect }
-    }
-}
 
 impl Client {
     pub(super) async fn on_publish(&mut self, packet: Box<CodecPublish>) -> Flow {
@@ -73,10 +50,16 @@ impl Client {
             Box::pin(self.complete_direct_messages()).await?;
         }
         let message = Arc::new(Message::new(from, publish));
-        let response = match self.authorize(&message.publish).await.and(within_limit) {
+        let sender = Sender {
+            id: &self.engine.id,
+            hooks: &*self.hooks,
+            principal: self.principal.as_deref(),
+            is_superuser: self.is_superuser,
+        };
+        let response = match self.broker.publisher().authorize(sender, &message.publish).await.and(within_limit) {
             Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
             Ok(()) => match self.stage(&message, ack).await {
-                Ok(()) => return Ok(()),
+                Ok(staged) => return self.submit(staged, ack).await,
                 Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
             },
         };
@@ -96,25 +79,19 @@ impl Client {
         ack: Option<Ack>,
         failure: &Failure,
     ) -> Flow<Response> {
-        self.broker.env().report_unstored(message, failure);
         // Without a Reason Code the client would take the message for stored. So it would from the response to a repeat.
         let disconnect = !self.is_v5
             || self.session.mailbox.is_superseded()
-            || ack.is_none_or(|ack| self.pipeline.waiting_code(ack.packet_id).is_some());
-        self.refuse(
-            message,
-            ack,
-            Refused { code: failure.code(), reason: Some("message cannot be stored".into()), disconnect },
-        )
-        .await
+            || ack.is_none_or(|ack| self.waiting_code(ack.packet_id).is_some());
+        self.refuse(message, ack, Refused { disconnect, ..Refused::unstored(failure) }).await
     }
 
     /// Comes before the hooks, so that no bridge takes a message that the client will send again.
     async fn refuse_without_lease(&mut self, publish: Publish, ack: Option<Ack>) -> Flow {
         let message = Message::new(From::from_custom(self.engine.id.clone()), publish);
+        self.broker.env().report_unstored(&message, &Failure::NoQuorum);
         if message.publish.dup {
             // Its first copy may be in the log, so the client must get no verdict.
-            self.broker.env().report_unstored(&message, &Failure::NoQuorum);
             return Err(Failure::NoQuorum.into());
         }
         let response = self.refuse_unstored(&message, ack, &Failure::NoQuorum).await?;
@@ -122,106 +99,31 @@ impl Client {
         Ok(())
     }
 
-    async fn authorize(&self, publish: &Publish) -> Result<(), Refused> {
-        let verdict = self.hooks.message_publish_check_acl(publish).await.pub_res();
-        if !verdict.is_success() {
-            self.broker.scx().metrics.client_publish_auth_error_inc();
-            return Err(Refused::by_hook(&verdict, publish));
-        }
-        if !event_topics::allows(self.broker.owners(), &publish.topic, self.is_superuser, self.principal.as_deref()) {
-            let reason = Some("only superusers may publish to the topics of events".into());
-            return Err(Refused { code: code::NOT_AUTHORIZED, reason, disconnect: false });
-        }
-        self.broker.recorder().allowed(&self.engine.id, "publish", &publish.topic);
-        let is_trusted = self.broker.env().allows_control_characters(self.is_superuser, self.principal.as_deref());
-        let refuse = |violation: Violation, disconnect: bool| {
-            self.broker.env().report_violation(&self.engine.id, &violation);
-            Refused { code: violation.code, reason: Some(violation.reason.into()), disconnect }
-        };
-        // A client resends its message first after each reconnect. Closing again would lock it out.
-        validate(publish, is_trusted).map_err(|violation| refuse(violation, !publish.dup))
-    }
-
-    /// Routes a message, proposes it if it needs the log, and submits its delivery and acknowledgement.
-    async fn stage(&mut self, message: &Arc<Message>, ack: Option<Ack>) -> Result<(), Failure> {
-        let (broker, publish) = (&self.broker, &message.publish);
+    async fn stage(&self, message: &Arc<Message>, ack: Option<Ack>) -> Result<Staged, Failure> {
+        let replica = self.broker.replica();
+        let publish = &message.publish;
         // The protocol machine detects repeats on one connection. A persistent session remembers them too.
         let exchange = ack.filter(|ack| ack.qos == QoS::ExactlyOnce && self.session.is_persistent);
         let inbound =
             exchange.map(|ack| Inbound { packet_id: ack.packet_id, fingerprint: (fingerprint(publish) >> 32) as u32 });
         let is_repeat = inbound.is_some_and(|inbound| {
-            broker
-                .replica()
-                .read(|state| self.session.logged(state).is_some_and(|session| session.has_unreleased(inbound)))
+            replica.read(|state| self.session.logged(state).is_some_and(|session| session.has_unreleased(inbound)))
         });
-        if !is_repeat && broker.delays().logs(publish) {
-            let commit = Box::pin(broker.delays().propose(message, Some((self.session.connection, inbound)))).await?;
-            self.submit(Some(commit), Routed::nowhere(message.clone()), ack).await;
-            return Ok(());
-        }
-        if is_repeat || publish.delay_interval.is_some() {
-            // The first copy of a repeat may be in memory only.
-            let commit = if is_repeat {
-                broker.replica().check_disk().map(|()| None)?
-            } else {
-                Box::pin(self.delay(message, inbound)).await?
-            };
-            self.respond(commit, ack.map_or(Response::None, Response::Acknowledge));
-            return Ok(());
-        }
-        let msg_id = broker.dispatcher().archive(&self.engine, message).await;
-        let retain = if publish.retain {
-            Box::pin(broker.dispatcher().retain(&self.engine, message, msg_id)).await?
+        let commit = if is_repeat {
+            // The first copy may be in memory only.
+            replica.check_disk().map(|()| None)
+        } else if publish.delay_interval.is_some() {
+            Box::pin(self.delay(message, inbound)).await
         } else {
-            Retain::No
+            let follows_commit = self.pipeline.has_uncommitted_messages();
+            return self.broker.publisher().stage(message, self.origin(inbound), follows_commit).await;
         };
-        let logging = match retain {
-            Retain::Set { .. } | Retain::Clear => Logging::Retained,
-            _ if inbound.is_some() => Logging::Always,
-            _ if self.pipeline.has_uncommitted_messages() && broker.replica().store_refusal().is_none() => {
-                Logging::InOrder
-            }
-            _ => Logging::IfNeeded,
-        };
-        let (routed, plan) = broker.routing().route(message.clone(), msg_id, logging).await;
-        broker.routing().report_if_unrouted(&routed).await;
-        let mut commit =
-            if let Some(plan) = plan { Box::pin(self.propose(message, retain, plan, inbound)).await? } else { None };
-        if routed.must_follow_log && commit.is_none() {
-            // Without a quorum the earlier message does not arrive either.
-            commit = Box::pin(broker.replica().propose(Command::Beat, Flush::Later)).await.ok();
-        }
-        self.submit(commit, routed, ack).await;
-        Ok(())
+        let commit = commit.inspect_err(|failure| self.broker.env().report_unstored(message, failure))?;
+        Ok(Staged::unrouted(message.clone(), commit))
     }
 
-    /// `None` if nobody waits for the commit.
-    async fn propose(
-        &self,
-        message: &Message,
-        retain: Retain,
-        plan: Plan,
-        inbound: Option<Inbound>,
-    ) -> Result<Option<Commit>, Failure> {
-        let (broker, replica) = (&self.broker, self.broker.replica());
-        if replica.reports.len() > BEHIND {
-            replica.reports.handled(THROTTLE_MAX).await;
-        }
-        if plan.unawaited.is_some() {
-            return Ok(broker
-                .dispatcher()
-                .propose(message, plan)
-                .await
-                .inspect_err(|failure| broker.env().report_unstored(message, failure))
-                .unwrap_or(None));
-        }
-        // The disk's reserve is there so that clients can free space.
-        if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
-            broker.replica().check_disk()?;
-        }
-        let (flush, addressee) = (plan.flush, plan.addressee);
-        let request = Request::Publish(encode(broker.config(), message, retain, plan)?, inbound);
-        replica.request_checked(self.session.connection, request, addressee, flush).await.map(Some)
+    fn origin(&self, inbound: Option<Inbound>) -> Origin<'_> {
+        Origin::Mqtt { engine: &self.engine, connection: self.session.connection, inbound }
     }
 
     /// Applies rmqtt-delayed's limit on the number of delayed messages.
@@ -235,75 +137,34 @@ impl Client {
         match delays.verdict(0).await {
             Verdict::Delay => {}
             Verdict::PublishNow => publish.delay_interval = None,
-            Verdict::Drop => {
-                let reason = Some("too many delayed messages".into());
-                return Ok(Err(Refused { code: code::QUOTA_EXCEEDED, reason, disconnect: false }));
-            }
+            Verdict::Drop => return Ok(Err(Refused::new(code::QUOTA_EXCEEDED, "too many delayed messages"))),
         }
         Ok(Ok(()))
     }
 
-    /// Hands a `$delayed/` message to rmqtt-delayed before cluster version 3. It has no recipients yet, so the log records only its exchange.
+    /// Before cluster version 3, rmqtt-delayed keeps the message, and the log records only its exchange.
     async fn delay(&self, message: &Message, inbound: Option<Inbound>) -> Result<Option<Commit>, Failure> {
+        if self.broker.delays().logs(&message.publish) {
+            return self.broker.delays().propose(message, Some((self.session.connection, inbound))).await.map(Some);
+        }
         let (scx, Message { from, publish, .. }) = (self.broker.scx(), message);
         let has_archive = scx.extends.message_mgr().await.enable();
         let expiry = (has_archive || publish.retain).then(|| self.engine.fitter.message_expiry_interval(publish));
         SessionState::forwards(scx, from.clone(), publish.clone(), has_archive, expiry)
             .await
             .map_err(Failure::other)?;
+        if inbound.is_none() {
+            return Ok(None);
+        }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
-        if inbound.is_some() { self.propose(message, Retain::No, nobody, inbound).await } else { Ok(None) }
+        self.broker.publisher().propose(message, self.origin(inbound), Retain::No, nobody).await
     }
 
     async fn refuse(&self, message: &Message, ack: Option<Ack>, refused: Refused) -> Flow<Response> {
-        let Refused { code, reason, disconnect } = refused;
-        // Not every Reason Code of DISCONNECT is allowed in an acknowledgement.
-        let ack_code = PublishAckReason::try_from(code).unwrap_or(PublishAckReason::UnspecifiedError);
-        let is_explained = reason.is_some() || code != code::NOT_AUTHORIZED;
-        let text = reason.unwrap_or_else(|| format!("{ack_code:?}"));
-        self.broker.recorder().refused_publish(
-            &self.engine.id,
-            &message.publish.topic,
-            code,
-            is_explained.then_some(&text),
-        );
-        let reason = Reason::PublishResult(PublishResult::reason_code(ack_code, Some(text.into()), disconnect));
-        let scx = self.broker.scx();
-        scx.metrics.client_publish_error_inc();
-        scx.extends
-            .hook_mgr()
-            .message_dropped(None, message.from.clone(), message.publish.clone(), reason.clone())
-            .await;
-        if disconnect {
-            return Err(Close::new(code, reason));
+        let reason = self.broker.publisher().refuse(message, &refused).await;
+        if refused.disconnect {
+            return Err(Close::new(refused.code, reason));
         }
-        Ok(ack.map_or(Response::None, |ack| Response::Acknowledge(Ack { code: ack_code.into(), ..ack })))
-    }
-}
-
-/// Released versions let another plugin ask for Malformed Packet with a Reason String.
-fn asks_for_malformed(reason: Option<&str>) -> bool {
-    cfg!(feature = "compat") && reason == Some(ciqadamq_core::MALFORMED)
-}
-
-#[cfg(test)]
-mod tests {
-    use rmqtt::codec::v5::PublishProperties;
-
-    use super::*;
-
-    fn code_of(reason_code: PublishAckReason, response_topic: &str) -> u8 {
-        let mut publish = Message::placeholder().publish.clone();
-        publish.topic = "a".into();
-        publish.properties =
-            Some(PublishProperties { response_topic: Some(response_topic.into()), ..Default::default() });
-        Refused::by_hook(&PublishResult::reason_code(reason_code, None, true), &publish).code
-    }
-
-    #[test]
-    fn only_an_unspecified_refusal_of_a_malformed_message_becomes_malformed_packet() {
-        assert_eq!(code_of(PublishAckReason::UnspecifiedError, "a/#"), code::MALFORMED_PACKET);
-        assert_eq!(code_of(PublishAckReason::UnspecifiedError, "a/b"), code::UNSPECIFIED_ERROR);
-        assert_eq!(code_of(PublishAckReason::NotAuthorized, "a/#"), code::NOT_AUTHORIZED);
+        Ok(ack.map_or(Response::None, |ack| Response::Acknowledge(Ack { code: refused.ack_code().into(), ..ack })))
     }
 }

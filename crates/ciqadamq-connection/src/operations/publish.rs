@@ -4,17 +4,13 @@ use std::sync::Arc;
 
 use ciqadamq_core::{ApplicationMessage, OperationError};
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{Command, Retain};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 
 use super::unavailable;
 use crate::broker::Broker;
-use crate::delivery::encode;
 use crate::delivery::message::{Message, validate};
-use crate::delivery::routing::{Logging, Plan, Routed};
-use crate::replica::failure::{COMMIT_WAIT, Failure};
-use crate::replica::notices::BEHIND;
-use crate::replica::{Commit, Flush};
+use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
+use crate::replica::failure::Failure;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;
 
@@ -75,57 +71,28 @@ fn check(
 async fn send(broker: &Broker, packets: Vec<Publish>, matched: &mut Vec<bool>) -> Result<(), Failure> {
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
-    if broker.replica().reports.len() > BEHIND {
-        broker.replica().reports.handled(COMMIT_WAIT).await;
-    }
-    let mut staged = Vec::new();
-    let mut barrier = 0;
-    let mut logging = Logging::IfNeeded;
-    let mut follows_retained = false;
+    let mut pipeline = Pipeline::new(0);
     for publish in packets {
-        if publish.retain && !follows_retained {
+        if publish.retain {
             // The log delivers a retained message to clean sessions, and it must not overtake the direct ones.
-            complete(broker, &mut staged, &mut barrier, matched).await?;
-            broker.dispatcher().flush_forwarded().await;
-        }
-        follows_retained = publish.retain;
-        match stage(broker, &engine, publish, logging).await {
-            Ok((routed, commit)) => {
-                if commit.is_some() {
-                    logging = Logging::InOrder;
-                }
-                staged.push((routed, commit));
+            if pipeline.has_overtakable_messages() {
+                complete(broker, &mut pipeline, matched).await?;
             }
-            Err(failure) => return complete(broker, &mut staged, &mut barrier, matched).await.and(Err(failure)),
+            broker.publisher().flush_forwarded(&mut pipeline.order).await;
+        }
+        if let Err(failure) = stage(broker, &engine, publish, &mut pipeline).await {
+            return complete(broker, &mut pipeline, matched).await.and(Err(failure));
         }
     }
-    complete(broker, &mut staged, &mut barrier, matched).await
-}
-
-async fn complete(
-    broker: &Broker,
-    staged: &mut Vec<(Routed, Option<Commit>)>,
-    barrier: &mut u64,
-    matched: &mut Vec<bool>,
-) -> Result<(), Failure> {
-    for (mut routed, commit) in std::mem::take(staged) {
-        if let Some(commit) = commit {
-            let committed = commit.done().await?.durable()?;
-            *barrier = committed.index;
-            broker.dispatcher().complete_retained(&mut routed, committed).await?;
-        }
-        matched.push(routed.count > 0);
-        broker.dispatcher().deliver(routed, *barrier).await;
-    }
-    Ok(())
+    complete(broker, &mut pipeline, matched).await
 }
 
 async fn stage(
     broker: &Broker,
     engine: &EngineSession,
     publish: Publish,
-    logging: Logging,
-) -> Result<(Routed, Option<Commit>), Failure> {
+    pipeline: &mut Pipeline<()>,
+) -> Result<(), Failure> {
     // Without a lease the replica may lack subscriptions. The caller can use another node.
     if broker.replica().hold().await != Availability::Leased {
         return Err(Failure::NoQuorum);
@@ -134,19 +101,31 @@ async fn stage(
     let publish =
         broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
     let message = Arc::new(Message::new(from, publish));
-    let msg_id = broker.dispatcher().archive(engine, &message).await;
-    let retain = broker.dispatcher().retain(engine, &message, msg_id).await?;
-    let logging = if matches!(retain, Retain::Set { .. } | Retain::Clear) { Logging::Retained } else { logging };
-    let (routed, plan) = broker.routing().route(message.clone(), msg_id, logging).await;
-    broker.routing().report_if_unrouted(&routed).await;
-    let identities = plan.as_ref().map(Plan::identities).unwrap_or_default();
-    let (flush, command) = match plan {
-        Some(plan) => {
-            broker.replica().check_disk()?;
-            (plan.flush, Command::Publish(encode(broker.config(), &message, retain, plan)?))
+    match broker.publisher().stage(&message, Origin::Api(engine), pipeline.has_uncommitted_messages()).await {
+        Ok(staged) => {
+            pipeline.push(Entry::Message(staged), ());
+            Ok(())
         }
-        None if routed.must_follow_log => (Flush::Later, Command::Beat),
-        None => return Ok((routed, None)),
-    };
-    Ok((routed, Some(broker.replica().propose_checked(command, identities, flush).await?)))
+        Err(failure) => Err(refuse(broker, &message, failure).await),
+    }
+}
+
+/// Stops at the first message that fails.
+async fn complete(broker: &Broker, pipeline: &mut Pipeline<()>, matched: &mut Vec<bool>) -> Result<(), Failure> {
+    while pipeline.wait().await {
+        let Some((Entry::Message(staged), ())) = pipeline.pop().await else { continue };
+        let message = staged.routed.message.clone();
+        match broker.publisher().complete(staged, &mut pipeline.order).await {
+            Outcome::Published(recipients) => matched.push(recipients > 0),
+            Outcome::Duplicate => matched.push(false),
+            Outcome::Refused(failure) => return Err(refuse(broker, &message, failure).await),
+            Outcome::Unstored(failure) | Outcome::Unknown(failure) => return Err(failure),
+        }
+    }
+    Ok(())
+}
+
+async fn refuse(broker: &Broker, message: &Message, failure: Failure) -> Failure {
+    broker.publisher().refuse(message, &Refused::unstored(&failure)).await;
+    failure
 }

@@ -14,11 +14,11 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use self::sender::Sender;
-use crate::delivery::encode;
+use super::Publisher;
+use crate::delivery::Dispatcher;
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
 use crate::env::{Env, guarded};
-use crate::publish::wills::Wills;
 use crate::replica::content;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
@@ -41,12 +41,18 @@ pub(crate) enum Verdict {
 pub(crate) struct Delays {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
-    wills: Arc<Wills>,
+    dispatcher: Arc<Dispatcher>,
+    publisher: Arc<Publisher>,
 }
 
 impl Delays {
-    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, wills: Arc<Wills>) -> Self {
-        Self { env, sessions, wills }
+    pub(crate) fn new(
+        env: Arc<Env>,
+        sessions: Arc<Sessions>,
+        dispatcher: Arc<Dispatcher>,
+        publisher: Arc<Publisher>,
+    ) -> Self {
+        Self { env, sessions, dispatcher, publisher }
     }
 
     /// Whether this is a delayed message that the log can hold. The plugin keeps the others in memory.
@@ -77,7 +83,7 @@ impl Delays {
         replica.check_disk()?;
         let secs = message.publish.delay_interval.unwrap_or_default();
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
-        let message = *encode(self.env.config(), message, Retain::No, Plan::to(Audience::All))?;
+        let message = *self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
         match publisher {
             Some((connection, inbound)) => {
                 replica.submit(flush, |node| node.delay(connection, message, secs, inbound)).await
@@ -139,6 +145,6 @@ impl Delays {
         let engine = self.sessions.engine_of(&View { client_id: (*from.client_id).into(), ..View::default() })?;
         // Its expiry starts when its delay ends.
         let publish = publish.create_time(self.sessions.replica().log.now());
-        self.wills.prepare(&engine, Arc::new(Message::new(from, publish))).await
+        self.publisher.prepare(&engine, Arc::new(Message::new(from, publish))).await
     }
 }

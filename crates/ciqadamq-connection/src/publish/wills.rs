@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{self as state, Command, Epoch, Owner, Retain, State, UserEvent};
+use ciqadamq_session_state::{self as state, Command, Epoch, Owner, State, UserEvent};
 use futures::{StreamExt as _, stream};
 use rmqtt::types::{From, Publish};
 use tracing::error;
 
+use super::Publisher;
 use crate::access::owners::{Owners, Standing};
 use crate::delivery::message::Message;
-use crate::delivery::routing::{Logging, Routing};
-use crate::delivery::{Dispatcher, encode};
 use crate::env::{Env, guarded};
 use crate::replica::Flush;
 use crate::replica::content;
@@ -35,19 +34,12 @@ pub(crate) struct Wills {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
     owners: Arc<Owners>,
-    routing: Arc<Routing>,
-    dispatcher: Arc<Dispatcher>,
+    publisher: Arc<Publisher>,
 }
 
 impl Wills {
-    pub(crate) fn new(
-        env: Arc<Env>,
-        sessions: Arc<Sessions>,
-        owners: Arc<Owners>,
-        routing: Arc<Routing>,
-        dispatcher: Arc<Dispatcher>,
-    ) -> Self {
-        Self { env, sessions, owners, routing, dispatcher }
+    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, owners: Arc<Owners>, publisher: Arc<Publisher>) -> Self {
+        Self { env, sessions, owners, publisher }
     }
 
     /// Runs a connection's Will through the hooks. `None` if nothing is to be published.
@@ -57,7 +49,7 @@ impl Wills {
         is_revoked: impl Fn() -> bool,
     ) -> Option<Box<state::Message>> {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
-        let will = will.create_time(self.dispatcher.now());
+        let will = will.create_time(self.sessions.replica().log.now());
         let from = From::from_lastwill(engine.id.clone());
         let publish = self
             .env
@@ -71,22 +63,7 @@ impl Wills {
         if is_revoked() || UserEvent::may_match(&publish.topic) {
             return None;
         }
-        self.prepare(engine, Arc::new(Message::new(from, publish))).await
-    }
-
-    /// Routes a message that the log publishes for all subscribers, clean ones included.
-    pub(crate) async fn prepare(&self, engine: &EngineSession, message: Arc<Message>) -> Option<Box<state::Message>> {
-        let msg_id = self.dispatcher.archive(engine, &message).await;
-        let retain = self.dispatcher.retain(engine, &message, msg_id).await.unwrap_or_else(|failure| {
-            self.env.report_unstored(&message, &failure);
-            Retain::FlagOnly
-        });
-        let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::Will).await;
-        self.routing.report_if_unrouted(&routed).await;
-        let plan = plan.filter(|_| message.publish.target_clientid.is_none() || routed.count > 0)?;
-        encode(self.env.config(), &message, retain, plan)
-            .inspect_err(|failure| self.env.report_unstored(&message, failure))
-            .ok()
+        self.publisher.prepare(engine, Arc::new(Message::new(from, publish))).await
     }
 
     /// Publishes the Wills that have no connection to do so. Runs until it is cancelled.

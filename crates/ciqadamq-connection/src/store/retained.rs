@@ -73,8 +73,13 @@ impl RetainStorage for RetainedMessages {
             replica.check_disk()?;
         }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
-        let command =
-            Command::Publish(encode(self.env.config(), &message, self.retention.retention(&message, expiry), nobody)?);
+        let command = Command::Publish(encode(
+            self.env.config(),
+            &message,
+            &[],
+            self.retention.retention(&message, expiry),
+            nobody,
+        )?);
         let committed = replica.propose(command, Flush::Now).await?.done().await?.durable()?;
         Ok(replica.reach_everywhere(committed.index).await?)
     }

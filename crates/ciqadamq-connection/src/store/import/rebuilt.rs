@@ -78,7 +78,7 @@ fn add_message(
     };
     let message = Message::new(from, publish);
     let expires_at = message.expires_at(config.listener.message_expiry_interval);
-    let message = *encode(config, &message, Retain::No, Plan::to(Audience::All))?;
+    let message = *encode(config, &message, &[], Retain::No, Plan::to(Audience::All))?;
     steps.push(Import::Message { number: delivery.number, message, expires_at });
     Ok(delivery)
 }

@@ -1,0 +1,136 @@
+//! Sends the responses to a client's packets in their order, each after its commit.
+
+use std::num::NonZeroU16;
+
+use ciqadamq_session_state::Reply;
+use rmqtt::types::QoS;
+
+use super::{Client, FAN_OUT_DISCOUNT, Flow};
+use crate::publish::{Entry, Outcome, Staged};
+use crate::replica::Commit;
+
+#[derive(Clone, Copy)]
+pub(super) enum Response {
+    Acknowledge(Ack),
+    /// PUBCOMP, and whether the identifier was known.
+    Complete(NonZeroU16, bool),
+    Pong,
+    /// A QoS 0 message.
+    None,
+}
+
+/// A PUBACK or PUBREC.
+#[derive(Clone, Copy)]
+pub(super) struct Ack {
+    pub(super) packet_id: NonZeroU16,
+    pub(super) qos: QoS,
+    pub(super) code: u8,
+}
+
+impl Client {
+    /// Sends a response after `commit` and after all earlier responses.
+    pub(super) fn respond(&mut self, commit: Option<Commit>, response: Response) {
+        match commit {
+            Some(commit) => self.pipeline.push(Entry::Commit(commit), response),
+            None if self.pipeline.is_empty() => self.write(response),
+            None => self.pipeline.push(Entry::Done(None), response),
+        }
+    }
+
+    /// Delivers and acknowledges a message after its commit and after all earlier messages.
+    pub(super) async fn submit(&mut self, staged: Staged, ack: Option<Ack>) -> Flow {
+        self.work += staged.routed.count / FAN_OUT_DISCOUNT;
+        let response = ack.map_or(Response::None, Response::Acknowledge);
+        if staged.is_waiting() || !self.pipeline.is_empty() {
+            self.pipeline.push(Entry::Message(staged), response);
+        } else {
+            let response = self.complete_message(staged, response).await?;
+            self.write(response);
+        }
+        Ok(())
+    }
+
+    /// The Reason Code of the latest response to a PUBLISH with this identifier that still waits.
+    pub(super) fn waiting_code(&self, packet_id: NonZeroU16) -> Option<u8> {
+        self.pipeline.responses().rev().find_map(|response| match response {
+            Response::Acknowledge(ack) if ack.packet_id == packet_id => Some(ack.code),
+            _ => None,
+        })
+    }
+
+    /// Waits until the earlier direct messages are queued on all nodes, so that none is overtaken through the log.
+    pub(super) async fn complete_direct_messages(&mut self) -> Flow {
+        if self.pipeline.has_overtakable_messages() {
+            self.drain_pipeline().await?;
+        }
+        self.broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
+        Ok(())
+    }
+
+    /// Completes the entries whose commits are done.
+    pub(super) async fn advance_pipeline(&mut self) -> Flow {
+        while let Some((entry, response)) = self.pipeline.pop().await {
+            match self.complete(entry, response).await {
+                Ok(response) => self.write(response),
+                Err(close) => {
+                    self.pipeline.clear();
+                    self.failure = Some(close);
+                }
+            }
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the pipeline is empty.
+    pub(super) async fn drain_pipeline(&mut self) -> Flow {
+        loop {
+            self.advance_pipeline().await?;
+            if !self.pipeline.wait().await {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn complete(&mut self, entry: Entry, response: Response) -> Flow<Response> {
+        let reply = match entry {
+            Entry::Message(staged) => return self.complete_message(staged, response).await,
+            Entry::Done(result) => result.transpose()?.map(|committed| committed.reply),
+            Entry::Commit(_) => None,
+        };
+        Ok(match response {
+            Response::Complete(id, is_known) => Response::Complete(id, is_known || reply == Some(Reply::Existed(true))),
+            other => other,
+        })
+    }
+
+    async fn complete_message(&mut self, staged: Staged, response: Response) -> Flow<Response> {
+        let message = staged.routed.message.clone();
+        match self.broker.publisher().complete(staged, &mut self.pipeline.order).await {
+            Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => Ok(response),
+            Outcome::Refused(failure) => {
+                let ack = if let Response::Acknowledge(ack) = response { Some(ack) } else { None };
+                Box::pin(self.refuse_unstored(&message, ack, &failure)).await
+            }
+            Outcome::Unknown(failure) => Err(failure.into()),
+        }
+    }
+
+    fn write(&mut self, response: Response) {
+        let mqtt = &mut self.socket.mqtt;
+        match response {
+            Response::Acknowledge(Ack { packet_id, qos, code }) => {
+                self.broker.recorder().sent_ack(&self.engine.id, packet_id, qos, code);
+                mqtt.acknowledge(packet_id, qos, code);
+            }
+            Response::Complete(packet_id, found) => {
+                self.broker.recorder().sent(&self.engine.id, || format!("PUBCOMP id={packet_id}"));
+                mqtt.complete(packet_id, found);
+            }
+            Response::Pong => {
+                self.broker.recorder().sent(&self.engine.id, || "PINGRESP".into());
+                mqtt.pong();
+            }
+            Response::None => {}
+        }
+    }
+}

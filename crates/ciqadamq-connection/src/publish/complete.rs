@@ -1,0 +1,146 @@
+//! The end of a message's path: the result of its commit, its direct recipients, and its outcome.
+
+use std::sync::Arc;
+
+use ciqadamq_session_state::{Refusal, Reply};
+
+use super::{Origin, Publisher};
+use crate::delivery::message::Message;
+use crate::delivery::routing::Routed;
+use crate::replica::failure::Failure;
+use crate::replica::{Commit, Committed};
+
+/// A message that is routed, and proposed if it needs the log.
+pub(crate) struct Staged {
+    pub(crate) routed: Routed,
+    /// Replaced by `result` when it is done.
+    pub(super) commit: Option<Commit>,
+    pub(super) result: Option<Result<Committed, Failure>>,
+    /// See [`Origin::is_best_effort`]. A Retained Message never is, because its subscribers must see the stored one.
+    pub(super) is_best_effort: bool,
+    /// Whether MessageNonsubscribed fires if it has no recipients.
+    reports_unrouted: bool,
+}
+
+/// Keeps the direct messages of one sender in order with its logged ones.
+#[derive(Default)]
+pub(crate) struct Order {
+    /// The log entry that other nodes must apply before they deliver the sender's direct messages.
+    pub(super) barrier: u64,
+    /// Direct messages may be on their way to other nodes.
+    pub(super) has_forwarded: bool,
+}
+
+/// What became of a message. A failure is logged.
+pub(crate) enum Outcome {
+    /// It is stored and delivered, for this many recipients.
+    Published(usize),
+    /// The log has an earlier copy of this QoS 2 message.
+    Duplicate,
+    /// Only its direct recipients have it.
+    Unstored(Failure),
+    /// Nobody has it. The sender passes this to [`Publisher::refuse`].
+    Refused(Failure),
+    /// It may be in the log, so its sender must give no verdict on it or on a later message.
+    Unknown(Failure),
+}
+
+impl Staged {
+    pub(super) fn new(routed: Routed, origin: &Origin<'_>) -> Self {
+        Self {
+            is_best_effort: origin.is_best_effort(routed.message.publish.qos) && !routed.is_retained,
+            reports_unrouted: !matches!(origin, Origin::Plugin(_)),
+            routed,
+            commit: None,
+            result: None,
+        }
+    }
+
+    /// A message that has no recipients now, because it is delayed or repeated.
+    pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Self {
+        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false, reports_unrouted: false }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.commit.is_some()
+    }
+}
+
+impl Publisher {
+    /// Call it in the order of the sender's messages. It waits for the commit, if that is not done.
+    pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
+        let Staged { mut routed, commit, mut result, is_best_effort, reports_unrouted } = staged;
+        if let Some(commit) = commit {
+            result = Some(Box::pin(commit.done()).await);
+        }
+        let mut outcome = Outcome::Published(routed.count);
+        if let Some(result) = result {
+            outcome = match self.after_commit(&mut routed, result, order).await {
+                Ok(outcome) => outcome,
+                // The sender has lost its session, and its next connection sends the message again.
+                Err(failure @ Failure::Refused(Refusal::Stale)) => Outcome::Unknown(failure),
+                Err(failure) => {
+                    self.env.report_unstored(&routed.message, &failure);
+                    match failure {
+                        _ if is_best_effort => Outcome::Unstored(failure),
+                        Failure::Refused(Refusal::StoreFull | Refusal::TooManyRetained) => Outcome::Refused(failure),
+                        _ => Outcome::Unknown(failure),
+                    }
+                }
+            };
+        }
+        match outcome {
+            Outcome::Published(0) if reports_unrouted => self.report_unrouted(&routed.message).await,
+            Outcome::Published(_) | Outcome::Unstored(_) => {}
+            Outcome::Duplicate | Outcome::Refused(_) | Outcome::Unknown(_) => return outcome,
+        }
+        order.has_forwarded |= routed.is_for_other_nodes();
+        self.dispatcher.deliver(routed, order.barrier).await;
+        outcome
+    }
+
+    /// Waits until the other nodes have queued the sender's direct messages, so that none is overtaken through the log.
+    pub(crate) async fn flush_forwarded(&self, order: &mut Order) {
+        if std::mem::take(&mut order.has_forwarded) {
+            self.dispatcher.flush_forwarded().await;
+        }
+    }
+
+    pub(super) async fn report_unrouted(&self, message: &Message) {
+        self.env.scx().extends.hook_mgr().message_nonsubscribed(message.from.clone()).await;
+    }
+
+    async fn after_commit(
+        &self,
+        routed: &mut Routed,
+        result: Result<Committed, Failure>,
+        order: &mut Order,
+    ) -> Result<Outcome, Failure> {
+        let committed = result?.durable()?;
+        let recipients = match committed.reply {
+            Reply::Duplicate => return Ok(Outcome::Duplicate),
+            Reply::Published(logged) => logged + routed.local.len() + routed.nodes.len() + routed.targets.len(),
+            _ => routed.count,
+        };
+        order.barrier = committed.index;
+        if routed.is_retained {
+            Box::pin(self.complete_retained(routed, committed)).await?;
+        }
+        Ok(Outcome::Published(recipients))
+    }
+
+    /// Waits until every node has the message, and leaves it only the recipients that the log does not serve. From
+    /// version 3 on, each node hands it to its clean sessions in the order of the log.
+    async fn complete_retained(&self, routed: &mut Routed, committed: Committed) -> Result<(), Failure> {
+        self.replica.reach_everywhere(committed.index).await?;
+        if committed.version >= 3 {
+            routed.local.clear();
+            routed.nodes.clear();
+            self.replica.reach(committed.index).await;
+        } else {
+            // A clean session that subscribes meanwhile is either found now, or finds the message in its replica.
+            self.routing.find_clean_subscribers(routed).await;
+        }
+        Ok(())
+    }
+}

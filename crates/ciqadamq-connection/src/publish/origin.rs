@@ -1,0 +1,48 @@
+//! Where a message comes from. This decides the command that carries it.
+
+use ciqadamq_session_state::{ConnectionId, Inbound};
+use rmqtt::types::{MsgID, QoS};
+
+use crate::sessions::session::EngineSession;
+
+pub(crate) enum Origin<'a> {
+    Mqtt {
+        engine: &'a EngineSession,
+        connection: ConnectionId,
+        /// The QoS 2 exchange, if the session must remember it.
+        inbound: Option<Inbound>,
+    },
+    Amqp {
+        engine: &'a EngineSession,
+        connection: ConnectionId,
+        envelope: Envelope,
+    },
+    /// The REST API.
+    Api(&'a EngineSession),
+    /// rmqtt has given the message to the storage plugins already, and fires the hooks for its outcome.
+    Plugin(Option<MsgID>),
+}
+
+/// The part of an AMQP message that MQTT has no place for.
+pub(crate) struct Envelope {
+    /// Whether it also goes to the subscribers of its topic.
+    pub(crate) reaches_mqtt: bool,
+    pub(crate) key: String,
+    /// The key is the name of a queue.
+    pub(crate) is_direct: bool,
+    pub(crate) expiry_millis: Option<u64>,
+    /// See [`ciqadamq_codec::message_annex`].
+    pub(crate) annex: Vec<u8>,
+    pub(crate) is_confirmed: bool,
+}
+
+impl Origin<'_> {
+    /// Whether the direct recipients get a message that the log does not take. Its sender cannot repeat it.
+    pub(super) fn is_best_effort(&self, qos: QoS) -> bool {
+        match self {
+            Self::Mqtt { .. } => qos == QoS::AtMostOnce,
+            Self::Plugin(_) => true,
+            Self::Amqp { .. } | Self::Api(_) => false,
+        }
+    }
+}

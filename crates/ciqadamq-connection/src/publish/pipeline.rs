@@ -1,0 +1,163 @@
+//! One sender's messages and responses that wait for the log.
+//!
+//! A connection keeps reading while earlier packets wait, so they share commits. Their effects and responses follow in
+//! the order of the packets (MQTT 5.0 §4.6).
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{Order, Staged};
+use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::replica::{Commit, Committed};
+
+/// Reading pauses at either limit.
+const ENTRIES_MAX: usize = 1024;
+const BYTES_MAX: usize = 4 << 20;
+
+/// `R` is the sender's response to a packet.
+pub(crate) struct Pipeline<R> {
+    waiting: VecDeque<Waiting<R>>,
+    totals: Weight,
+    pub(crate) order: Order,
+}
+
+/// What a response waits for.
+pub(crate) enum Entry {
+    Message(Staged),
+    /// Another change to the session.
+    Commit(Commit),
+    /// The result of that, or `None` if it waits only for the earlier entries.
+    Done(Option<Result<Committed, Failure>>),
+}
+
+struct Waiting<R> {
+    entry: Entry,
+    response: R,
+    weight: Weight,
+    deadline: Instant,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Weight {
+    bytes: usize,
+    /// Messages whose senders wait for their commit.
+    uncommitted: usize,
+    /// Messages that a later Retained Message could overtake.
+    overtakable: usize,
+}
+
+impl Entry {
+    fn weight(&self) -> Weight {
+        let Self::Message(staged) = self else { return Weight::default() };
+        Weight {
+            bytes: staged.routed.weight(),
+            uncommitted: usize::from(staged.is_waiting() && !staged.is_best_effort),
+            overtakable: usize::from(staged.routed.can_be_overtaken()),
+        }
+    }
+
+    fn commit(&mut self) -> Option<&mut Commit> {
+        match self {
+            Self::Message(staged) => staged.commit.as_mut(),
+            Self::Commit(commit) => Some(commit),
+            Self::Done(_) => None,
+        }
+    }
+
+    fn finish(&mut self, result: Result<Committed, Failure>) {
+        if let Self::Message(staged) = self {
+            staged.commit = None;
+            staged.result = Some(result);
+        } else {
+            *self = Self::Done(Some(result));
+        }
+    }
+}
+
+impl<R> Pipeline<R> {
+    /// `barrier` is the log entry that the sender's first message must follow.
+    pub(crate) fn new(barrier: u64) -> Self {
+        Self { waiting: VecDeque::new(), totals: Weight::default(), order: Order { barrier, has_forwarded: false } }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.waiting.len() >= ENTRIES_MAX || self.totals.bytes >= BYTES_MAX
+    }
+
+    pub(crate) fn has_uncommitted_messages(&self) -> bool {
+        self.totals.uncommitted > 0
+    }
+
+    pub(crate) fn has_overtakable_messages(&self) -> bool {
+        self.totals.overtakable > 0
+    }
+
+    /// The waiting responses, oldest first.
+    pub(crate) fn responses(&self) -> impl DoubleEndedIterator<Item = &R> {
+        self.waiting.iter().map(|waiting| &waiting.response)
+    }
+
+    /// When [`Self::pop`] gives up on the first entry's commit.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.waiting.front().map(|first| first.deadline)
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry, response: R) {
+        let weight = entry.weight();
+        self.totals.bytes += weight.bytes;
+        self.totals.uncommitted += weight.uncommitted;
+        self.totals.overtakable += weight.overtakable;
+        self.waiting.push_back(Waiting { entry, response, weight, deadline: Instant::now() + COMMIT_WAIT });
+    }
+
+    /// Ready when the first entry waits for nothing more.
+    pub(crate) fn poll_front(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(Waiting { entry, .. }) = self.waiting.front_mut() else { return Poll::Pending };
+        if let Some(commit) = entry.commit() {
+            let result = ready!(commit.poll_done(cx));
+            entry.finish(result);
+        }
+        Poll::Ready(())
+    }
+
+    /// The first entry, if it is done or overdue. It does not wait.
+    pub(crate) async fn pop(&mut self) -> Option<(Entry, R)> {
+        if poll_fn(|cx| Poll::Ready(self.poll_front(cx))).await.is_pending() {
+            let overdue = self.waiting.front_mut().filter(|first| first.deadline <= Instant::now())?;
+            overdue.entry.finish(Err(Failure::TimedOut));
+        }
+        let Waiting { entry, response, weight, .. } = self.waiting.pop_front()?;
+        self.totals.bytes -= weight.bytes;
+        self.totals.uncommitted -= weight.uncommitted;
+        self.totals.overtakable -= weight.overtakable;
+        if self.waiting.is_empty() {
+            self.clear();
+        }
+        Some((entry, response))
+    }
+
+    /// Waits until [`Self::pop`] has an entry. Returns `false` if there is none.
+    pub(crate) async fn wait(&mut self) -> bool {
+        let Some(deadline) = self.deadline() else { return false };
+        // `pop` reports an entry that is overdue.
+        timeout_at(deadline, poll_fn(|cx| self.poll_front(cx))).await.ok();
+        true
+    }
+
+    /// Forgets all entries. None of their messages is delivered directly.
+    pub(crate) fn clear(&mut self) {
+        self.waiting = VecDeque::new();
+        self.totals = Weight::default();
+    }
+}

@@ -1,0 +1,43 @@
+//! The messages of other plugins, such as bridges and `$SYS` topics.
+
+use std::sync::Arc;
+
+use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::Retain;
+use rmqtt::types::{MsgID, QoS};
+
+use super::{Order, Origin, Outcome, Publisher};
+use crate::delivery::message::Message;
+use crate::replica::failure::Failure;
+
+impl Publisher {
+    /// Returns the number of recipients. If the log fails, the direct ones still get the message.
+    pub(crate) async fn publish_for_plugin(
+        &self,
+        message: Arc<Message>,
+        msg_id: Option<MsgID>,
+    ) -> Result<usize, Failure> {
+        let availability = self.replica.hold().await;
+        let mut staged = self.stage(&message, Origin::Plugin(msg_id), false).await?;
+        if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {
+            // The replica may lack subscribers.
+            staged.result.get_or_insert(Err(Failure::NoQuorum));
+        }
+        match self.complete(staged, &mut Order::default()).await {
+            Outcome::Published(recipients) => Ok(recipients),
+            Outcome::Duplicate => Ok(0),
+            Outcome::Unstored(failure) | Outcome::Refused(failure) | Outcome::Unknown(failure) => Err(failure),
+        }
+    }
+
+    /// A plugin stores a Retained Message and publishes it in two steps, between which another may be stored. Storing it
+    /// again with its delivery keeps the stored one the last that subscribers get.
+    pub(super) async fn renew_retained(&self, message: &Message) -> Retain {
+        let can_log = self.replica.log.availability() == Availability::Leased && self.replica.store_refusal().is_none();
+        if !(can_log && self.retention.logs_retained() && self.replica.has_operations()) {
+            return Retain::FlagOnly;
+        }
+        self.dispatcher.flush_forwarded().await;
+        self.retention.renewal(message)
+    }
+}

@@ -1,0 +1,191 @@
+//! Routes a message, and proposes it if it needs the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_session_log::Fault;
+use ciqadamq_session_state::{self as state, Audience, Command, KeyedMessage, Request, Retain};
+use rmqtt::types::{self as engine, MsgID, QoS};
+
+use super::{Envelope, Origin, Publisher, Staged};
+use crate::delivery::message::Message;
+use crate::delivery::routing::{Logging, Plan, Routed};
+use crate::replica::failure::Failure;
+use crate::replica::notices::BEHIND;
+use crate::replica::{Commit, Flush};
+use crate::sessions::session::EngineSession;
+
+/// The longest wait of one message for hooks that are behind the log.
+const HOOKS_WAIT: Duration = Duration::from_secs(1);
+
+impl Publisher {
+    /// `follows_commit` says that an earlier message of the sender waits for its commit.
+    ///
+    /// # Errors
+    /// If the message is certainly not in the log. The failure is logged.
+    pub(crate) async fn stage(
+        &self,
+        message: &Arc<Message>,
+        origin: Origin<'_>,
+        follows_commit: bool,
+    ) -> Result<Staged, Failure> {
+        let staged = self.try_stage(message, origin, follows_commit).await;
+        staged.inspect_err(|failure| self.env.report_unstored(message, failure))
+    }
+
+    /// Routes a message that the log publishes to all subscribers. `None` if nothing is to be published.
+    pub(crate) async fn prepare(&self, engine: &EngineSession, message: Arc<Message>) -> Option<Box<state::Message>> {
+        let msg_id = self.archive(engine, &message).await;
+        let retain = self.retain(engine, &message, msg_id).await.unwrap_or_else(|failure| {
+            self.env.report_unstored(&message, &failure);
+            Retain::FlagOnly
+        });
+        let (routed, plan) = self.routing.route(message.clone(), msg_id, Logging::Will).await;
+        if routed.count == 0 {
+            self.report_unrouted(&message).await;
+        }
+        let plan = plan.filter(|_| message.publish.target_clientid.is_none() || routed.count > 0)?;
+        let encoded = self.dispatcher.encode(&message, &[], retain, plan);
+        encoded.inspect_err(|failure| self.env.report_unstored(&message, failure)).ok()
+    }
+
+    async fn try_stage(
+        &self,
+        message: &Arc<Message>,
+        origin: Origin<'_>,
+        follows_commit: bool,
+    ) -> Result<Staged, Failure> {
+        let msg_id = match &origin {
+            Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
+            Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
+                self.archive(engine, message).await
+            }
+            Origin::Plugin(msg_id) => *msg_id,
+        };
+        let retain = match &origin {
+            _ if !message.publish.retain => Retain::No,
+            Origin::Mqtt { engine, .. } | Origin::Api(engine) => Box::pin(self.retain(engine, message, msg_id)).await?,
+            Origin::Plugin(_) => Box::pin(self.renew_retained(message)).await,
+            Origin::Amqp { .. } => Retain::No,
+        };
+        let logging = self.logging(&origin, &retain, follows_commit);
+        let (routed, plan) = match &origin {
+            Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => {
+                self.env.metrics().received.inc();
+                (Routed::nowhere(message.clone()), (logging == Logging::Always).then(|| Plan::to(Audience::All)))
+            }
+            _ => self.routing.route(message.clone(), msg_id, logging).await,
+        };
+        let mut staged = Staged::new(routed, &origin);
+        if let Some(plan) = plan {
+            match Box::pin(self.propose(message, origin, retain, plan)).await {
+                Ok(commit) => staged.commit = commit,
+                Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
+                Err(failure) => return Err(failure),
+            }
+        }
+        if staged.routed.must_follow_log && staged.commit.is_none() && staged.result.is_none() {
+            // Without a quorum the earlier message does not arrive either.
+            staged.commit = Box::pin(self.replica.propose(Command::Beat, Flush::Later)).await.ok();
+        }
+        Ok(staged)
+    }
+
+    fn logging(&self, origin: &Origin<'_>, retain: &Retain, follows_commit: bool) -> Logging {
+        match origin {
+            _ if matches!(retain, Retain::Set { .. } | Retain::Clear) => Logging::Retained,
+            Origin::Mqtt { inbound: Some(_), .. } => Logging::Always,
+            Origin::Amqp { envelope, .. } if self.has_queues(envelope) => Logging::Always,
+            Origin::Amqp { envelope, .. } if envelope.is_confirmed => Logging::InOrder,
+            _ if follows_commit && self.replica.store_refusal().is_none() => Logging::InOrder,
+            _ => Logging::IfNeeded,
+        }
+    }
+
+    fn has_queues(&self, envelope: &Envelope) -> bool {
+        envelope.is_direct || self.replica.read(|state| state.has_bound_queue(&envelope.key))
+    }
+
+    /// `None` if nobody waits for the commit.
+    pub(crate) async fn propose(
+        &self,
+        message: &Message,
+        origin: Origin<'_>,
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Option<Commit>, Failure> {
+        let replica = &self.replica;
+        // A hook may publish, and must not wait for itself.
+        if replica.reports.len() > BEHIND && !matches!(origin, Origin::Plugin(_)) {
+            replica.reports.handled(HOOKS_WAIT).await;
+        }
+        // The disk's reserve is there so that clients can free space.
+        if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
+            replica.check_disk()?;
+        }
+        let flush = plan.flush;
+        let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
+        let identities = plan.identities();
+        let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
+        let encoded = self.dispatcher.encode(message, annex, retain, plan)?;
+        if let Some(last_id) = unawaited {
+            return replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None);
+        }
+        let commit = match origin {
+            Origin::Mqtt { connection, inbound, .. } => {
+                let request = Request::Publish(encoded, inbound);
+                replica.request_checked(connection, request, identities.addressee, flush).await
+            }
+            Origin::Amqp { connection, envelope, .. } => {
+                let flush = Flush::now_if(envelope.is_confirmed || message.publish.qos != QoS::AtMostOnce);
+                let keyed = KeyedMessage {
+                    message: *encoded,
+                    reaches_sessions: envelope.reaches_mqtt,
+                    key: envelope.key.into(),
+                    is_direct: envelope.is_direct,
+                    expiry_millis: envelope.expiry_millis,
+                };
+                replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await
+            }
+            Origin::Api(_) | Origin::Plugin(_) => {
+                replica.propose_checked(Command::Publish(encoded), identities, flush).await
+            }
+        };
+        commit.map(Some)
+    }
+
+    /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps Retained Messages, it gets this one.
+    async fn retain(
+        &self,
+        publisher: &EngineSession,
+        message: &Message,
+        msg_id: Option<MsgID>,
+    ) -> Result<Retain, Failure> {
+        let Message { from, publish, .. } = message;
+        if !publish.retain {
+            return Ok(Retain::No);
+        }
+        let expiry = Some(publisher.fitter.message_expiry_interval(publish));
+        if self.retention.logs_retained() {
+            return Ok(self.retention.retention(message, expiry));
+        }
+        let retainer = self.env.scx().extends.retain().await;
+        if retainer.enable() {
+            let retained = engine::Retain { msg_id, from: from.clone(), publish: publish.clone() };
+            retainer.set(&publish.topic, retained.clone(), expiry).await.map_err(Failure::other)?;
+            self.dispatcher.remote().broadcast_retained(&retained, expiry).await.map_err(Failure::other)?;
+        }
+        Ok(Retain::FlagOnly)
+    }
+
+    /// Gives a message to rmqtt-message-storage, if that is enabled, and returns its number there.
+    async fn archive(&self, publisher: &EngineSession, message: &Message) -> Option<MsgID> {
+        let archive = self.env.scx().extends.message_mgr().await;
+        let msg_id = archive.enable().then(|| archive.next_msg_id())?;
+        let expiry = publisher.fitter.message_expiry_interval(&message.publish);
+        if let Err(error) = archive.store(msg_id, message.from.clone(), message.publish.clone(), expiry, None).await {
+            self.env.report_unstored(message, &Failure::other(error));
+        }
+        Some(msg_id)
+    }
+}
