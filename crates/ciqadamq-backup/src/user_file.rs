@@ -155,7 +155,9 @@ impl Row {
             (Some(text), _) if text.len() > PASSWORD_BYTES_MAX => {
                 return Err(format!("`password` is longer than {PASSWORD_BYTES_MAX} bytes"));
             }
-            (Some(text), _) if HASH_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) => {
+            (Some(text), _)
+                if HASH_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) || scheme::hash_kind(text).is_some() =>
+            {
                 return Err("`password` holds a hash; name the column `password_hash`".into());
             }
             (Some(text), None) => Some(Credential::Password(text.into())),

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The columns that our own files do not have.
-pub(super) const COLUMNS: [&str; 2] = ["salt", "is_superuser"];
+pub(super) const COLUMNS: [&str; 3] = ["salt", "is_superuser", "namespace"];
 /// EMQX 4 stores this much salt in front of the hexadecimal digest.
 const VERSION_4_SALT_BYTES: usize = 4;
 const NO_SCHEME: &str = "the file does not say how passwords are hashed; give EMQX's `password_hash_algorithm` with --hash, such as \
@@ -26,6 +26,11 @@ pub(super) fn has_its_columns<'a>(headings: impl Iterator<Item = &'a str> + Clon
 pub(super) fn row(cells: &Cells, options: &Options) -> Result<Row, String> {
     if let Some(name) = ["superuser", "admin"].into_iter().find(|name| cells.contains_key(name)) {
         return Err(format!("has `{name}` beside EMQX's columns; import it with a second file"));
+    }
+    if cell(cells, "namespace").is_some() {
+        return Err("has a `namespace`, and users of all namespaces would share one set of topics here; \
+                    import one namespace at a time, with --ignore-column namespace"
+            .into());
     }
     let name = match (cell(cells, "username"), cell(cells, "userid")) {
         (Some(name), None) | (None, Some(name)) => name,

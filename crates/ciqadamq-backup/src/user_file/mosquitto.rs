@@ -1,4 +1,6 @@
-//! Mosquitto's password file, and the file of its Dynamic Security plugin.
+//! The password files of Mosquitto and NanoMQ, and the file of Mosquitto's Dynamic Security plugin.
+
+use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
@@ -39,14 +41,33 @@ pub(super) fn read_dynamic_security(document: &Value) -> Option<Parsed> {
 }
 
 fn user(line: &str, options: &Options) -> Result<Row, String> {
-    let (name, secret) = line.split_once(':').ok_or("is not of the form `name:hash`")?;
-    let credential = match secret.trim() {
-        "" => return Err("has no password; remove the line".into()),
-        secret if is_hash(secret) => hash(secret).ok_or(DAMAGED)?,
-        secret if options.scheme == Some(Scheme::Plain) => scheme::plain(secret.as_bytes())?,
+    let (name, secret) = split(line)?;
+    let credential = match (secret.as_str(), scheme::hash_kind(&secret)) {
+        ("", _) => return Err("has no password; remove the line".into()),
+        (secret, _) if is_hash(secret) => hash(secret).ok_or(DAMAGED)?,
+        // The file of mosquitto-go-auth, for one, does not say how its salts are encoded.
+        (_, Some(kind)) => return Err(format!("has {kind}, which cannot be imported; give this user a new password")),
+        (secret, None) if options.scheme == Some(Scheme::Plain) => scheme::plain(secret.as_bytes())?,
         _ => return Err("has no hash of Mosquitto; if the file has plain passwords, add --hash plain".into()),
     };
-    foreign::row(name.trim(), credential)
+    foreign::row(&name, credential)
+}
+
+/// Reads `name:secret`, or NanoMQ's `"name": "password"`.
+fn split(line: &str) -> Result<(String, String), String> {
+    if line.starts_with('"') {
+        let pair = serde_json::from_str::<BTreeMap<String, String>>(&format!("{{{}}}", line.trim_end_matches(',')));
+        let pair = pair.ok().filter(|pair| pair.len() == 1).and_then(|mut pair| pair.pop_first());
+        return pair.ok_or_else(|| r#"begins with a quote, but is not of the form `"name": "password"`"#.into());
+    }
+    let (name, secret) = line.split_once(':').ok_or("is not of the form `name:hash`")?;
+    let secret = secret.trim();
+    let is_quoted = |text: &str| text.starts_with(['"', '\'']) && text[1..].contains(&text[..1]);
+    if is_quoted(name) || is_quoted(secret) {
+        let remedy = r#"write `"name": "password"`, with `\"` for a quote in the password"#;
+        return Err(format!("has quotes that may or may not belong to its values; {remedy}"));
+    }
+    Ok((name.trim().into(), secret.into()))
 }
 
 fn dynamic_security_client(client: &Value) -> Result<Row, String> {
@@ -67,7 +88,7 @@ fn dynamic_security_client(client: &Value) -> Result<Row, String> {
 }
 
 fn is_hash(secret: &str) -> bool {
-    ["$6$", "$7$", "$argon2"].iter().any(|prefix| secret.starts_with(prefix))
+    ["$6$", "$7$", "$argon2", "$2a$", "$2b$", "$2y$"].iter().any(|prefix| secret.starts_with(prefix))
 }
 
 fn hash(text: &str) -> Option<Credential> {

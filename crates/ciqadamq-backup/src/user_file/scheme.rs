@@ -93,7 +93,35 @@ pub(super) fn plain(password: &[u8]) -> Result<Credential, String> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
         return Err(format!("the password must have 1 to {PASSWORD_BYTES_MAX} bytes"));
     }
-    Ok(Credential::Password(String::from_utf8(password.into()).map_err(|_| "the password is not UTF-8")?))
+    let password = String::from_utf8(password.into()).map_err(|_| "the password is not UTF-8")?;
+    match hash_kind(&password) {
+        Some(kind) => {
+            Err(format!("the password is {kind}; imported as plain text, the hash would become the password"))
+        }
+        None => Ok(Credential::Password(password)),
+    }
+}
+
+/// Describes a text that has the form of a password hash, whether or not it can be imported.
+pub(super) fn hash_kind(text: &str) -> Option<&'static str> {
+    /// A shorter text holds no digest.
+    const HASH_BYTES_MIN: usize = 20;
+    let starts_with_any = |prefixes: &[&str]| prefixes.iter().any(|prefix| text.starts_with(prefix));
+    let is_scheme =
+        |id: &str| !id.is_empty() && id.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    let fields: Vec<&str> = text.split('$').collect();
+    match fields[..] {
+        _ if text.len() < HASH_BYTES_MIN => None,
+        ["PBKDF2", _, _, _, _] => Some("a PBKDF2 hash of mosquitto-go-auth or mosquitto-auth-plug"),
+        ["", id, _, _, ..] if is_scheme(id) => Some("a hash in the format of crypt"),
+        _ if starts_with_any(&["pbkdf2_sha", "pbkdf2:sha", "scrypt:", "argon2$", "bcrypt$"]) => {
+            Some("a web framework's hash")
+        }
+        _ if starts_with_any(&["{SHA", "{SSHA", "{MD5}", "{SMD5}", "{CRYPT}", "{PBKDF2"]) => {
+            Some("a hash in the format of LDAP")
+        }
+        _ => None,
+    }
 }
 
 pub(super) fn salted(function: &str, position: SaltPosition, salt: &[u8], digest: &[u8]) -> Credential {

@@ -70,3 +70,46 @@ fn a_misplaced_or_missing_header_is_an_error() {
     }
     assert!(rows(format!("Exported,2024-05-01,,\n{PLAIN}")) == rows(PLAIN));
 }
+
+fn read_plain(text: &str) -> Result<Vec<(String, Option<Credential>)>, String> {
+    let options = Options { scheme: Some(Scheme::Plain), ..Options::default() };
+    let file = read_with(text.as_bytes(), &options).map_err(|problems| problems.join("\n"))?;
+    Ok(file.rows.into_iter().map(|(_, row)| (row.username.as_str().into(), row.credential)).collect())
+}
+
+#[test]
+fn a_hash_never_becomes_a_plain_password() {
+    for (hash, cause) in [
+        ("PBKDF2$sha512$100000$c2FsdHNhbHRzYWx0$aGFzaGhhc2hoYXNoaGFzaA==", "mosquitto-go-auth"),
+        ("$apr1$saltsalt$aGFzaGhhc2hoYXNoaGFzaA", "crypt"),
+        ("pbkdf2_sha256$600000$salt$aGFzaGhhc2hoYXNoaGFzaA==", "web framework"),
+        ("{SSHA}aGFzaGhhc2hoYXNoaGFzaA==", "LDAP"),
+    ] {
+        for text in [format!("ann:{hash}"), format!("user_id,password\nann,{hash}"), format!(r#""ann": "{hash}""#)] {
+            let problem = read_plain(&text).err().unwrap();
+            assert!(problem.contains(cause) && !problem.contains("aGFzaA"), "{problem}");
+        }
+        assert!(read(format!("username,password\nann,{hash}").as_bytes(), &[]).is_err());
+    }
+    let bcrypt = read_plain(&format!("ann:$2b$10${}", "a".repeat(53))).unwrap();
+    assert!(matches!(bcrypt[0].1, Some(Credential::Hash(_))));
+    assert!(read_plain("ann:$my$dollar$words").is_ok());
+}
+
+#[test]
+fn the_quotes_of_nanomq_are_no_part_of_a_name_or_password() {
+    let user = |name: &str, password: &str| (name.to_owned(), Some(Credential::Password(password.into())));
+    let users = read_plain("# users\n\"ann\": \"a:b\"\n\"bob\":\"say \\\"x\\\"\",\n").unwrap();
+    assert!(users == [user("ann", "a:b"), user("bob", "say \"x\"")]);
+    for line in ["ann: \"hunter2\"", "'ann': 'hunter2'", "\"ann\": hunter2", "\"ann\": \"hunter2\" # note"] {
+        let problem = read_plain(line).err().unwrap();
+        assert!(problem.contains("quote") && !problem.contains("hunter2"), "{problem}");
+    }
+}
+
+#[test]
+fn the_namespace_column_of_emqx_6_must_be_empty() {
+    let file = |namespace: &str| format!("user_id,password,is_superuser,namespace\nann,secret,false,{namespace}\n");
+    assert_eq!(read_plain(&file("")).unwrap()[0].0, "ann");
+    assert!(read_plain(&file("tenant")).err().unwrap().contains("--ignore-column namespace"));
+}
