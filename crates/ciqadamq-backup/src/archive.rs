@@ -9,8 +9,9 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 const MAGIC: &[u8] = b"ciqadamq backup\n";
-/// Version 2 adds [`Record::Extra`]. A backup without one is written as version 1, which earlier releases can restore.
-const VERSION: u8 = 2;
+/// Version 2 adds [`Record::Extra`], and version 3 the items of cluster version 4. A backup has the lowest version
+/// that can hold it, so that earlier releases can restore it.
+const VERSION: u8 = 3;
 /// Twice the largest MQTT packet.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
@@ -71,8 +72,14 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    pub(crate) fn new(has_extras: bool) -> Self {
-        let output = [MAGIC, &[if has_extras { VERSION } else { 1 }]].concat();
+    /// `cluster_version` is the first one that has all the items.
+    pub(crate) fn new(cluster_version: u16) -> Self {
+        let version = match cluster_version {
+            ..=2 => 1,
+            3 => 2,
+            4.. => VERSION,
+        };
+        let output = [MAGIC, &[version]].concat();
         Self { checksum: Sha256::new_with_prefix(&output), output }
     }
 
@@ -94,7 +101,8 @@ impl Encoder {
 #[derive(Default)]
 pub struct Decoder {
     pending: Vec<u8>,
-    has_header: bool,
+    /// `None` until the header is read.
+    version: Option<u8>,
     checksum: Sha256,
     summary: Summary,
     end: Option<BackupId>,
@@ -111,20 +119,25 @@ impl Decoder {
         Ok((self.end.ok_or(ArchiveError::Truncated)?, self.summary))
     }
 
+    /// The cluster version that a restore needs, as far as the bytes so far tell.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.version.filter(|version| *version > 1).map_or(1, |version| u16::from(version) + 1)
+    }
+
     /// Returns the records that these bytes complete.
     pub(crate) fn decode(&mut self, bytes: &[u8]) -> Result<Vec<Record>, ArchiveError> {
         self.pending.extend_from_slice(bytes);
         let mut records = Vec::new();
-        if !self.has_header {
+        if self.version.is_none() {
             match self.pending.get(MAGIC.len()) {
                 _ if self.pending.iter().zip(MAGIC).any(|(found, wanted)| found != wanted) => {
                     return Err(ArchiveError::Foreign);
                 }
                 None => return Ok(records),
-                Some(1..=VERSION) => self.checksum.update(self.pending.drain(..=MAGIC.len())),
+                Some(&version @ 1..=VERSION) => self.version = Some(version),
                 Some(&other) => return Err(ArchiveError::Version(other)),
             }
-            self.has_header = true;
+            self.checksum.update(self.pending.drain(..=MAGIC.len()));
         }
         let mut rest = &self.pending[..];
         while let Some((head, tail)) = rest.split_first_chunk::<4>().filter(|_| self.end.is_none()) {
@@ -170,7 +183,7 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_changed_bit_is_detected() {
-        let mut encoder = Encoder::new(false);
+        let mut encoder = Encoder::new(1);
         encoder.push(&Record::Summary(Summary { queued: 1, ..Summary::default() })).unwrap();
         encoder.push(&Record::Item(Saved::Content(PayloadId(1), 5, b"hello"[..].into()))).unwrap();
         encoder.finish().unwrap();
@@ -185,6 +198,6 @@ mod tests {
             }
         }
         assert!(read(&[&good[..], b"\n"].concat(), 7).is_err());
-        assert_eq!(read(&[MAGIC, &[3]].concat(), 7), Err(ArchiveError::Version(3)));
+        assert_eq!(read(&[MAGIC, &[4]].concat(), 7), Err(ArchiveError::Version(4)));
     }
 }

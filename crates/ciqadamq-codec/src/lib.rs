@@ -12,6 +12,8 @@ use rmqtt::codec::v5::RetainHandling;
 use rmqtt::types::{ConnectInfo, From, Publish, QoS, SubOptionsV3, SubOptionsV5, Subscribe, SubscriptionOptions};
 use serde::{Deserialize, Serialize};
 
+pub use self::events::event_message;
+
 /// Version of the encodings here.
 const VERSION: u8 = 1;
 /// Origins remembered while many messages are read.

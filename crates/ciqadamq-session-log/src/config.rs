@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use ciqadamq_core::{ClusterPart, InternalServices, NodeId, Peers, UserDirectory};
-use ciqadamq_session_state::{LATEST_VERSION, Limits, Millis, Policy};
+use ciqadamq_session_state::{DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
 
 use crate::clock::millis;
 
@@ -80,12 +80,30 @@ pub struct LogOptions {
     pub wall_clock: WallClock,
     /// Written into the log while this node leads, if it differs from the one in force.
     pub policy: Policy,
+    /// The same from version 4 on.
+    pub delivery_policy: DeliveryPolicy,
+}
+
+/// The settings that a node writes into the log while it leads.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Policies {
+    /// See [`LogOptions::policy`].
+    pub policy: Policy,
+    /// See [`LogOptions::delivery_policy`].
+    pub delivery: DeliveryPolicy,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
         let wall_clock = Arc::new(|| millis(UNIX_EPOCH.elapsed().unwrap_or_default()));
-        Self { version_max: LATEST_VERSION, is_only_member: false, wall_clock, policy: Policy::default() }
+        Self {
+            version_max: LATEST_VERSION,
+            is_only_member: false,
+            wall_clock,
+            policy: Policy::default(),
+            delivery_policy: DeliveryPolicy::default(),
+        }
     }
 }
 

@@ -22,7 +22,7 @@ mod store;
 mod types;
 
 pub use backup::Commits;
-pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, WallClock};
+pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, Policies, WallClock};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};

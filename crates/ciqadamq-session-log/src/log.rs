@@ -14,7 +14,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::group::Group;
-use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload};
+use crate::{
+    Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload, Policies,
+};
 
 /// Longer than it takes to detect the loss of the quorum.
 const SETTLE_WITHIN: Duration = Duration::from_secs(7);
@@ -108,6 +110,16 @@ impl SessionLog {
     /// The settings.
     pub fn config(&self) -> &LogConfig {
         &self.group.config
+    }
+
+    /// This node's policies. [`State::policy`] has those in force, which are the leader's.
+    pub fn policies(&self) -> Arc<Policies> {
+        self.group.policies()
+    }
+
+    /// Changes them. A leader puts the change in force with its next entry.
+    pub fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
+        self.group.change_policies(change);
     }
 
     /// The user directory's voters, or only this node if there are none.

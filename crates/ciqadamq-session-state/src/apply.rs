@@ -1,31 +1,43 @@
 //! Applies an entry: orders proposals, checks epochs and dispatches commands.
 
+mod admission;
 mod attach;
+mod delayed;
 mod delivery;
 mod events;
+mod eviction;
+mod groups;
 mod identity;
 mod import;
 mod lifecycle;
+mod losses;
 mod node_loss;
 mod operations;
+mod presence;
 mod publish;
+mod push;
 mod queue_messages;
 mod queues;
-mod quota;
 mod restore;
 mod streams;
 mod subscribe;
 mod unreadable;
+mod version_3;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
-use self::quota::Quota;
-use crate::state::{Data, Index, Member};
+use self::admission::Quota;
+use self::events::PendingEvent;
+use self::losses::Losses;
+use crate::event::EventTopic;
+use crate::session::Role;
+use crate::state::{Data, Index, Member, Version};
+use crate::totals::Counts;
 use crate::versioned::History;
 use crate::{
     Applied, Blob, Change, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EncodingError, EndReason,
-    Entry, Handle, Identities, Limits, Millis, Notice, PayloadId, Process, RaftGroupId, Record, Refusal, Reply,
-    Request, Session, SessionId, ShareId, State, StreamNotice, VersionedEntry,
+    Entry, Handle, Identities, Leave, Limits, LossReason, Millis, Notice, PayloadId, Process, RaftGroupId, Record,
+    Refusal, Reply, Request, Session, SessionId, ShareId, State, StreamNotice, VersionedEntry,
 };
 
 type Outcome = Result<Reply, Refusal>;
@@ -60,7 +72,7 @@ impl State {
             let digest = crc32fast::hash(&self.encode(group)?).into();
             self.data.history = Some(History { digest, time: entry.time });
         }
-        self.data.added.is_in_force |= upgrades_to_3;
+        self.data.version = self.data.version.max(Version(entry.version));
         let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
         if upgrades_to_3 {
             apply.prepare_restored_cursors();
@@ -76,7 +88,8 @@ impl State {
                         apply.operation(*sequence, operation)
                     });
                 }
-                Change::Configure(policy) => apply.data.added.policy.clone_from(policy),
+                Change::Configure(policy) => apply.data.policy.clone_from(policy),
+                Change::ConfigureDelivery(policy) => apply.data.delivery_policy = *policy,
             });
         }
         let applied = apply.finish();
@@ -96,9 +109,12 @@ impl State {
         }
         self.data.applied = log_index;
         if self.data.has_version_3() {
-            self.data.added.queue_messages = limits.queue_messages;
+            self.data.queue_messages = limits.queue_messages;
         }
-        let budget = self.data.added.policy.work_per_entry.max(1) as usize;
+        if self.data.has_version_4() && self.data.limits.replace(limits) != Some(limits) {
+            self.index.counts = Counts::of(&self.data);
+        }
+        let budget = self.data.policy.work_per_entry.max(1) as usize;
         let out = Output {
             origin: leader,
             effects: Effects::default(),
@@ -106,6 +122,7 @@ impl State {
             unused: Vec::new(),
             mismatches: Vec::new(),
             stream_notices: Vec::new(),
+            losses: None,
         };
         Apply {
             data: &mut self.data,
@@ -116,6 +133,8 @@ impl State {
             budget,
             changed_shares: BTreeSet::new(),
             departed_users: Vec::new(),
+            departed_sessions: Vec::new(),
+            pending_events: VecDeque::new(),
             out,
         }
     }
@@ -131,6 +150,10 @@ struct Apply<'a> {
     budget: usize,
     /// Their events are published after the record, so that a takeover causes none.
     departed_users: Vec<Box<str>>,
+    /// The same for the push events of their unacknowledged messages.
+    departed_sessions: Vec<SessionId>,
+    /// From version 4 on an event may make room in the store, so it waits until its cause is complete.
+    pending_events: VecDeque<PendingEvent>,
     /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
     changed_shares: BTreeSet<ShareId>,
     out: Output,
@@ -145,27 +168,49 @@ struct Output {
     unused: Vec<PayloadId>,
     mismatches: Vec<Process>,
     stream_notices: Vec<(Process, StreamNotice)>,
+    /// `None` while nobody subscribes to their events.
+    losses: Option<Losses>,
 }
 
 impl Apply<'_> {
     /// Applies one change, and completes the work that it leaves.
     fn change(&mut self, change: impl FnOnce(&mut Self)) {
         self.out.origin = self.leader;
+        self.out.losses = self.reports_losses().then(Losses::default);
         change(self);
-        for userid in std::mem::take(&mut self.departed_users) {
-            self.check_absence(&userid);
+        loop {
+            for userid in std::mem::take(&mut self.departed_users) {
+                self.check_absence(&userid);
+            }
+            for id in std::mem::take(&mut self.departed_sessions) {
+                self.push_unacknowledged(id);
+            }
+            while let Some(share) = self.changed_shares.pop_first() {
+                self.dispatch(share);
+            }
+            // Making room for an event can end a connection, which causes further events.
+            let Some(event) = self.pending_events.pop_front() else { break };
+            self.publish_pending(event);
         }
-        while let Some(share) = self.changed_shares.pop_first() {
-            self.dispatch(share);
-        }
+        self.note_losses();
         self.settle();
+    }
+
+    fn reports_losses(&self) -> bool {
+        self.data.has_version_4() && self.index.has_takers_of(EventTopic::Dropped)
     }
 
     /// Brings the use of the store and the counts up to date.
     fn settle(&mut self) {
-        self.index.counts.update(&mut self.data.sessions);
+        self.index.counts.update(self.data);
+        let known = self.out.effects.released.len();
         let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));
         self.out.effects.released.extend(released);
+        if self.awaits_acknowledgements() {
+            for at in known..self.out.effects.released.len() {
+                self.forget_acknowledgements(self.out.effects.released[at]);
+            }
+        }
     }
 
     fn spend(&mut self, work: usize) {
@@ -181,8 +226,8 @@ impl Apply<'_> {
 
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
     fn finish(mut self) -> Applied {
-        for work in [Self::continue_departures, Self::serve_streams] {
-            self.budget = self.data.added.policy.work_per_entry.max(1) as usize;
+        for work in [Self::continue_departures, Self::serve_streams, Self::audit_streams, Self::publish_losses] {
+            self.budget = self.data.policy.work_per_entry.max(1) as usize;
             self.change(work);
         }
         let Output { mut effects, woken, mismatches, stream_notices, .. } = self.out;
@@ -230,9 +275,9 @@ impl Apply<'_> {
                 self.data.member_mut(self.out.origin).ok_or(Refusal::NodeDown)?.is_down = false;
                 Ok(Reply::Done)
             }
-            Command::Attach(attach) => self.attach(ConnectionId(sequence), attach, None),
+            Command::Attach(attach) => self.attach(ConnectionId(sequence), attach, None, Role::Unknown),
             Command::Session(handle, request) => self.request(*handle, request),
-            Command::Publish(message) => self.publish(message, Quota::WithReserve),
+            Command::Publish(message) => self.publish(message, Quota::Plugin),
             Command::Beat => Ok(Reply::Done),
             Command::PublishWill { client_id, epoch, message } => {
                 self.publish_will(client_id, *epoch, message.as_deref())
@@ -250,7 +295,7 @@ impl Apply<'_> {
         let id = handle.session;
         self.current(handle).ok_or(Refusal::Stale)?;
         match request {
-            Request::Publish(message, None) => return self.publish(message, Quota::Strict),
+            Request::Publish(message, None) => return self.publish(message, Quota::Client),
             Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
             Request::Release(packet_id) => {
                 let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
@@ -267,11 +312,14 @@ impl Apply<'_> {
                 self.out.wake(session);
             }
             Request::Widen(window) => {
+                let window = self.limit_window(*window);
                 let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
-                session.link.as_mut().ok_or(Refusal::Stale)?.window = *window;
+                session.link.as_mut().ok_or(Refusal::Stale)?.window = window;
                 self.refill(id);
             }
-            Request::Detach(detach, unsent) => self.detach(id, *detach, *unsent, 0),
+            Request::Detach(detach, unsent) => {
+                self.detach(id, Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 });
+            }
         }
         Ok(Reply::Done)
     }
@@ -295,9 +343,28 @@ impl Output {
     }
 
     fn discard(&mut self, client_id: Option<&str>, all: impl IntoIterator<Item = Delivery>, reason: DropReason) {
+        let loss = match reason {
+            DropReason::QueueFull => Some(LossReason::QueueFull),
+            DropReason::Expired => Some(LossReason::Expired),
+            DropReason::Ended => None,
+        };
         for delivery in all {
             self.unused.push(delivery.payload);
-            self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+            self.report_dropped(client_id, delivery, reason, loss);
         }
+    }
+
+    /// The caller gives up the reference, if it has one.
+    fn report_dropped(
+        &mut self,
+        client_id: Option<&str>,
+        delivery: Delivery,
+        reason: DropReason,
+        loss: Option<LossReason>,
+    ) {
+        if let (Some(losses), Some(client_id), Some(loss)) = (&mut self.losses, client_id, loss) {
+            losses.of_session(client_id, delivery.qos, loss);
+        }
+        self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
     }
 }

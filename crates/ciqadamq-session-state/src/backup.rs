@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 use ciqadamq_core::QueueSettings;
 use serde::{Deserialize, Serialize};
 
-use crate::session::Share;
+use crate::session::{Role, Share};
 use crate::state::Data;
 use crate::stream::next_in;
 use crate::{
@@ -19,7 +19,9 @@ use crate::{
 /// The checksum of a backup file.
 pub type BackupId = [u8; 32];
 
-/// One step of a restore. Every step may be repeated, on any node, and none is subject to limits.
+/// One step of a restore. Every step may be repeated, on any node.
+///
+/// Queues come back whole. From version 4 on, content that does not fit into the store and its reserves is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Restore {
     /// Needs an empty state. No connection can attach until `End`, so no client finds its session missing.
@@ -47,7 +49,7 @@ pub enum Saved {
 #[derive(Debug)]
 pub struct SavedItems(Data);
 
-/// An item of a backup that needs cluster version 3. These follow the [`Saved`] items, in the order of the variants.
+/// An item of a backup that needs cluster version 3 or later. These follow the [`Saved`] items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SavedExtra {
@@ -59,6 +61,12 @@ pub enum SavedExtra {
     Delayed(Box<str>, Delivery),
     /// A named queue, with some of its binding keys and messages.
     Queue(Box<str>, QueueSettings, Vec<Box<str>>, Vec<Delivery>),
+    /// [`Self::Delayed`] with the login that it counts against. This and the following variants need version 4.
+    OwnedDelayed(Box<str>, Delivery, Owner),
+    /// The Client Identifiers of group members that are not superusers.
+    OrdinaryMembers(Vec<Box<str>>),
+    /// The messages whose first acknowledgement by a user causes a receipt, each with a hash of that userid.
+    Receipts(Vec<(PayloadId, u64)>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -129,27 +137,36 @@ impl State {
     /// All that would remain if all nodes failed now, without the [`Saved::Content`] that it refers to.
     pub fn into_backup(mut self, now: Millis) -> (SavedItems, Vec<SavedExtra>) {
         self.fail_all_nodes(now);
-        let added = &self.data.added;
+        let data = &self.data;
         let mut extras = Vec::new();
-        for (filter, stream) in added.streams.by_filter.iter() {
+        for (filter, stream) in data.streams.by_filter.iter() {
             let all: Vec<Broadcast> = stream.broadcasts().cloned().collect();
             extras.extend(all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stream(filter.clone(), part.to_vec())));
         }
         let cursors = self.sessions().filter_map(|session| {
-            let next = next_in(&added.streams.unread_lanes(session), session.cursor)?;
+            let next = next_in(&data.streams.unread_lanes(session), session.cursor)?;
             Some((session.client_id.clone(), next.delivery.payload, session.keeps_backlog))
         });
         extras.extend(cursors.collect::<Vec<_>>().chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Cursors(part.to_vec())));
-        extras.extend(added.delayed.iter().map(|(delayed, message)| {
+        extras.extend(data.delayed.iter().map(|(delayed, message)| {
             let delivery = Delivery {
                 payload: delayed.payload,
                 size: message.size,
                 expires_at: delayed.due_at,
                 ..Delivery::default()
             };
-            SavedExtra::Delayed(message.topic.clone(), delivery)
+            match &message.owner {
+                Some(owner) => SavedExtra::OwnedDelayed(message.topic.clone(), delivery, Owner::clone(owner)),
+                None => SavedExtra::Delayed(message.topic.clone(), delivery),
+            }
         }));
         extras.extend(self.data.shares.values().flat_map(save_queue));
+        let members =
+            self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
+        let members: Vec<_> = members.map(|session| session.client_id.clone()).collect();
+        extras.extend(members.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::OrdinaryMembers(part.to_vec())));
+        let receipts: Vec<_> = data.reports.receipts.0.iter().copied().collect();
+        extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
         (SavedItems(self.data), extras)
     }
 
@@ -157,7 +174,7 @@ impl State {
         // Events have content that the caller's copy of the payloads lacks.
         self.index.are_events_muted = true;
         let limits = Limits {
-            queue_messages: self.data.added.queue_messages,
+            queue_messages: self.data.queue_messages,
             queue_bytes: u64::MAX,
             store_messages: 0,
             store_bytes: 0,
@@ -168,7 +185,7 @@ impl State {
         // This state is a copy, so nobody acts on its effects.
         drop(self.apply(self.applied() + 1, &entry));
         entry.records.clear();
-        while self.has_work() {
+        while !self.data.departures.is_empty() || !self.data.streams.rounds.is_empty() {
             drop(self.apply(self.applied() + 1, &entry));
         }
     }
@@ -177,9 +194,10 @@ impl State {
 impl SavedItems {
     /// Copies one item at a time. The sessions come first, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Saved> + Send + use<> {
-        let Data { mut sessions, shares, retained, .. } = self.0.clone();
+        let Data { mut sessions, mut shares, retained, .. } = self.0.clone();
         let sessions = std::mem::take(sessions.uncounted()).into_entries();
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
+        let shares = std::mem::take(shares.uncounted());
         let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
         let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
         let retained = retained.into_entries().filter(|(topic, _)| !is_system(topic));
@@ -225,10 +243,26 @@ impl SavedExtra {
     pub fn deliveries_mut(&mut self) -> Vec<&mut Delivery> {
         match self {
             Self::Stream(_, broadcasts) => broadcasts.iter_mut().map(|broadcast| &mut broadcast.delivery).collect(),
-            Self::Cursors(_) => Vec::new(),
-            Self::Delayed(_, delivery) => vec![delivery],
+            Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
+            Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
             Self::Queue(.., messages) => messages.iter_mut().collect(),
         }
+    }
+
+    /// The login behind the item.
+    pub fn owner_mut(&mut self) -> Option<&mut Owner> {
+        if let Self::OwnedDelayed(.., owner) = self { Some(owner) } else { None }
+    }
+
+    /// The first cluster version that has this item.
+    pub fn version(&self) -> u16 {
+        let of_messages = match self {
+            Self::Stream(_, broadcasts) => broadcasts.iter().map(|broadcast| broadcast.delivery.version()).max(),
+            Self::Queue(.., messages) => messages.iter().map(Delivery::version).max(),
+            Self::Cursors(_) | Self::Delayed(..) => None,
+            Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
+        };
+        of_messages.unwrap_or(0).max(3)
     }
 }
 

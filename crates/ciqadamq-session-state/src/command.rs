@@ -90,7 +90,7 @@ pub enum Command {
         username: Box<str>,
         /// Logins at this revision or later are not affected.
         before: Revision,
-        /// Also clears the Retained Messages of those logins, because the user was deleted.
+        /// Also clears the retained and, from version 4 on, the delayed messages of those logins, because the user was deleted.
         clear_retained: bool,
     },
     /// One step of the import of the proposer's unreplicated store.

@@ -2,18 +2,18 @@
 //!
 //! Checksums are the job of the storage and the transport.
 
-use std::io::{self, Write};
-use std::num::NonZeroU16;
+mod snapshot;
 
+use std::io::{self, Write};
+
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::ser::SerializeSeq as _;
-use serde::{Serialize, Serializer};
 use thiserror::Error;
 
-use crate::named_queue::NamedQueue;
+use self::snapshot::Body;
 use crate::rebuild::complete;
 use crate::state::{Data, Index};
-use crate::{Change, Entry, LATEST_VERSION, PayloadId, RaftGroupId, Record, Session, ShareId, State, VersionedEntry};
+use crate::{Change, Entry, LATEST_VERSION, RaftGroupId, Record, State, VersionedEntry};
 
 /// The format of [`Entry`] and [`Record`]. See [`LATEST_VERSION`] for the current one.
 pub const FORMAT_VERSION: u16 = 1;
@@ -135,15 +135,8 @@ impl State {
 
     /// Decodes a snapshot of this group. Call [`crate::Node::installed`] if it replaces a running replica.
     pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
-        let mut data = match split(SNAPSHOT, group, bytes)? {
-            (FORMAT_VERSION, body) => decode(body)?,
-            (2, body) => decode(body).map(|(data, history)| Data { history: Some(history), ..data })?,
-            (_, body) => {
-                let (data, history, added, session_fields, queues) = decode(body)?;
-                let data = with_session_fields(Data { history: Some(history), added, ..data }, session_fields)?;
-                with_queues(data, queues)?
-            }
-        };
+        let (version, body) = split(SNAPSHOT, group, bytes)?;
+        let mut data = snapshot::decode(version, body)?;
         complete(&mut data).ok_or(EncodingError::Damaged("a shared subscription has no group"))?;
         Ok(Snapshot(data).into_state())
     }
@@ -192,63 +185,6 @@ impl<W: Write> postcard::ser_flavors::Flavor for Output<'_, W> {
     fn finalize(self) -> postcard::Result<()> {
         Ok(())
     }
-}
-
-/// The fields that version 3 adds to a session: its cursor, whether it keeps its backlog, and its Receive Maximum.
-type SessionFields = (PayloadId, bool, Option<NonZeroU16>);
-
-/// The body of a snapshot. Each version appends to the previous one's.
-struct Body<'a>(&'a Data);
-
-struct AllSessionFields<'a>(&'a Data);
-
-impl Serialize for Body<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let data = self.0;
-        match &data.history {
-            None => data.serialize(serializer),
-            Some(history) if data.has_version_3() => {
-                let queues: Vec<_> = data.queues().collect();
-                (data, history, &data.added, AllSessionFields(data), queues).serialize(serializer)
-            }
-            Some(history) => (data, history).serialize(serializer),
-        }
-    }
-}
-
-impl Serialize for AllSessionFields<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut all = serializer.serialize_seq(Some(self.0.sessions.len()))?;
-        for Session { cursor, keeps_backlog, link, .. } in self.0.sessions.values() {
-            let fields: SessionFields = (*cursor, *keeps_backlog, link.as_ref().and_then(|link| link.receive_max));
-            all.serialize_element(&fields)?;
-        }
-        all.end()
-    }
-}
-
-fn with_session_fields(mut data: Data, all: Vec<SessionFields>) -> Result<Data, EncodingError> {
-    if all.len() != data.sessions.len() || !data.has_version_3() {
-        return Err(EncodingError::Damaged("the parts of a snapshot disagree"));
-    }
-    let mut all = all.into_iter();
-    data.sessions.uncounted().for_each_mut(|_, session| {
-        let (cursor, keeps_backlog, receive_max) = all.next().unwrap_or_default();
-        session.cursor = cursor;
-        session.keeps_backlog = keeps_backlog;
-        if let Some(link) = &mut session.link {
-            link.receive_max = receive_max;
-        }
-    });
-    Ok(data)
-}
-
-fn with_queues(mut data: Data, all: Vec<(ShareId, NamedQueue)>) -> Result<Data, EncodingError> {
-    for (id, queue) in all {
-        let share = data.shares.get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
-        share.queue = Some(Box::new(queue));
-    }
-    Ok(data)
 }
 
 /// Fails if a change needs a later version.

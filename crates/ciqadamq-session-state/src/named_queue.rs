@@ -134,6 +134,14 @@ impl State {
         queue.into_iter().flat_map(|queue| &queue.bindings).map(|key| &**key)
     }
 
+    /// The names of a session's exclusive queues.
+    pub fn exclusive_queues(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        let memberships = self.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));
+        let shares = memberships.filter_map(|(_, id)| self.data.shares.get(id));
+        let owned = shares.filter(move |share| share.queue.as_ref().is_some_and(|queue| queue.owner == Some(session)));
+        owned.map(|share| &*share.key.filter)
+    }
+
     /// Whether a binding matches this routing key.
     pub fn has_bound_queue(&self, key: &str) -> bool {
         !self.index.bindings.matching(key.split('.')).is_empty()

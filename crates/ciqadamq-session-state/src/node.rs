@@ -3,6 +3,7 @@
 mod outbound;
 mod proposer;
 mod queues;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
@@ -13,8 +14,9 @@ pub use self::outbound::Outbound;
 use self::outbound::Progress;
 use self::proposer::{Proposer, Purpose};
 use crate::{
-    Attach, Change, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle, Identities,
-    Inbound, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, SessionIdentity, State,
+    Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
+    Identities, Inbound, Leave, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, SessionIdentity,
+    State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -87,6 +89,9 @@ struct Connection {
     is_accepted: bool,
     /// A login on this node is taking it over.
     has_successor: bool,
+    /// The time from the client's last packet to the end of the connection.
+    idle_millis: u32,
+    has_reported_loss: bool,
     progress: Progress,
 }
 
@@ -150,15 +155,41 @@ impl Node {
         holder: Option<SessionIdentity>,
         receive_max: Option<NonZeroU16>,
     ) -> Result<ConnectionId, ProposeError> {
+        match receive_max {
+            Some(max) => self.attach_with(attach, holder, |attach| Ok(Operation::Attach(attach, max))),
+            None => self.attach_with(attach, holder, |attach| Err(Command::Attach(attach))),
+        }
+    }
+
+    /// The same with as much about the client as the version in force takes.
+    pub fn connect(
+        &mut self,
+        version: u16,
+        attach: Attach,
+        holder: Option<SessionIdentity>,
+        client: Client,
+    ) -> Result<ConnectionId, ProposeError> {
+        if version < 4 {
+            return self.attach_limited(attach, holder, (version == 3).then_some(client.receive_max));
+        }
+        self.attach_with(attach, holder, |attach| Ok(Operation::Connect(attach, client)))
+    }
+
+    /// `proposal` returns an operation, or else a command of version 1.
+    fn attach_with(
+        &mut self,
+        attach: Attach,
+        holder: Option<SessionIdentity>,
+        proposal: impl FnOnce(Box<Attach>) -> Result<Operation, Command>,
+    ) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
         // A takeover would make the old connection's acknowledgements stale.
         self.flush_all();
         let purpose = Purpose::Attach(attach.client_id.clone(), SessionIdentity::new(&attach.client_id, &attach.owner));
         let identities = Identities { session: holder, addressee: None };
-        let attach = Box::new(attach);
-        let id = ConnectionId(match receive_max {
-            Some(max) => self.proposer.push_operation(Operation::Attach(attach, max), identities, purpose),
-            None => self.proposer.push(Command::Attach(attach), identities, purpose),
+        let id = ConnectionId(match proposal(Box::new(attach)) {
+            Ok(operation) => self.proposer.push_operation(operation, identities, purpose),
+            Err(command) => self.proposer.push(command, identities, purpose),
         });
         self.attaching.insert(id);
         Ok(id)
@@ -171,10 +202,12 @@ impl Node {
         if let Some(connection) = self.connections.remove(&id) {
             detach.publish_will &= connection.is_accepted;
             let unsent = connection.progress.unsent;
-            if connection.has_successor {
-                let identities = Identities { session: Some(connection.identity), addressee: None };
-                let operation = Operation::Yield(connection.handle, detach, unsent);
-                self.proposer.push_operation(operation, identities, Purpose::Internal);
+            let Connection { has_successor, idle_millis, .. } = connection;
+            if idle_millis > 0 {
+                let leave = Leave { detach, unsent, has_successor, idle_millis };
+                self.proposer.push_for(connection.session(), |handle| Operation::Leave(handle, leave));
+            } else if has_successor {
+                self.proposer.push_for(connection.session(), |handle| Operation::Yield(handle, detach, unsent));
             } else {
                 self.proposer.push_request(connection.session(), Request::Detach(detach, unsent));
             }
@@ -385,9 +418,16 @@ impl Node {
                 let id = ConnectionId(sequence);
                 let is_wanted = self.attaching.remove(&id);
                 if let Ok(Reply::Attached { handle, is_present }) = outcome {
-                    let progress = Progress::default();
-                    let connection =
-                        Connection { handle, identity, is_present, is_accepted: false, has_successor: false, progress };
+                    let connection = Connection {
+                        handle,
+                        identity,
+                        is_present,
+                        is_accepted: false,
+                        has_successor: false,
+                        idle_millis: 0,
+                        has_reported_loss: false,
+                        progress: Progress::default(),
+                    };
                     self.connections.insert(id, connection);
                 }
                 if !is_wanted {

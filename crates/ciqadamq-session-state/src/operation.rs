@@ -1,11 +1,12 @@
-//! The commands of cluster version 3. The order of fields and variants is part of the format.
+//! The commands of cluster version 3 and later. The order of fields and variants is part of the format.
 
 use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, Flow, Handle, Inbound, KeyedMessage, Message, QueueCommand, SavedExtra,
+    Attach, BackupId, Delayed, Detach, Flow, Handle, Inbound, KeyedMessage, LossReason, Message, QueueCommand,
+    SavedExtra, SubscriptionKey,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -30,6 +31,58 @@ pub enum Operation {
     PublishKeyed(Handle, Box<KeyedMessage>),
     /// A connection's settlements and credit.
     Flow(Handle, Box<Flow>),
+    /// [`Self::Attach`] with the role of the login. This and the following operations need version 4.
+    Connect(Box<Attach>, Client),
+    /// [`crate::Request::Detach`] and [`Self::Yield`] with further facts. [`crate::Node`] proposes this.
+    Leave(Handle, Leave),
+    /// Ends deliveries that the client has not taken, by window position. [`crate::Node`] proposes this.
+    Decline(Handle, Vec<(u64, Decline)>),
+    /// The connection has lost a message outside the log's control. [`crate::Node`] proposes this.
+    ReportLoss(Handle, LossReason),
+    /// Stops or resumes the events about a session's messages, because its login is revoked. A new login resumes them.
+    Suspend(Handle, bool),
+    /// Forgets the presence of a userid that has no connection.
+    ForgetPresence(Box<str>),
+    /// Discards the backlog of a group. [`crate::Reply::Published`] has the number of messages.
+    PurgeGroup(SubscriptionKey),
+}
+
+/// What the state must know about a client, apart from [`Attach`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Client {
+    /// Receive Maximum.
+    pub receive_max: NonZeroU16,
+    /// Its groups hold the backend's input, and no limit for users applies to it.
+    pub is_superuser: bool,
+}
+
+/// The end of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leave {
+    pub(crate) detach: Detach,
+    /// The first window position that it did not send.
+    pub(crate) unsent: u64,
+    pub(crate) has_successor: bool,
+    /// The time since the client's last packet.
+    pub(crate) idle_millis: u32,
+}
+
+/// What becomes of a message that a client has not taken. It counts as no acknowledgement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Decline {
+    /// It is discarded.
+    Discard,
+    /// It returns to its group, if it has one, because the client may not read it.
+    Return,
+}
+
+impl Client {
+    /// A client with this Receive Maximum.
+    pub fn new(receive_max: NonZeroU16, is_superuser: bool) -> Self {
+        Self { receive_max, is_superuser }
+    }
 }
 
 /// A message that is published after a delay.
@@ -51,7 +104,21 @@ impl Operation {
             Self::PublishKeyed(handle, _) | Self::Flow(handle, _) => Some(*handle),
             Self::Queue(command) => command.session,
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
+            Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
+            Self::ReportLoss(handle, _) | Self::Suspend(handle, _) => Some(*handle),
             Self::Attach(..) | Self::PublishDelayed(..) | Self::Restore(_) => None,
+            Self::Connect(..) | Self::ForgetPresence(_) | Self::PurgeGroup(_) => None,
+        }
+    }
+
+    /// The first cluster version that has this operation.
+    pub fn version(&self) -> u16 {
+        match self {
+            Self::Restore(restore) => restore.2.version(),
+            Self::Attach(..) | Self::Yield(..) | Self::Purge(_) | Self::Delay(_) | Self::PublishDelayed(..) => 3,
+            Self::Queue(_) | Self::PublishKeyed(..) | Self::Flow(..) => 3,
+            Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
+            Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
         }
     }
 }

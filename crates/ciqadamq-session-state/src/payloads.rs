@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::{Add, AddAssign, SubAssign};
 
-use crate::PayloadId;
+use crate::queue::MESSAGE_OVERHEAD;
+use crate::{Limits, PayloadId};
 
 /// The bytes that each further queue adds to a message.
 pub(crate) const COPY_BYTES: u64 = 48;
@@ -15,6 +17,56 @@ pub struct Usage {
     pub messages: u64,
     /// Their bytes.
     pub bytes: u64,
+}
+
+/// The whole store, in the unit of [`Usage::share`].
+pub(crate) const WHOLE: u64 = 1 << 24;
+
+impl Usage {
+    /// Its part of the store, from 0 to 1, by messages or by bytes, whichever is larger. A reserve takes it above 1.
+    pub fn ratio(self, limits: &Limits) -> f64 {
+        self.share(limits) as f64 / WHOLE as f64
+    }
+
+    /// One message.
+    pub(crate) fn of(size: u32) -> Self {
+        Self { messages: 1, bytes: size.into() }
+    }
+
+    /// The size of a queue, as its byte limit counts it.
+    pub(crate) fn weight(self) -> u64 {
+        self.bytes + self.messages * MESSAGE_OVERHEAD
+    }
+
+    /// Its part of the store, by messages or by bytes, whichever is larger. A store without limits has no parts.
+    pub(crate) fn share(self, limits: &Limits) -> u64 {
+        let part = |used: u64, limit: u64| {
+            let part = (u128::from(used) * u128::from(WHOLE)).checked_div(limit.into()).unwrap_or(0);
+            u64::try_from(part).unwrap_or(u64::MAX)
+        };
+        part(self.messages, limits.store_messages).max(part(self.bytes, limits.store_bytes))
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}
+
+impl SubAssign for Usage {
+    fn sub_assign(&mut self, other: Self) {
+        self.messages -= other.messages;
+        self.bytes -= other.bytes;
+    }
 }
 
 /// Neighbouring identifiers share a block, which takes a third of the memory of an entry for each.
@@ -75,6 +127,11 @@ impl Payloads {
             block.shrink_to_fit();
         }
         true
+    }
+
+    pub(crate) fn contains(&self, id: PayloadId) -> bool {
+        let (block, offset) = split(id);
+        self.blocks.get(&block).is_some_and(|block| block.binary_search_by_key(&offset, |count| count.offset).is_ok())
     }
 
     pub(crate) fn copies(&self) -> u64 {

@@ -16,7 +16,7 @@ pub struct Policy {
     pub presence_grace_secs: u32,
     /// How long a message may wait for a session. It applies to events, and not to named queues. `u32::MAX` means no limit.
     pub message_expiry_secs: u32,
-    /// Messages under these topic prefixes cause no offline event.
+    /// Messages under these topic prefixes cause no push event, and a full queue drops them before private ones.
     pub fanout_prefixes: Vec<Box<str>>,
 }
 
@@ -27,8 +27,34 @@ pub enum Overflow {
     /// Refuses it, unless all its recipients are online.
     #[default]
     Refuse,
-    /// Drops the oldest messages of the largest offline queues.
+    /// Drops waiting messages to make room.
     DropOldest,
+}
+
+/// The settings of cluster version 4. The order of the fields is part of the format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeliveryPolicy {
+    /// What keeps a group's messages with one member. With `None`, the members take turns.
+    pub affinity: Option<Affinity>,
+    /// Delayed messages of one user who is not a superuser. 0 means no limit.
+    pub delayed_per_user: u32,
+    /// How long a connected device has to acknowledge a message before its push event. 0 means no limit.
+    pub push_wait_secs: u32,
+    /// Whether each device has push events of its own.
+    pub push_per_device: bool,
+    /// The size to which the driver shortens an event about a message. 0 means no limit.
+    pub event_bytes: u32,
+}
+
+/// What the messages that a group gives to one member have in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Affinity {
+    /// Their Topic Name.
+    Topic,
+    /// The Client Identifier of their publisher.
+    Publisher,
 }
 
 /// These values are part of the format too: they apply until the first [`crate::Change::Configure`].
@@ -46,7 +72,8 @@ impl Default for Policy {
 }
 
 impl Policy {
-    pub(crate) fn is_fanout(&self, topic: &str) -> bool {
+    /// Whether a topic has one of the fan-out prefixes.
+    pub fn is_fanout(&self, topic: &str) -> bool {
         let mut rests = self.fanout_prefixes.iter().filter_map(|prefix| topic.strip_prefix(&**prefix));
         rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
     }

@@ -5,8 +5,9 @@ mod index;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::index::PresenceIndex;
+use crate::event::EventTopic;
 use crate::types::after;
-use crate::{Blob, Millis, State};
+use crate::{Blob, Delivery, LossReason, Millis, State};
 
 /// The first level of the topics of all [`UserEvent`]s, with its separator.
 pub const EVENT_PREFIX: &str = "$events/";
@@ -24,7 +25,7 @@ pub struct Presence {
     pub online: bool,
     /// Connections.
     pub devices: u32,
-    /// When the last device left. `None` while one is connected, and if none was seen in 90 days.
+    /// The time of the last packet of its devices. `None` while one is connected, and if none was seen in 90 days.
     pub last_seen: Option<Millis>,
 }
 
@@ -41,7 +42,7 @@ pub enum UserEvent {
         /// When it changed.
         at: Millis,
     },
-    /// A QoS 1 or 2 message was queued while the user had no device online.
+    /// Before version 4: a QoS 1 or 2 message was queued while the user had no device online.
     Offline {
         /// The user.
         userid: Box<str>,
@@ -50,6 +51,19 @@ pub enum UserEvent {
         /// [`crate::Message::content`].
         content: Blob,
     },
+    /// A session has lost its first QoS 1 or 2 message since it last connected.
+    Dropped {
+        /// The user.
+        userid: Box<str>,
+        /// The session.
+        client_id: Box<str>,
+        /// The cause.
+        reason: LossReason,
+        /// When it happened.
+        at: Millis,
+    },
+    /// The [`Delivery::event`] of this delivery. It appears only in [`crate::Effects::wills`], and is never stored.
+    About(Delivery),
 }
 
 /// A user without a connection.
@@ -75,19 +89,19 @@ impl UserEvent {
     /// Its Topic Name.
     pub fn topic(&self) -> String {
         match self {
-            Self::Presence { userid, .. } => [EVENT_PREFIX, "presence/", userid].concat(),
-            Self::Offline { userid, .. } => Self::offline_topic(userid),
+            Self::Presence { userid, .. } => EventTopic::Presence.of(userid),
+            Self::Offline { userid, .. } => EventTopic::Offline.of(userid),
+            Self::Dropped { userid, .. } => EventTopic::Dropped.of(userid),
+            Self::About(delivery) => delivery.event().map(crate::MessageEvent::topic).unwrap_or_default(),
         }
     }
 
     /// Whether a Topic Filter or Topic Name can match an event.
     pub fn may_match(filter: &str) -> bool {
-        let second_level = filter.strip_prefix(EVENT_PREFIX).and_then(|rest| rest.split('/').next());
-        matches!(second_level, Some("presence" | "offline" | "+" | "#"))
-    }
-
-    pub(crate) fn offline_topic(userid: &str) -> String {
-        [EVENT_PREFIX, "offline/", userid].concat()
+        let Some(level) = filter.strip_prefix(EVENT_PREFIX).and_then(|rest| rest.split('/').next()) else {
+            return false;
+        };
+        matches!(level, "+" | "#") || EventTopic::ALL.iter().any(|topic| topic.level() == level)
     }
 
     pub(crate) fn encode(&self) -> Option<Blob> {

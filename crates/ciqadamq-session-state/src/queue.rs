@@ -5,7 +5,8 @@ use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Limits, Millis, PayloadId, QoS, Recipient, ShareId};
+use crate::delivery::Class;
+use crate::{Delivery, Millis, PayloadId, QoS, Usage};
 
 /// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
 pub const PACKET_IDS: u16 = 49_151;
@@ -15,80 +16,26 @@ pub(crate) const SWEEP_INTERVAL: Millis = 1000;
 /// Bytes that each message adds to a queue's size, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: u64 = 320;
 
-/// A message on its way to one session or group.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delivery {
-    /// The content.
-    pub payload: PayloadId,
-    /// Bytes that count against the limits.
-    pub size: u32,
-    /// When it expires.
-    pub expires_at: Millis,
-    /// The QoS to send it with.
-    pub qos: QoS,
-    /// The RETAIN flag to send it with.
-    pub retain: bool,
-    pub(crate) extra: Option<Box<Extra>>,
-}
-
-/// The fields that most deliveries do not need.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Extra {
-    ids: Box<[u32]>,
-    source: Option<Source>,
-}
-
-impl Delivery {
-    /// The Subscription Identifiers.
-    pub fn subscription_ids(&self) -> &[u32] {
-        self.extra.as_deref().map_or(&[], |extra| &extra.ids)
-    }
-
-    /// For a message of a named queue: how often a client may have had it before.
-    ///
-    /// Such a message has no Subscription Identifiers, so the number is stored in their place.
-    pub fn deliveries(&self) -> u32 {
-        self.subscription_ids().first().copied().unwrap_or(0)
-    }
-
-    /// A message as it waits in a named queue.
-    pub(crate) fn with_deliveries(&self, count: u32) -> Self {
-        self.with(self.qos, false, (count > 0).then_some(count).as_slice())
-    }
-
-    /// A consumer's copy of a named queue's message. It can return to the queue.
-    pub(crate) fn for_consumer(mut self, share: ShareId) -> Self {
-        self.extra.get_or_insert_default().source = Some(Source { share, qos: self.qos, retain: self.retain });
-        self
-    }
-
-    pub(crate) fn with(&self, qos: QoS, retain: bool, ids: &[u32]) -> Self {
-        let extra = (!ids.is_empty()).then(|| Box::new(Extra { ids: ids.into(), source: None }));
-        Self { qos, retain, extra, ..*self }
-    }
-
-    pub(crate) fn source(&self) -> Option<Source> {
-        self.extra.as_ref()?.source
-    }
-
-    /// A member's copy of a group's message. It can return to the group.
-    pub(crate) fn copy_for_member(&self, share: ShareId, to: &Recipient) -> Self {
-        let mut copy = self.copy_for(to);
-        copy.extra.get_or_insert_default().source = Some(Source { share, qos: self.qos, retain: self.retain });
-        copy
-    }
-
-    pub(crate) fn copy_for(&self, to: &Recipient) -> Self {
-        self.with(self.qos.min(to.qos), self.retain && to.retain_as_published, &to.subscription_ids)
-    }
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backlog {
     items: VecDeque<Delivery>,
     bytes: u64,
     sweep_at: Option<Millis>,
+    #[serde(skip)]
+    searched: Searched,
 }
+
+/// For QoS 0 and for fan-out: how many of the first messages are known to be of another class. It changes no result.
+#[derive(Debug, Clone, Copy, Default)]
+struct Searched([u32; 2]);
+
+impl PartialEq for Searched {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Searched {}
 
 impl Backlog {
     pub(crate) fn items(&self) -> &VecDeque<Delivery> {
@@ -103,31 +50,46 @@ impl Backlog {
         self.bytes
     }
 
-    /// Its size, as the byte limit counts it.
-    pub(crate) fn weight(&self) -> u64 {
-        self.bytes + self.items.len() as u64 * MESSAGE_OVERHEAD
+    pub(crate) fn load(&self) -> Usage {
+        Usage { messages: self.items.len() as u64, bytes: self.bytes }
     }
 
-    /// A backlog can pass its length limit only online. It then keeps the byte limit, also if the connection breaks.
-    pub(crate) fn is_full(&self, limits: &Limits, is_online: bool) -> bool {
-        let (len, len_max) = (self.items.len() as u64, u64::from(limits.queue_messages.max(1)));
-        let may_grow = is_online || len > len_max;
-        len >= len_max && (!may_grow || self.weight() >= limits.queue_bytes)
+    /// Removes the oldest message of the lowest class, unless that class is above `class_max`.
+    pub(crate) fn drop_one(&mut self, class_max: Class) -> Option<Delivery> {
+        for class in [Class::AtMostOnce, Class::Fanout].into_iter().filter(|class| *class <= class_max) {
+            let searched = &mut self.searched.0[class as usize];
+            let others = self.items.range(*searched as usize..).take_while(|queued| queued.class() != class).count();
+            *searched += others as u32;
+            let at = *searched as usize;
+            if at < self.items.len() {
+                return self.remove(at);
+            }
+        }
+        if class_max == Class::Private { self.pop() } else { None }
     }
 
-    /// Appends a message, and returns what was dropped: a full backlog refuses QoS 0, and otherwise drops its oldest.
-    ///
-    /// A backlog can be over its limit, because the limit varies. It then keeps its size and does not grow.
-    pub(crate) fn push(&mut self, delivery: Delivery, limits: &Limits, is_online: bool) -> Vec<Delivery> {
-        if delivery.qos == QoS::AtMostOnce && self.is_full(limits, is_online) {
-            return vec![delivery];
+    /// Removes messages in the order of [`Self::drop_one`] for as long as what is left meets a condition.
+    pub(crate) fn drop_while(&mut self, is_too_much: impl Fn(Usage) -> bool) -> Vec<Delivery> {
+        let mut load = self.load();
+        if !is_too_much(load) {
+            return Vec::new();
         }
-        let (mut dropped, before) = (Vec::new(), self.bytes);
-        while before - self.bytes < delivery.size.into() && self.is_full(limits, is_online) {
-            dropped.extend(self.pop());
+        let mut counts = [0_usize; 3];
+        for class in [Class::AtMostOnce, Class::Fanout, Class::Private] {
+            for queued in self.items.iter().filter(|queued| queued.class() == class) {
+                if !is_too_much(load) {
+                    break;
+                }
+                load -= Usage::of(queued.size);
+                counts[class as usize] += 1;
+            }
         }
-        self.insert(self.items.len(), delivery);
-        dropped
+        self.extract(|queued| {
+            let left = &mut counts[queued.class() as usize];
+            let is_dropped = *left > 0;
+            *left -= usize::from(is_dropped);
+            is_dropped
+        })
     }
 
     /// Inserts a message regardless of the limit.
@@ -139,6 +101,7 @@ impl Backlog {
         self.bytes += u64::from(delivery.size);
         self.sweep_at = Some(self.deadline().min(delivery.expires_at));
         self.items.insert(at, delivery);
+        self.searched.0 = self.searched.0.map(|searched| searched.min(at as u32));
     }
 
     /// Inserts a message at its place in the order of publication, regardless of the limit.
@@ -147,8 +110,13 @@ impl Backlog {
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
-        let delivery = self.items.pop_front()?;
+        self.remove(0)
+    }
+
+    fn remove(&mut self, at: usize) -> Option<Delivery> {
+        let delivery = self.items.remove(at)?;
         self.bytes -= u64::from(delivery.size);
+        self.searched.0 = self.searched.0.map(|searched| searched - u32::from(at < searched as usize));
         if self.items.is_empty() {
             *self = Self::default();
         }
@@ -161,7 +129,7 @@ impl Backlog {
     }
 
     /// Removes the messages that meet a condition, oldest first.
-    pub(crate) fn extract(&mut self, condition: impl Fn(&Delivery) -> bool) -> Vec<Delivery> {
+    pub(crate) fn extract(&mut self, mut condition: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let mut removed = Vec::new();
         for delivery in std::mem::take(self).items {
             if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items.len(), delivery) }
@@ -187,14 +155,6 @@ pub(crate) struct Slot {
     pub(crate) delivery: Delivery,
     /// The client's PUBREC is committed.
     pub(crate) is_received: bool,
-}
-
-/// The group that a message came from, and the message's flags there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Source {
-    pub(crate) share: ShareId,
-    pub(crate) qos: QoS,
-    pub(crate) retain: bool,
 }
 
 impl Slot {
@@ -226,6 +186,15 @@ impl Window {
     pub(crate) fn has_room(&self, len_max: NonZeroU16, bytes_max: u64) -> bool {
         let is_id_free = self.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE);
         is_id_free && self.slots.len() < len_max.get().into() && self.bytes <= bytes_max
+    }
+
+    pub(crate) fn load(&self) -> Usage {
+        Usage { messages: self.slots.len() as u64, bytes: self.bytes }
+    }
+
+    /// The oldest slot that still has its content.
+    pub(crate) fn oldest_message(&self) -> Option<&Slot> {
+        self.slots.iter().find(|slot| slot.delivery.size > 0)
     }
 
     pub(crate) fn shared(&self) -> usize {
@@ -272,7 +241,7 @@ impl Window {
     pub(crate) fn skip_to_release(&mut self, position: u64, empty: PayloadId) -> Option<PayloadId> {
         let index = self.index(position)?;
         let slot = &mut self.slots[index];
-        let replacement = Delivery { payload: empty, size: 0, extra: None, ..slot.delivery };
+        let replacement = Delivery { payload: empty, size: 0, is_fanout: false, extra: None, ..slot.delivery };
         let replaced = std::mem::replace(&mut slot.delivery, replacement);
         slot.is_received = true;
         self.bytes -= u64::from(replaced.size);

@@ -6,12 +6,13 @@ use crate::routes::Subscriber;
 use crate::session::Share;
 use crate::state::{Data, Index, Timer, timer_at};
 use crate::stream::Readers;
+use crate::totals::Counts;
 use crate::{Delivery, Options, Session, SessionIdentity, ShareId};
 
 /// Fills the fields that are not encoded. `None` if a Shared Subscription has no group.
 pub(crate) fn complete(data: &mut Data) -> Option<()> {
     let mut groups = BTreeMap::new();
-    data.shares.for_each_mut(|id, share| {
+    data.shares.uncounted().for_each_mut(|id, share| {
         share.timer = timer_at(share.deadline());
         if let Some(queue) = &share.queue {
             let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
@@ -20,19 +21,21 @@ pub(crate) fn complete(data: &mut Data) -> Option<()> {
             groups.insert(share.key.clone(), *id);
         }
     });
-    let streams = &mut data.added.streams.by_filter;
+    let streams = data.streams.by_filter.uncounted();
+    let shares = data.shares.uncounted();
     streams.for_each_mut(|_, stream| stream.timer = timer_at(stream.deadline()));
     let mut is_whole = true;
     data.sessions.uncounted().for_each_mut(|_, session| {
         if let Some(link) = &mut session.link {
             link.identity = SessionIdentity::new(&session.client_id, &session.owner);
         }
+        session.derive_user_key();
         session.window.count_shared();
         session.timer = timer_at(session.deadline());
         let subscriptions = std::mem::take(&mut session.subscriptions);
         for subscription in &subscriptions {
             if subscription.key.share.is_some() {
-                match groups.get(&subscription.key).and_then(|id| Some((*id, data.shares.get_mut(id)?))) {
+                match groups.get(&subscription.key).and_then(|id| Some((*id, shares.get_mut(id)?))) {
                     Some((id, share)) => share.add(id, session, subscription.options),
                     None => is_whole = false,
                 }
@@ -44,15 +47,19 @@ pub(crate) fn complete(data: &mut Data) -> Option<()> {
         }
         session.subscriptions = subscriptions;
     });
+    shares.for_each_mut(|_, share| {
+        let owner = share.queue.as_ref().and_then(|queue| data.sessions.get(&queue.owner?));
+        owner.inspect(|owner| share.note_role(owner));
+    });
     is_whole.then_some(())
 }
 
 impl Index {
     /// Only reads the data, so a copy goes on sharing its sessions with the original.
     pub(crate) fn of(data: &Data) -> Self {
-        let mut index = Self::default();
+        let mut index = Self { counts: Counts::of(data), ..Self::default() };
         data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
-        for (filter, stream) in data.added.streams.by_filter.iter() {
+        for (filter, stream) in data.streams.by_filter.iter() {
             index.readers.insert(filter.clone(), Readers::default());
             index.routes.insert(filter, Subscriber::Stream, Options::default());
             index.timers.extend(stream.timer.map(|at| (at, Timer::Stream(filter.clone()))));
@@ -68,13 +75,14 @@ impl Index {
         for (id, size) in data.restore.iter().flat_map(|restore| restore.payloads.values()) {
             index.payloads.hold(*id, *size);
         }
-        for (delayed, message) in data.added.delayed.iter() {
-            index.payloads.hold(delayed.payload, message.size);
+        for (delayed, message) in data.delayed.iter() {
+            index.add_delayed(*delayed, message);
         }
+        data.reports.watches.iter().for_each(|(key, watch)| index.add_watch(*key, watch));
         for (user, (_, until)) in data.revocations.iter() {
             index.timers.insert((*until, Timer::Revocation(user.clone())));
         }
-        for (user, absence) in data.added.absences.iter() {
+        for (user, absence) in data.absences.iter() {
             index.add_absence(user, *absence);
         }
         index
@@ -112,7 +120,6 @@ impl Index {
         }
         self.hold_all(session.in_flight().map(|(_, delivery)| delivery).chain(session.backlog.items()));
         session.will.inspect(|(payload, _)| self.payloads.hold(*payload, 0));
-        self.counts.add_session(session);
     }
 
     fn hold_all<'a>(&mut self, all: impl IntoIterator<Item = &'a Delivery>) {

@@ -5,6 +5,8 @@ mod subscribers;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+use ciqadamq_core::filter_matches;
+
 use self::subscribers::Subscribers;
 use crate::{EVENT_PREFIX, Options, QoS, SessionId, ShareId};
 
@@ -104,10 +106,27 @@ impl Routes {
         self.event_filters > 0
     }
 
+    /// Whether a filter may match the events with this second level.
+    pub(crate) fn has_event_filter(&self, level: &str) -> bool {
+        [level, "+", "#"].into_iter().any(|level| {
+            let prefix = [EVENT_PREFIX, level].concat();
+            let first = self.all.range::<str, _>((Included(prefix.as_str()), Unbounded)).next();
+            first.is_some_and(|(filter, _)| filter.starts_with(&prefix))
+        })
+    }
+
     /// Whether any subscriber matches, clean ones included.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         let mut has_match = false;
         self.visit_matching(topic, |_, _| has_match = true);
+        has_match
+    }
+
+    pub(crate) fn has_clean_match(&self, topic: &str) -> bool {
+        let mut has_match = false;
+        self.visit_matching(topic, |_, subscribers| {
+            has_match |= subscribers.iter().any(|(subscriber, _)| matches!(subscriber, Subscriber::Clean(_)));
+        });
         has_match
     }
 
@@ -158,8 +177,15 @@ impl Routes {
             prefix.extend(level.into_iter().flat_map(|level| [level, "/"]));
             let len = prefix.len();
             let later = self.all.range::<str, _>((Included(prefix.as_str()), Unbounded));
-            let mut below = later.take_while(|(filter, _)| filter.starts_with(&prefix));
+            let mut below = later.take_while(|(filter, _)| filter.starts_with(&prefix)).peekable();
             let mut first = below.next();
+            if let Some((filter, subscribers)) = first.filter(|_| rest.is_some() && below.peek().is_none()) {
+                // One comparison replaces a search at each further level.
+                if filter_matches(filter, topic) {
+                    visit(filter, subscribers);
+                }
+                continue;
+            }
             // MQTT-4.7.2-1
             let allows_wildcard = !(len == 0 && topic.starts_with('$'));
             let next_byte = |filter: &str| filter.as_bytes().get(len).copied();
@@ -205,7 +231,7 @@ pub(crate) fn merge(mut subscriptions: Vec<(SessionId, &Options)>) -> Vec<Recipi
 
 #[cfg(test)]
 mod tests {
-    use ciqadamq_core::{filter_matches, is_valid_filter};
+    use ciqadamq_core::is_valid_filter;
 
     use super::*;
 

@@ -5,9 +5,11 @@ use std::num::NonZeroU16;
 
 use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::named_queue::NamedQueue;
 use crate::queue::{Backlog, Slot, Window};
+use crate::room::QueueKind;
 use crate::routes::{Subscriber, merge};
 use crate::stream::{Broadcast, Reader};
 use crate::types::after;
@@ -54,10 +56,35 @@ pub struct Session {
     /// It went offline with more unread messages than an offline session may have, and keeps the online limit.
     #[serde(skip)]
     pub(crate) keeps_backlog: bool,
+    /// Version 4 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) standing: Standing,
+    /// A hash of its userid, or 0 if it has none.
+    #[serde(skip)]
+    pub(crate) user_key: u64,
     #[serde(skip)]
     pub(crate) shares: BTreeSet<ShareId>,
     #[serde(skip)]
     pub(crate) timer: Option<Millis>,
+}
+
+/// What has been learnt about a session since its latest login.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    pub(crate) role: Role,
+    /// A loss has been noted, and later ones are not reported.
+    pub(crate) has_lost: bool,
+    /// See [`crate::Operation::Suspend`].
+    pub(crate) is_suspended: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Role {
+    /// The login is older than version 4, or restored. Its groups are protected, and its own queue is a device's.
+    #[default]
+    Unknown,
+    User,
+    Superuser,
 }
 
 impl Session {
@@ -86,9 +113,20 @@ impl Session {
         self.window.slots().iter().map(|slot| (slot.packet_id(), &slot.delivery))
     }
 
+    /// The messages that an offline session's last connection may have sent, and that the client has not acknowledged.
+    pub fn unacknowledged(&self) -> impl Iterator<Item = &Delivery> {
+        let slots = self.window.slots().iter().filter(|slot| self.link.is_none() && !slot.is_received);
+        slots.map(|slot| &slot.delivery)
+    }
+
     /// Whether it has a Will that is not due yet.
     pub fn has_will(&self) -> bool {
         self.will.is_some()
+    }
+
+    /// Whether the events about its messages are stopped. See [`crate::Operation::Suspend`].
+    pub fn is_suspended(&self) -> bool {
+        self.standing.is_suspended
     }
 
     /// Whether the client has published this QoS 2 message and not released it.
@@ -108,6 +146,38 @@ impl Session {
             key.share.is_none() && !(options.no_local && is_own) && filter_matches(&key.filter, topic)
         });
         merge(matching.map(|subscription| (self.id, &subscription.options)).collect())
+    }
+
+    /// The filters of its unshared subscriptions at QoS 1 and 2.
+    pub(crate) fn acknowledged_filters(&self) -> impl Iterator<Item = &str> {
+        let acknowledged = self.subscriptions.iter().filter(|subscription| subscription.options.qos != QoS::AtMostOnce);
+        acknowledged
+            .filter(|subscription| subscription.key.share.is_none())
+            .map(|subscription| &*subscription.key.filter)
+    }
+
+    pub(crate) fn derive_user_key(&mut self) {
+        let hash = self.owner.userid.as_deref().map(Sha256::digest);
+        self.user_key = hash.map_or(0, |hash| u64::from_le_bytes(std::array::from_fn(|at| hash[at])));
+    }
+
+    /// The key of the user whose share of the store its messages count against.
+    pub(crate) fn limited_user(&self) -> Option<u64> {
+        (self.owner.userid.is_some() && self.standing.role != Role::Superuser).then_some(self.user_key)
+    }
+
+    /// Whether its own queue may have the messages of the backend's groups. They return when its connection ends.
+    pub(crate) fn holds_backend_input(&self) -> bool {
+        self.standing.role != Role::User && self.link.is_some() && !self.shares.is_empty()
+    }
+
+    /// Whether a full store may take from its window. A group's QoS 2 message there has no other copy.
+    pub(crate) fn may_drop_sent(&self) -> bool {
+        self.link.is_none() && (self.window.shared() == 0 || self.standing.role == Role::User)
+    }
+
+    pub(crate) fn kind(&self) -> QueueKind {
+        QueueKind { lengths: Some(1), is_online: self.link.is_some(), is_backend: self.holds_backend_input() }
     }
 
     pub(crate) fn copies_of(&self, broadcast: &Broadcast) -> impl Iterator<Item = Delivery> + use<> {
@@ -200,20 +270,67 @@ pub(crate) struct Share {
     /// The connected members, or the sessions that have consumers.
     #[serde(skip)]
     pub(crate) online: BTreeSet<SessionId>,
+    /// The members that are known to be ordinary users, or such an owner of a queue, with [`Session::limited_user`].
+    #[serde(skip)]
+    pub(crate) users: BTreeMap<SessionId, Option<u64>>,
+    /// By affinity key: the member that took the key's messages from the backlog, and the last one that it got.
+    /// Version 4 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) pins: BTreeMap<u32, (SessionId, PayloadId)>,
     #[serde(skip)]
     pub(crate) timer: Option<Millis>,
 }
 
 impl Share {
     pub(crate) fn new(key: SubscriptionKey) -> Self {
-        let (backlog, last_served, members, online) = Default::default();
-        Self { key, backlog, last_served, ends_at: Millis::MAX, queue: None, members, online, timer: None }
+        Self {
+            key,
+            backlog: Backlog::default(),
+            last_served: SessionId::default(),
+            ends_at: Millis::MAX,
+            queue: None,
+            members: BTreeMap::new(),
+            online: BTreeSet::new(),
+            users: BTreeMap::new(),
+            pins: BTreeMap::new(),
+            timer: None,
+        }
     }
 
     pub(crate) fn add(&mut self, id: ShareId, session: &mut Session, options: Options) {
         self.members.insert(session.id, options);
-        self.online.extend(session.link.as_ref().map(|_| session.id));
+        self.note_login(session);
         session.shares.insert(id);
+    }
+
+    /// Follows a member's connection and role.
+    pub(crate) fn note_login(&mut self, member: &Session) {
+        self.online.extend(member.link.as_ref().map(|_| member.id));
+        self.note_role(member);
+    }
+
+    pub(crate) fn note_role(&mut self, session: &Session) {
+        if session.standing.role == Role::User {
+            self.users.insert(session.id, session.limited_user());
+        } else {
+            self.users.remove(&session.id);
+        }
+    }
+
+    pub(crate) fn kind(&self) -> QueueKind {
+        let is_online = !self.online.is_empty();
+        match self.queue.as_ref().map(|queue| &queue.settings) {
+            Some(settings) => {
+                let outlives_consumers = !settings.is_exclusive && (settings.is_durable || !settings.is_auto_delete);
+                QueueKind { lengths: None, is_online, is_backend: outlives_consumers }
+            }
+            // A group holds as many messages as its members could hold separately. One without members is about to
+            // end, or to get a restarted worker back.
+            None => {
+                let is_backend = self.users.len() < self.members.len() || self.members.is_empty();
+                QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend }
+            }
+        }
     }
 
     pub(crate) fn deadline(&self) -> Millis {

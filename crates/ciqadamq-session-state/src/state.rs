@@ -7,6 +7,7 @@ use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::delayed::DelayedMessage;
+use crate::event::{EventTopic, Loss, Watch, WatchKey};
 use crate::import::Migration;
 use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
@@ -14,13 +15,14 @@ use crate::presence::{Absence, PresenceIndex};
 use crate::routes::{Routes, Subscriber};
 use crate::session::Share;
 use crate::stream::{Readers, Streams};
-use crate::table::Table;
-use crate::totals::{Counts, Sessions};
+use crate::table::{Set, Table};
+use crate::totals::Counts;
+use crate::tracked::Tracked;
 use crate::versioned::History;
 use crate::{
-    ConnectionId, Delayed, DueWill, EVENT_PREFIX, Epoch, GroupSummary, Handle, ImportPhase, Limits, Matches, Millis,
-    NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained, Route, Session, SessionId, ShareId,
-    SubscriptionKey, Totals, Usage, listing, retained,
+    ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, GroupSummary, Handle, ImportPhase, Limits,
+    Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained, Route, Session,
+    SessionId, ShareId, SubscriptionKey, Totals, Usage, listing, retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -40,8 +42,8 @@ pub(crate) struct Data {
     pub(crate) last_id: u64,
     pub(crate) last_will_index: u64,
     pub(crate) members: BTreeMap<NodeId, Member>,
-    pub(crate) sessions: Sessions,
-    pub(crate) shares: Table<ShareId, Share>,
+    pub(crate) sessions: Tracked<SessionId, Session>,
+    pub(crate) shares: Tracked<ShareId, Share>,
     pub(crate) retained: Table<Box<str>, Retained>,
     /// By Client Identifier.
     pub(crate) wills: Table<Box<str>, DueWill>,
@@ -49,28 +51,62 @@ pub(crate) struct Data {
     pub(crate) revocations: Table<Box<str>, (Revision, Millis)>,
     pub(crate) migration: Migration,
     pub(crate) restore: Option<RestoreProgress>,
-    /// `None` under version 1. A snapshot of version 2 has it after the other fields.
+    /// A snapshot has each of the following fields in the part of the version that added it. Earlier versions leave
+    /// them empty.
+    #[serde(skip)]
+    pub(crate) version: Version,
     #[serde(skip)]
     pub(crate) history: Option<History>,
-    /// A snapshot of version 3 has it after the history.
     #[serde(skip)]
-    pub(crate) added: Added,
-}
-
-/// The part of the state that exists from version 3 on.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Added {
-    /// `false` under earlier versions, which leave the other fields empty.
-    pub(crate) is_in_force: bool,
     pub(crate) policy: Policy,
     /// [`Limits::queue_messages`] of the last entry, for queries.
+    #[serde(skip)]
     pub(crate) queue_messages: u32,
+    #[serde(skip)]
     pub(crate) streams: Streams,
+    #[serde(skip)]
     pub(crate) departures: VecDeque<Departure>,
     /// Each holds one reference to its payload.
+    #[serde(skip)]
     pub(crate) delayed: Table<Delayed, DelayedMessage>,
     /// By userid.
+    #[serde(skip)]
     pub(crate) absences: Table<Box<str>, Absence>,
+    #[serde(skip)]
+    pub(crate) delivery_policy: DeliveryPolicy,
+    /// The limits of the last entry, which the ranking of the queues depends on.
+    #[serde(skip)]
+    pub(crate) limits: Option<Limits>,
+    /// The messages that a full store has dropped.
+    #[serde(skip)]
+    pub(crate) evicted: u64,
+    #[serde(skip)]
+    pub(crate) reports: Reports,
+}
+
+/// The cluster version in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Version(pub(crate) u16);
+
+/// What the state remembers in order to publish the right events. The order of the fields is part of the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reports {
+    /// For some online users: the earliest time that their absence can begin at.
+    pub(crate) seen: Table<Box<str>, Millis>,
+    pub(crate) watches: Table<WatchKey, Watch>,
+    /// The messages whose first acknowledgement by a user causes a receipt. They hold no reference.
+    pub(crate) receipts: Set<WatchKey>,
+    pub(crate) losses: Table<SessionId, Loss>,
+    /// Their events found no room. Each entry tries again.
+    pub(crate) are_losses_blocked: bool,
+    /// The streams whose offline readers are being checked for a loss.
+    pub(crate) audits: BTreeSet<Box<str>>,
+}
+
+impl Default for Version {
+    fn default() -> Self {
+        Self(1)
+    }
 }
 
 /// A process that was marked down, and may still have sessions.
@@ -100,6 +136,11 @@ pub(crate) struct Index {
     pub(crate) retained_by_user: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
     /// The number of topics in `retained_by_user`.
     pub(crate) retained_owned: usize,
+    pub(crate) delayed_by_user: BTreeMap<Box<str>, BTreeSet<Delayed>>,
+    /// By user name: the retained and delayed messages, which a full store cannot drop.
+    pub(crate) owned: BTreeMap<Box<str>, Usage>,
+    /// The connections that each [`Watch`] waits for.
+    pub(crate) watched: BTreeSet<(SessionId, WatchKey)>,
     pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
     pub(crate) presence: PresenceIndex,
     /// By the filter of their stream.
@@ -130,6 +171,7 @@ pub(crate) enum Timer {
     Revocation(Box<str>),
     Stream(Box<str>),
     Absence(Box<str>),
+    Watch(WatchKey),
 }
 
 impl State {
@@ -145,12 +187,24 @@ impl State {
 
     /// The settings in force. They have no effect before version 3.
     pub fn policy(&self) -> &Policy {
-        &self.data.added.policy
+        &self.data.policy
+    }
+
+    /// The same for version 4.
+    pub fn delivery_policy(&self) -> &DeliveryPolicy {
+        &self.data.delivery_policy
+    }
+
+    /// The number of messages that a full store has dropped since version 4.
+    pub fn evicted(&self) -> u64 {
+        self.data.evicted
     }
 
     /// Whether work is left that the next entry continues. The leader then writes one, which may be empty.
     pub fn has_work(&self) -> bool {
-        !self.data.added.departures.is_empty() || !self.data.added.streams.rounds.is_empty()
+        let Data { departures, streams, reports, .. } = &self.data;
+        let has_losses = !reports.losses.is_empty() && !reports.are_losses_blocked;
+        !departures.is_empty() || !streams.rounds.is_empty() || !reports.audits.is_empty() || has_losses
     }
 
     /// The counts of each node's sessions.
@@ -334,10 +388,13 @@ impl State {
     pub fn is_full(&self, limits: &Limits) -> bool {
         let has_reached = |used: u64, limit: u64| limit > 0 && used >= limit;
         let usage = self.charged();
-        let can_drop =
-            self.policy().overflow == crate::Overflow::DropOldest && !self.index.counts.offline_queues.is_empty();
-        !can_drop
-            && (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
+        let ranking = &self.index.counts.ranking;
+        let can_drop = || match self.data.has_version_4() {
+            true => ranking.victim().is_some(),
+            false => !ranking.offline_queues.is_empty(),
+        };
+        (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
+            && !(self.policy().overflow == crate::Overflow::DropOldest && can_drop())
     }
 
     /// The progress of a node's import.
@@ -348,15 +405,15 @@ impl State {
 
 impl Data {
     pub(crate) fn version(&self) -> u16 {
-        match self.history {
-            None => 1,
-            Some(_) if self.added.is_in_force => 3,
-            Some(_) => 2,
-        }
+        self.version.0
     }
 
     pub(crate) fn has_version_3(&self) -> bool {
-        self.added.is_in_force
+        self.version() >= 3
+    }
+
+    pub(crate) fn has_version_4(&self) -> bool {
+        self.version() >= 4
     }
 
     /// One counter serves sessions, groups, epochs and payloads.
@@ -399,6 +456,13 @@ impl Index {
         (self.routes.has_event_filters() || self.bindings.has_first_word(first_word)) && !self.are_events_muted
     }
 
+    /// The same for one kind of event.
+    pub(crate) fn has_takers_of(&self, topic: EventTopic) -> bool {
+        let first_word = EVENT_PREFIX.trim_end_matches('/');
+        self.has_event_takers()
+            && (self.routes.has_event_filter(topic.level()) || self.bindings.may_start_with(first_word, topic.level()))
+    }
+
     /// Whether a queue or any subscriber matches, clean ones included.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         self.routes.has_match(topic) || !self.queues_of(topic).is_empty()
@@ -424,6 +488,7 @@ impl Index {
     }
 
     pub(crate) fn add_session(&mut self, session: &mut Session) {
+        session.derive_user_key();
         self.list_session(session);
         self.schedule(session);
     }
@@ -467,6 +532,32 @@ impl Index {
         if let Some(owner) = &retained.owner {
             self.retained_owned += 1;
             self.retained_by_user.entry(owner.username.clone()).or_default().insert(topic.into());
+            self.own(&owner.username, retained.delivery.size);
+        }
+    }
+
+    pub(crate) fn add_delayed(&mut self, delayed: Delayed, message: &DelayedMessage) {
+        self.payloads.hold(delayed.payload, message.size);
+        if let Some(owner) = &message.owner {
+            self.delayed_by_user.entry(owner.username.clone()).or_default().insert(delayed);
+            self.own(&owner.username, message.size);
+        }
+    }
+
+    pub(crate) fn add_watch(&mut self, key: WatchKey, watch: &Watch) {
+        self.watched.extend(watch.connected.iter().map(|session| (*session, key)));
+        self.timers.extend(timer_at(watch.due_at).map(|at| (at, Timer::Watch(key))));
+    }
+
+    fn own(&mut self, username: &str, size: u32) {
+        *self.owned.entry(username.into()).or_default() += Usage::of(size);
+    }
+
+    pub(crate) fn disown(&mut self, username: &str, size: u32) {
+        let Some(owned) = self.owned.get_mut(username) else { return };
+        *owned -= Usage::of(size);
+        if owned.messages == 0 {
+            self.owned.remove(username);
         }
     }
 

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::lane::Broadcast;
 pub(crate) use self::lane::{Lane, Reader, Removed};
-use crate::table::Table;
-use crate::{Delivery, DropReason, EndReason, Millis, PayloadId, QoS, Session, SessionId, State};
+use crate::tracked::Tracked;
+use crate::{Delivery, DropReason, EndReason, LossReason, Millis, PayloadId, QoS, Session, SessionId, State};
 
 /// What has happened in streams, for hooks and metrics. It stands for one [`crate::Notice`] per session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum StreamNotice {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Streams {
-    pub(crate) by_filter: Table<Box<str>, Stream>,
+    pub(crate) by_filter: Tracked<Box<str>, Stream>,
     /// The newest message of any stream.
     pub(crate) newest: PayloadId,
     /// The streams whose online readers are being served, in turn.
@@ -41,8 +41,23 @@ pub(crate) struct Streams {
 pub(crate) struct Stream {
     /// QoS 0 messages, and the others. Each has its own limit, so that QoS 0 cannot displace an acknowledged message.
     pub(crate) lanes: [Lane; 2],
+    /// Version 4 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) loss: Option<StreamLoss>,
     #[serde(skip)]
     pub(crate) timer: Option<Millis>,
+}
+
+/// The QoS 1 and 2 messages that a stream has dropped before everybody had read them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamLoss {
+    /// The newest of them.
+    pub(crate) payload: PayloadId,
+    /// The last identifier at the latest loss. A session with a later login has been told.
+    pub(crate) last_id: u64,
+    pub(crate) reason: LossReason,
+    /// The last entry of [`Readers::by_cursor`] that has been checked.
+    pub(crate) checked: (PayloadId, SessionId),
 }
 
 /// A pass over the online readers of a stream.
@@ -60,6 +75,8 @@ pub(crate) struct Round {
 pub(crate) struct Readers {
     pub(crate) online: BTreeSet<SessionId>,
     pub(crate) offline: BTreeSet<SessionId>,
+    /// The offline ones again, so that those who have lost a message are found without visiting the others.
+    pub(crate) by_cursor: BTreeSet<(PayloadId, SessionId)>,
 }
 
 impl Stream {
@@ -86,12 +103,19 @@ impl Readers {
     }
 
     pub(crate) fn insert(&mut self, session: &Session) {
-        if session.link.is_some() { &mut self.online } else { &mut self.offline }.insert(session.id);
+        if session.link.is_some() {
+            self.online.insert(session.id);
+        } else {
+            self.offline.insert(session.id);
+            self.by_cursor.insert((session.cursor, session.id));
+        }
     }
 
-    pub(crate) fn remove(&mut self, id: SessionId) {
+    /// `cursor` is the one that the session was inserted with.
+    pub(crate) fn remove(&mut self, id: SessionId, cursor: PayloadId) {
         self.online.remove(&id);
         self.offline.remove(&id);
+        self.by_cursor.remove(&(cursor, id));
     }
 }
 
@@ -152,20 +176,20 @@ pub(crate) fn interleave(backlog: impl IntoIterator<Item = Delivery>, unread: Ve
 impl State {
     /// The messages that wait behind a session's window, in the order of delivery.
     pub fn waiting(&self, session: &Session) -> Vec<Delivery> {
-        let unread = self.data.added.streams.unread(session, session.stream_limit(self.data.added.queue_messages));
+        let unread = self.data.streams.unread(session, session.stream_limit(self.data.queue_messages));
         interleave(session.backlog.items().iter().cloned(), unread)
     }
 
     /// Their number, at a cost that does not depend on it. A message counts once for each stream that holds it.
     pub fn queued(&self, session: &Session) -> usize {
-        let len_max = session.stream_limit(self.data.added.queue_messages);
-        let lanes = self.data.added.streams.unread_lanes(session);
+        let len_max = session.stream_limit(self.data.queue_messages);
+        let lanes = self.data.streams.unread_lanes(session);
         session.queued() + lanes.iter().map(|lane| lane.after(session.cursor).len().min(len_max)).sum::<usize>()
     }
 
     /// The unread messages of all streams, counted once for each subscriber.
     pub fn queued_in_streams(&self) -> u64 {
-        self.data.added.streams.by_filter.values().flat_map(|stream| &stream.lanes).map(Lane::unread).sum()
+        self.data.streams.by_filter.values().flat_map(|stream| &stream.lanes).map(Lane::unread).sum()
     }
 
     /// The first offline sessions after this one that read any of these streams, in ascending order.

@@ -6,11 +6,11 @@ use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use imbl::ordmap::RangedIter;
 use imbl::shared_ptr::DefaultSharedPtr;
+use imbl::{OrdMap, OrdSet};
 use serde::de::{MapAccess, Visitor};
-use serde::ser::SerializeMap as _;
+use serde::ser::{SerializeMap as _, SerializeSeq as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Copies share each value until one of them changes it. The encoding is that of a `BTreeMap`.
@@ -139,5 +139,23 @@ impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Visito
             table.insert(key, value);
         }
         Ok(table)
+    }
+}
+
+/// The same for a set of small values. The encoding is that of a sequence.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Set<T: Ord>(pub(crate) OrdSet<T>);
+
+impl<T: Ord + Serialize> Serialize for Set<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut all = serializer.serialize_seq(Some(self.0.len()))?;
+        self.0.iter().try_for_each(|value| all.serialize_element(value))?;
+        all.end()
+    }
+}
+
+impl<'de, T: Ord + Clone + Deserialize<'de>> Deserialize<'de> for Set<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::<T>::deserialize(deserializer).map(|all| Self(all.into_iter().collect()))
     }
 }

@@ -1,11 +1,12 @@
-//! Counts over all sessions, kept current at a cost that depends only on the sessions that change.
+//! Counts over all sessions and queues, kept current at a cost that depends only on those that change.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Deref;
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use crate::table::Table;
+use crate::ranking::{Holding, QueueId, Ranking};
+use crate::session::Share;
+use crate::state::Data;
+use crate::stream::Stream;
+use crate::tracked::{Counted, Difference};
 use crate::{NodeId, Session, SessionId};
 
 /// The sessions that were last connected to one node.
@@ -28,29 +29,19 @@ pub struct Totals {
     pub offline_shared: u64,
 }
 
-/// All sessions. Each mutable access is noted, so that [`Counts::update`] cannot miss a change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sessions {
-    table: Table<SessionId, Session>,
-    /// What each changed session was last counted as.
-    #[serde(skip)]
-    changed: BTreeMap<SessionId, Option<Tally>>,
-}
-
-/// Derived from [`Sessions`].
+/// Derived from the sessions, groups and streams.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) by_node: BTreeMap<NodeId, Totals>,
-    /// The offline sessions with waiting messages, by the size of their queues.
-    pub(crate) offline_queues: BTreeSet<(u64, SessionId)>,
+    pub(crate) ranking: Ranking,
 }
 
 /// One session's part of the [`Counts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Tally {
+pub(crate) struct Tally {
     node: NodeId,
     totals: Totals,
-    offline_bytes: u64,
+    holding: Option<Holding>,
 }
 
 impl Totals {
@@ -70,91 +61,92 @@ impl Totals {
     }
 }
 
-impl Deref for Sessions {
-    type Target = Table<SessionId, Session>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.table
-    }
-}
-
-impl Sessions {
-    pub(crate) fn get_mut(&mut self, id: &SessionId) -> Option<&mut Session> {
-        let session = self.table.get_mut(id)?;
-        self.changed.entry(*id).or_insert_with(|| Some(Tally::of(session)));
-        Some(session)
-    }
-
-    /// Adds a session that is not in the table.
-    pub(crate) fn insert(&mut self, id: SessionId, session: Session) {
-        self.changed.entry(id).or_insert(None);
-        self.table.insert(id, session);
-    }
-
-    pub(crate) fn remove(&mut self, id: &SessionId) -> Option<Session> {
-        let session = self.table.remove(id)?;
-        self.changed.entry(*id).or_insert_with(|| Some(Tally::of(&session)));
-        Some(session)
-    }
-
-    /// For a state whose counts are not built yet, or no longer needed.
-    pub(crate) fn uncounted(&mut self) -> &mut Table<SessionId, Session> {
-        &mut self.table
-    }
-}
-
 impl Counts {
-    pub(crate) fn update(&mut self, sessions: &mut Sessions) {
-        while let Some((id, before)) = sessions.changed.pop_first() {
-            let after = sessions.table.get(&id).map(Tally::of);
-            if before != after {
-                before.inspect(|tally| self.subtract(id, tally));
-                after.inspect(|tally| self.add(id, tally));
+    pub(crate) fn of(data: &Data) -> Self {
+        let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits) };
+        for (id, session) in data.sessions.iter() {
+            counts.change_session(Difference { key: *id, before: None, after: Some(session.tally()) });
+        }
+        for (id, share) in data.shares.iter() {
+            counts.ranking.change(&QueueId::Share(*id), None, share.tally());
+        }
+        for (filter, stream) in data.streams.by_filter.iter() {
+            counts.change_stream(Difference { key: filter.clone(), before: None, after: Some(stream.tally()) });
+        }
+        counts
+    }
+
+    pub(crate) fn update(&mut self, data: &mut Data) {
+        while let Some(difference) = data.sessions.pop_difference() {
+            self.change_session(difference);
+        }
+        while let Some(Difference { key, before, after }) = data.shares.pop_difference() {
+            self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
+        }
+        while let Some(difference) = data.streams.by_filter.pop_difference() {
+            self.change_stream(difference);
+        }
+    }
+
+    fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
+        if let Some(Tally { node, totals, .. }) = &after
+            && *totals != Totals::default()
+        {
+            self.by_node.entry(*node).or_default().add(totals);
+        }
+        if let Some(Tally { node, totals, .. }) = &before
+            && let Some(sum) = self.by_node.get_mut(node)
+        {
+            sum.combine(totals, |sum, value| sum - value);
+            if *sum == Totals::default() {
+                self.by_node.remove(node);
             }
         }
+        let holding = |tally: Option<Tally>| tally?.holding;
+        self.ranking.change(&QueueId::Session(key), holding(before), holding(after));
     }
 
-    pub(crate) fn add_session(&mut self, session: &Session) {
-        self.add(session.id, &Tally::of(session));
-    }
-
-    fn add(&mut self, id: SessionId, tally: &Tally) {
-        if tally.totals != Totals::default() {
-            self.by_node.entry(tally.node).or_default().add(&tally.totals);
-        }
-        if tally.offline_bytes > 0 {
-            self.offline_queues.insert((tally.offline_bytes, id));
-        }
-    }
-
-    fn subtract(&mut self, id: SessionId, tally: &Tally) {
-        if let Some(totals) = self.by_node.get_mut(&tally.node) {
-            totals.combine(&tally.totals, |sum, value| sum - value);
-            if *totals == Totals::default() {
-                self.by_node.remove(&tally.node);
-            }
-        }
-        if tally.offline_bytes > 0 {
-            self.offline_queues.remove(&(tally.offline_bytes, id));
+    fn change_stream(&mut self, Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>) {
+        let lanes = before.unwrap_or_default().into_iter().zip(after.unwrap_or_default());
+        for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
+            self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before, after);
         }
     }
 }
 
-impl Tally {
-    fn of(session: &Session) -> Self {
-        let persistent = u64::from(session.is_persistent);
-        let offline = u64::from(session.link.is_none());
-        let queued = session.queued() as u64;
-        let in_flight = session.in_flight().len() as u64;
+impl Counted for Session {
+    type Tally = Tally;
+
+    fn tally(&self) -> Tally {
+        let persistent = u64::from(self.is_persistent);
+        let offline = u64::from(self.link.is_none());
+        let queued = self.queued() as u64;
+        let in_flight = self.in_flight().len() as u64;
         let totals = Totals {
             persistent,
             persistent_messages: persistent * (queued + in_flight),
             queued,
             in_flight,
             offline,
-            offline_subscriptions: offline * session.subscriptions.len() as u64,
-            offline_shared: offline * session.shares.len() as u64,
+            offline_subscriptions: offline * self.subscriptions.len() as u64,
+            offline_shared: offline * self.shares.len() as u64,
         };
-        Self { node: session.node, totals, offline_bytes: offline * session.backlog.weight() }
+        Tally { node: self.node, totals, holding: Holding::of_session(self) }
+    }
+}
+
+impl Counted for Share {
+    type Tally = Option<Holding>;
+
+    fn tally(&self) -> Self::Tally {
+        Holding::of_share(self)
+    }
+}
+
+impl Counted for Stream {
+    type Tally = [Option<Holding>; 2];
+
+    fn tally(&self) -> Self::Tally {
+        self.lanes.each_ref().map(Holding::of_lane)
     }
 }

@@ -8,13 +8,16 @@
 //! | 1 | The format of [`crate::Entry`] and [`crate::Record`]. |
 //! | 2 | Checked [`Identities`], a digest of the applied entries, time that never goes back, and [`Change::DropUnreadable`]. |
 //! | 3 | [`Policy`] and [`Operation`]: streams, work budgets, a reserve for online sessions, delayed messages, events and named queues. |
+//! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, and events that follow acknowledgements and losses. |
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Effects, Identities, Limits, Millis, Operation, PayloadId, Policy, Process, Record, StreamNotice};
+use crate::{
+    DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId, Policy, Process, Record, StreamNotice,
+};
 
 /// The highest cluster version that this build knows.
-pub const LATEST_VERSION: u16 = 3;
+pub const LATEST_VERSION: u16 = 4;
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub enum Change {
     },
     /// Replaces the policy. Needs version 3.
     Configure(Box<Policy>),
+    /// Replaces the delivery policy. Needs version 4.
+    ConfigureDelivery(DeliveryPolicy),
 }
 
 impl Change {
@@ -59,7 +64,7 @@ impl Change {
     pub fn record(&self) -> Option<&Record> {
         match self {
             Self::Record(record, _) => Some(record),
-            Self::DropUnreadable(_) | Self::Operation { .. } | Self::Configure(_) => None,
+            Self::DropUnreadable(_) | Self::Operation { .. } | Self::Configure(_) | Self::ConfigureDelivery(_) => None,
         }
     }
 
@@ -68,7 +73,9 @@ impl Change {
         match self {
             Self::Record(..) => 1,
             Self::DropUnreadable(_) => 2,
-            Self::Operation { .. } | Self::Configure(_) => 3,
+            Self::Operation { operation, .. } => operation.version(),
+            Self::Configure(_) => 3,
+            Self::ConfigureDelivery(_) => 4,
         }
     }
 }

@@ -60,6 +60,8 @@ impl Backup {
         let queues = extras.iter_mut().filter(|extra| matches!(extra, SavedExtra::Queue(..)));
         summary.queued += queues.map(|queue| queue.deliveries_mut().len()).sum::<usize>();
         let owners = Owners::new(&users);
+        extras.retain_mut(|extra| extra.owner_mut().is_none_or(|owner| owners.exists(owner)));
+        let mut cluster_version = extras.iter().map(SavedExtra::version).max().unwrap_or(1);
         // The items are read twice, because a copy of all of them would double the node's memory.
         let mut is_kept = Vec::new();
         let kept = items.iter().filter_map(|mut item| {
@@ -82,13 +84,14 @@ impl Backup {
             } else {
                 summary.queued += deliveries.len()
             }
+            cluster_version = deliveries.iter().map(|delivery| delivery.version()).fold(cluster_version, u16::max);
             sizes.extend(deliveries.into_iter().map(|delivery| (delivery.payload, delivery.size)));
         }
         let in_extras = extras.iter_mut().flat_map(SavedExtra::deliveries_mut);
         sizes.extend(in_extras.map(|delivery| (delivery.payload, delivery.size)));
         summary.retained = logs_retained.then_some(retained);
 
-        let mut encoder = Encoder::new(!extras.is_empty());
+        let mut encoder = Encoder::new(cluster_version);
         encoder.push(&Record::Summary(summary))?;
         let users = users.into_iter().map(|user| {
             let User { username, userid, password, superuser, admin, disabled, .. } = Arc::unwrap_or_clone(user);

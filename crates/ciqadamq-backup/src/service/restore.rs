@@ -1,8 +1,8 @@
 //! Restores a backup piece by piece.
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use ciqadamq_core::UserDirectory;
-use ciqadamq_session_state::{BackupId, Command, Operation, Restore, Saved};
+use ciqadamq_session_state::{BackupId, Command, Operation, Restore, Saved, SavedExtra};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tracing::info;
 
@@ -75,6 +75,11 @@ impl Upload {
                 }
             }
         }
+        let needed = self.decoder.cluster_version();
+        ensure!(
+            context.deps.log.state().version() >= needed,
+            "this backup needs cluster version {needed}; upgrade all nodes, and remove cluster.version_max"
+        );
         if !users.is_empty() {
             stream::iter(users)
                 .map(Ok)
@@ -91,8 +96,13 @@ impl Upload {
         }
         let backup = self.backup;
         let command = |step| Command::Restore(Box::new((backup, step)));
-        context.deps.commits.commit(steps.into_iter().map(command).collect()).await?;
+        let committed = context.deps.commits.commit(steps.into_iter().map(command).collect()).await;
+        committed.map_err(explain)?;
         if !extras.is_empty() {
+            let extras: Vec<_> = extras
+                .into_iter()
+                .map(|extra| extra_with_new_login(&*context.deps.directory, extra))
+                .collect::<Result<_, _>>()?;
             let numbered: Vec<_> = (self.items..).zip(extras).collect();
             self.items += numbered.len() as u64;
             let operations =
@@ -107,6 +117,16 @@ impl Upload {
         }
         Ok(is_complete)
     }
+}
+
+fn explain(error: std::io::Error) -> anyhow::Error {
+    if error.kind() != std::io::ErrorKind::QuotaExceeded {
+        return error.into();
+    }
+    anyhow!(
+        "the backup does not fit into the session store; raise mqtt.msg_max_bytes and mqtt.msg_max_msgs on all nodes, \
+         restart them, and run the restore again"
+    )
 }
 
 async fn restore_user(context: &Context<'_>, user: SavedUser) -> anyhow::Result<()> {
@@ -127,4 +147,12 @@ fn with_new_login(directory: &dyn UserDirectory, mut item: Saved) -> anyhow::Res
         owner.login = user.valid_from;
     }
     Ok(Some(item))
+}
+
+/// The same for a delayed message. One whose user is gone keeps a login that the next check of the users removes.
+fn extra_with_new_login(directory: &dyn UserDirectory, mut extra: SavedExtra) -> anyhow::Result<SavedExtra> {
+    if let Some(owner) = extra.owner_mut().filter(|owner| owner.userid.is_some() && !owner.login.is_external()) {
+        owner.login = directory.get(&owner.username)?.map(|user| user.valid_from).unwrap_or_default();
+    }
+    Ok(extra)
 }

@@ -50,7 +50,7 @@ use crate::runtime::{blocking, random};
 use crate::stopwatch::Stopwatch;
 use crate::store::{Store, set_aside};
 use crate::types::{Raft, Vote};
-use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions};
+use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
 
 /// The period of the tasks' checks.
 const TICK: Duration = Duration::from_millis(100);
@@ -71,6 +71,8 @@ pub(crate) struct Group {
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
     options: LogOptions,
+    /// Those of the options, until they are changed.
+    policies: Mutex<Arc<Policies>>,
     health: Arc<Health>,
     store: RwLock<Arc<Store>>,
     raft: RwLock<Option<Raft>>,
@@ -136,6 +138,10 @@ impl Group {
             config,
             clock,
             counters,
+            policies: Mutex::new(Arc::new(Policies {
+                policy: options.policy.clone(),
+                delivery: options.delivery_policy,
+            })),
             options,
             health,
             store: RwLock::new(store),

@@ -18,7 +18,7 @@ use crate::lease::LEASE;
 use crate::protocol::{MemberCall, Reply};
 use crate::runtime::blocking;
 use crate::types::{Data, GROUP, Vote, transfer_time};
-use crate::{Changes, Driver};
+use crate::{Changes, Driver, Policies};
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// An entry takes no further batch at this size.
@@ -189,15 +189,35 @@ impl Group {
         }
     }
 
+    /// The changes that put this node's policies in force.
+    fn policy_changes(&self, version: u16) -> Vec<Change> {
+        let wanted = self.policies();
+        let state = self.replica.state.read();
+        let mut changes = Vec::new();
+        if version >= 3 && *state.policy() != wanted.policy {
+            changes.push(Change::Configure(Box::new(wanted.policy.clone())));
+        }
+        if version >= 4 && *state.delivery_policy() != wanted.delivery {
+            changes.push(Change::ConfigureDelivery(wanted.delivery));
+        }
+        changes
+    }
+
+    pub(crate) fn policies(&self) -> Arc<Policies> {
+        self.policies.lock().clone()
+    }
+
+    pub(crate) fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
+        change(Arc::make_mut(&mut self.policies.lock()));
+    }
+
     /// Commits one entry as the leader, and returns its index once it is applied.
     pub(super) async fn write(&self, Changes { mut changes, needs_sync }: Changes, bytes: usize) -> Option<u64> {
         let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.is_handing_over.load(SeqCst))?;
         let _lap = self.writes.start(bytes);
         let version = self.entry_version().await;
-        if version >= 3 && *self.replica.state.read().policy() != self.options.policy {
-            changes.insert(0, Change::Configure(Box::new(self.options.policy.clone())));
-        }
+        changes.splice(..0, self.policy_changes(version));
         let entry = VersionedEntry {
             version,
             leader: self.replica.process,

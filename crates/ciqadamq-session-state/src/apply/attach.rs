@@ -2,8 +2,9 @@
 
 use std::num::NonZeroU16;
 
-use super::{Apply, Outcome};
-use crate::session::Link;
+use super::{Apply, Outcome, Quota};
+use crate::room::window_max;
+use crate::session::{Link, Role, Standing};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Owner, Refusal, Reply, Session, SessionId,
     SessionIdentity,
@@ -15,6 +16,7 @@ impl Apply<'_> {
         connection: ConnectionId,
         attach: &Attach,
         receive_max: Option<NonZeroU16>,
+        role: Role,
     ) -> Outcome {
         let process = self.out.origin;
         if self.data.member(process).is_none_or(|member| member.is_down) {
@@ -29,8 +31,11 @@ impl Apply<'_> {
         let resumed = self.take_over(attach)?.and_then(|id| {
             if self.lags(id) && self.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
                 // One cursor cannot skip a different number of messages in each lane.
-                self.unstream(id);
+                self.unstream(id, &self.room(Quota::Stored));
             }
+            // These losses belong to the time before this login.
+            self.check_stream_loss(id);
+            self.note_losses();
             self.data.sessions.remove(&id)
         });
         let (is_present, epoch) = (resumed.is_some(), Epoch(self.data.next_id()));
@@ -44,13 +49,17 @@ impl Apply<'_> {
         self.index.remove_session(&mut session);
         let reader = session.reader();
         session.keeps_backlog = false;
+        session.standing = Standing { role, ..Standing::default() };
         // Resuming cancels a Will whose delay has not passed (MQTT-3.1.3-9).
         self.out.unused.extend(session.will.map(|(payload, _)| payload));
         session.will = attach.will.as_ref().map(|will| (self.store(&will.content, 0), will.delay_secs));
         (session.epoch, session.attach_epoch, session.node) = (epoch, epoch, process.node);
         (session.owner, session.details) = (attach.owner.clone(), attach.details.clone());
         (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
-        let (start, window, window_bytes) = (session.window.end(), attach.window, attach.window_bytes);
+        let start = session.window.end();
+        let window = self.limit_window(attach.window);
+        let bytes_max = if self.data.has_version_4() { window_max(&self.limits).bytes } else { u64::MAX };
+        let window_bytes = attach.window_bytes.min(bytes_max);
         let identity = SessionIdentity::new(&attach.client_id, &attach.owner);
         session.link = Some(Box::new(Link {
             process,
@@ -64,7 +73,7 @@ impl Apply<'_> {
         }));
         for id in &session.shares {
             if let Some(share) = self.data.shares.get_mut(id) {
-                share.online.insert(session.id);
+                share.note_login(&session);
             }
         }
         self.index.add_session(&mut session);
@@ -135,7 +144,7 @@ impl Apply<'_> {
             let shared: usize =
                 shares.filter(|share| share.members.len() <= excess).map(|share| share.backlog.items().len()).sum();
             let is_empty = session.queued() + session.in_flight().len() + session.inbound.len() + shared == 0
-                && self.data.added.streams.unread_lanes(session).is_empty();
+                && self.data.streams.unread_lanes(session).is_empty();
             let is_live = session.expires_at() > self.now;
             (is_empty || !is_live).then_some((is_live, session.since, id))
         };

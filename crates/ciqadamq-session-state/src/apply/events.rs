@@ -1,89 +1,59 @@
-//! Follows the users' connections, and publishes the events about users.
+//! Publishes the events that the state causes by itself.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
+use super::admission::Demand;
+use super::queue_messages::Entering;
 use super::{Apply, Quota};
-use crate::presence::Absence;
-use crate::routes::Matches;
-use crate::types::after;
-use crate::{Audience, Message, Millis, QoS, Retain, SessionId, UserEvent};
+use crate::{
+    Audience, Delivery, DropReason, Matches, Message, MessageEvent, QoS, Refusal, Retain, StreamNotice, UserEvent,
+};
+
+pub(super) enum PendingEvent {
+    User(UserEvent),
+    /// It holds a reference to its payload. The flag says that its expiry applies in named queues too.
+    Message(Delivery, bool),
+}
 
 impl Apply<'_> {
-    pub(super) fn device_connected(&mut self, userid: &str) {
-        if self.index.presence.add_device(userid) > 1 || !self.data.has_version_3() {
-            return;
-        }
-        if self.take_absence(userid).is_none_or(|absence| absence.announce_at.is_none()) {
-            self.publish_presence(userid, true, self.now);
-        }
-    }
-
-    /// The event waits at least for the end of the change, in which a takeover attaches the next connection.
-    pub(super) fn device_left(&mut self, userid: &str, since: Millis, grace_secs: u32) {
-        if self.index.presence.remove_device(userid) > 0 || !self.data.has_version_3() {
-            return;
-        }
-        let announce_at = after(self.now, grace_secs.max(self.data.added.policy.presence_grace_secs));
-        self.set_absence(userid, Absence { since, announce_at: Some(announce_at) });
-        self.departed_users.push(userid.into());
-    }
-
-    /// Announces or forgets an absent user, if that is due.
-    pub(super) fn check_absence(&mut self, userid: &str) {
-        if self.data.added.absences.get(userid).is_none_or(|absence| absence.deadline() > self.now) {
-            return;
-        }
-        if let Some(Absence { since, announce_at: Some(_) }) = self.take_absence(userid) {
-            self.set_absence(userid, Absence { since, announce_at: None });
-            self.publish_presence(userid, false, since);
-        }
-    }
-
-    /// The users without a device online who get this message, and whose event has a subscriber.
-    pub(super) fn users_to_notify(&self, message: &Message, matches: &Matches) -> BTreeSet<Box<str>> {
-        let is_eligible = self.data.has_version_3()
-            && message.qos != QoS::AtMostOnce
+    /// Whether a message can cause push events and receipts.
+    pub(super) fn is_reported(&self, message: &Message) -> bool {
+        message.qos != QoS::AtMostOnce
             && self.index.has_event_takers()
             && !message.topic.starts_with('$')
-            && !self.data.added.policy.is_fanout(&message.topic);
-        if !is_eligible {
-            return BTreeSet::new();
-        }
-        let readers = matches.streams.iter().filter_map(|filter| self.index.readers.get(filter));
-        let readers = readers.flat_map(|readers| &readers.offline).filter(|id| self.gets_copy(**id, message));
-        let ids = matches.route.recipients.iter().map(|recipient| &recipient.session).chain(readers);
-        let userids = ids.filter_map(|id| self.data.sessions.get(id)?.owner.userid.as_deref());
-        let absent: BTreeSet<&str> = userids.filter(|userid| !self.index.presence.has_device(userid)).collect();
-        let wanted = absent.into_iter().filter(|userid| self.index.has_match(&UserEvent::offline_topic(userid)));
-        wanted.map(Into::into).collect()
+            && !self.data.policy.is_fanout(&message.topic)
     }
 
-    pub(super) fn publish_offline_events(&mut self, userids: BTreeSet<Box<str>>, message: &Message) {
-        for userid in userids {
-            let event = UserEvent::Offline { userid, at: self.now, content: message.content.clone() };
-            self.publish_event(&event, message.expiry_secs);
+    /// Queues an event about a stored message.
+    pub(super) fn report(&mut self, message: &Delivery, event: MessageEvent, has_own_expiry: bool) {
+        self.index.payloads.hold(message.payload, message.size);
+        self.pending_events.push_back(PendingEvent::Message(message.to_event(event), has_own_expiry));
+    }
+
+    pub(super) fn publish_pending(&mut self, event: PendingEvent) {
+        match event {
+            PendingEvent::User(event) => self.publish_user_event(&event, self.data.policy.message_expiry_secs),
+            PendingEvent::Message(delivery, has_own_expiry) => self.publish_message_event(delivery, has_own_expiry),
         }
     }
 
-    fn gets_copy(&self, id: SessionId, message: &Message) -> bool {
-        self.data
-            .sessions
-            .get(&id)
-            .is_some_and(|session| !session.recipients(&message.topic, &message.publisher).is_empty())
-    }
-
-    fn publish_presence(&mut self, userid: &str, online: bool, at: Millis) {
-        if self.index.has_event_takers() {
-            let event = UserEvent::Presence { userid: userid.into(), online, at };
-            self.publish_event(&event, self.data.added.policy.message_expiry_secs);
+    /// Clean sessions get an event even if the store refuses it.
+    pub(super) fn publish_user_event(&mut self, event: &UserEvent, expiry_secs: u32) {
+        let Some(message) = self.event_message(event, expiry_secs) else { return };
+        match self.publish(&message, Quota::Event) {
+            // The userid is no valid topic level.
+            Err(Refusal::Invalid) => return,
+            Err(_) => self.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull)),
+            Ok(_) => {}
         }
+        self.out.effects.wills.push(message);
     }
 
-    fn publish_event(&mut self, event: &UserEvent, expiry_secs: u32) {
+    /// `None` if nobody subscribes to the event.
+    pub(super) fn event_message(&self, event: &UserEvent, expiry_secs: u32) -> Option<Message> {
         let topic = event.topic();
-        let Some(content) = self.index.has_match(&topic).then(|| event.encode()).flatten() else { return };
-        let message = Message {
+        let content = self.index.has_match(&topic).then(|| event.encode())??;
+        Some(Message {
             topic: topic.into(),
             qos: QoS::AtLeastOnce,
             retain: Retain::No,
@@ -93,21 +63,43 @@ impl Apply<'_> {
             content,
             audience: Audience::All,
             members: Vec::new(),
-        };
-        // It fails only for a userid that is no valid topic level.
-        if self.publish(&message, Quota::Exempt).is_ok() {
-            self.out.effects.wills.push(message);
+        })
+    }
+
+    /// The event's queues hold the payload of its message.
+    fn publish_message_event(&mut self, delivery: Delivery, has_own_expiry: bool) {
+        let payload = delivery.payload;
+        let topic = delivery.event().map(MessageEvent::topic).unwrap_or_default();
+        let matches = self.event_recipients(&topic);
+        let Matches { route, queues, .. } = &matches;
+        let copies = route.recipients.len() + route.shares.len() + queues.len();
+        // The reference that the pending event holds is one of the copies.
+        let mut demand = Demand::of_copies(copies.saturating_sub(1), Quota::Event);
+        demand.is_for_online = self.are_all_online(&matches, QoS::AtLeastOnce);
+        // An event can keep a payload for a long time, so it needs room even if it adds nothing.
+        demand.usage.bytes += u64::from(copies > 0);
+        if self.admit(&demand).is_ok() {
+            let room = self.room(Quota::Event);
+            let left_millis = delivery.expires_at.saturating_sub(self.now).max(1).unsigned_abs();
+            let entering = Entering { expiry_millis: has_own_expiry.then_some(left_millis), is_refusable: false };
+            self.fan_out(&delivery, Some(&self.with_affinity_to(&delivery, &topic)), route, &room);
+            queues.iter().for_each(|id| self.enqueue_named(*id, &delivery, entering, &room));
+        } else {
+            self.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));
         }
+        if self.index.routes.has_clean_match(&topic) {
+            let for_clean_sessions = self.event_message(&UserEvent::About(delivery), u32::MAX);
+            self.out.effects.wills.extend(for_clean_sessions);
+        }
+        self.out.unused.push(payload);
     }
 
-    fn set_absence(&mut self, userid: &str, absence: Absence) {
-        self.index.add_absence(userid, absence);
-        self.data.added.absences.insert(userid.into(), absence);
-    }
-
-    fn take_absence(&mut self, userid: &str) -> Option<Absence> {
-        let absence = self.data.added.absences.remove(userid)?;
-        self.index.remove_absence(userid, absence);
-        Some(absence)
+    /// A stream takes only new payloads, so its readers get private copies.
+    fn event_recipients(&self, topic: &str) -> Matches {
+        let mut matches = self.index.matches(self.data, topic, "");
+        let streams = std::mem::take(&mut matches.streams);
+        let readers = self.readers_of(&streams);
+        matches.route.recipients.extend(readers.flat_map(|session| session.recipients(topic, "")));
+        matches
     }
 }

@@ -12,10 +12,10 @@ impl Apply<'_> {
 
     pub(super) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || match operation {
-            Operation::Attach(attach, _) => self.claimed_session(attach),
+            Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
             other => self.current(other.handle()?),
         });
-        self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..)))
+        self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))
     }
 
     fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {

@@ -2,22 +2,26 @@
 
 use ciqadamq_core::Revision;
 
+use super::presence::Visit;
 use super::{Apply, Outcome, Quota};
-use crate::state::Timer;
+use crate::state::{Timer, Version};
 use crate::types::after;
 use crate::{
-    CloseReason, Detach, DropReason, DueWill, Effect, EndReason, Epoch, Message, Millis, Notice, Reply, Session,
-    SessionId, StreamNotice,
+    CloseReason, Detach, DropReason, DueWill, Effect, EndReason, Epoch, Leave, LossReason, Message, Millis, Notice,
+    QoS, Reply, Session, SessionId, StreamNotice,
 };
 
 /// How long a process has to publish a Will before the leader is asked too.
 const WILL_RETRY_SECS: u32 = 2;
+/// How long a user stays online for a login that is taking over their last connection.
+const SUCCESSOR_WAIT_SECS: u32 = 5;
 /// How long a revocation refuses logins that a lagging user directory has accepted.
 const REVOCATION_SECS: u32 = 3600;
 
 impl Apply<'_> {
-    pub(super) fn detach(&mut self, id: SessionId, detach: Detach, unsent: u64, grace_secs: u32) {
-        self.unlink(id, unsent, self.now, grace_secs);
+    pub(super) fn detach(&mut self, id: SessionId, leave: Leave) {
+        let detach = leave.detach;
+        self.unlink(id, leave, self.now);
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         self.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|(payload, _)| payload));
         if session.expiry_secs > 0 {
@@ -29,7 +33,11 @@ impl Apply<'_> {
         if detach.truncate {
             let reader = session.reader();
             session.keeps_backlog = false;
-            let dropped = session.backlog.truncate(self.limits.queue_messages as usize);
+            let len_max = self.limits.queue_messages;
+            let dropped = match self.data.version >= Version(4) {
+                true => session.backlog.drop_while(|load| load.messages > len_max.into()),
+                false => session.backlog.truncate(len_max as usize),
+            };
             self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
             self.move_reader(id, reader);
         }
@@ -44,18 +52,25 @@ impl Apply<'_> {
     pub(super) fn close_at(&mut self, id: SessionId, reason: CloseReason, since: Millis) {
         if let Some((process, connection)) = self.data.sessions.get(&id).and_then(|session| session.connection()) {
             self.out.effects.addressed.push((process, Effect::Close(connection, reason)));
-            self.unlink(id, u64::MAX, since, 0);
+            let leave = Leave { detach: Detach::default(), unsent: u64::MAX, has_successor: false, idle_millis: 0 };
+            self.unlink(id, leave, since);
         }
     }
 
-    fn unlink(&mut self, id: SessionId, unsent: u64, since: Millis, grace_secs: u32) {
+    fn unlink(&mut self, id: SessionId, leave: Leave, since: Millis) {
         let epoch = Epoch(self.data.next_id());
         let lags = self.lags(id);
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let reader = session.reader();
         let Some(link) = session.link.take() else { return };
         self.index.connections.remove(&(link.process, session.epoch));
-        (session.epoch, session.since) = (epoch, since);
+        let visit = Visit {
+            began: session.since,
+            last_seen: since.saturating_sub(leave.idle_millis.into()),
+            grace_secs: if leave.has_successor { SUCCESSOR_WAIT_SECS } else { 0 },
+        };
+        session.epoch = epoch;
+        session.since = since;
         session.keeps_backlog = lags;
         if self.data.wills.contains_key(&session.client_id) {
             // The connection was still waiting for its predecessor's Will, so it was never accepted.
@@ -67,11 +82,15 @@ impl Apply<'_> {
             }
         }
         if let Some(userid) = session.owner.userid.clone() {
-            self.device_left(&userid, since, grace_secs);
+            self.device_left(&userid, visit);
         }
         self.move_reader(id, reader);
-        self.take_back(id, &link, unsent.max(link.start));
+        self.check_stream_loss(id);
+        self.take_back(id, &link, leave.unsent.max(link.start));
         self.leave_queues(id);
+        if !self.index.watched.is_empty() {
+            self.departed_sessions.push(id);
+        }
     }
 
     pub(super) fn end(&mut self, id: SessionId, reason: EndReason, publish_will: bool) {
@@ -79,6 +98,12 @@ impl Apply<'_> {
         if publish_will {
             // The end of the session cuts the Will Delay Interval short (MQTT-3.1.3-9).
             self.make_will_due(id);
+        }
+        match reason {
+            EndReason::Expired if self.has_unacknowledged(id) => self.note_loss(id, LossReason::SessionExpired),
+            // Its messages cause no push event.
+            EndReason::Revoked | EndReason::Deleted => drop(self.leave_watches(id)),
+            _ => {}
         }
         let unread = self.skip_unread(id);
         if unread > 0 {
@@ -113,6 +138,9 @@ impl Apply<'_> {
                 self.end(id, EndReason::Revoked, false);
             }
         }
+        if clear_retained {
+            self.remove_delayed_of(username, before);
+        }
         let wills = self.data.wills.iter().filter(|(_, will)| will.owner.is_revoked_by(username, before));
         for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
             self.clear_will(&client_id);
@@ -135,6 +163,7 @@ impl Apply<'_> {
             match &key.1 {
                 Timer::Stream(filter) => self.expire_stream(filter),
                 Timer::Absence(userid) => self.check_absence(userid),
+                Timer::Watch(key) => self.push_overdue(*key),
                 Timer::Session(id) => self.check_deadlines(*id),
                 Timer::Share(id) if self.data.queue(*id).is_some() => self.expire_queue(*id),
                 Timer::Share(id) => self.expire_share(*id),
@@ -171,6 +200,16 @@ impl Apply<'_> {
         self.data.last_will_index = self.data.applied;
         self.out.effects.wills.push(message.clone());
         self.publish(message, Quota::Will)
+    }
+
+    /// Whether a loss would be reported, and the session has QoS 1 or 2 messages of its own that its client has not got.
+    fn has_unacknowledged(&self, id: SessionId) -> bool {
+        let Some(session) = self.data.sessions.get(&id).filter(|_| self.out.losses.is_some()) else { return false };
+        let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| &slot.delivery);
+        let mut own = sent.chain(session.backlog.items()).filter(|delivery| !delivery.is_shared());
+        let mut streams = session.acknowledged_filters().filter_map(|filter| self.data.streams.by_filter.get(filter));
+        own.any(|delivery| delivery.qos != QoS::AtMostOnce)
+            || streams.any(|stream| stream.lanes[1].after(session.cursor).len() > 0)
     }
 
     fn make_will_due(&mut self, id: SessionId) {

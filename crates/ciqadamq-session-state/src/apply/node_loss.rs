@@ -13,7 +13,7 @@ impl Apply<'_> {
         let since = after(member.seen, crate::BEAT_SECS).min(self.now);
         let departure = Departure { process, since, last_epoch: Epoch(self.data.last_id) };
         if self.data.has_version_3() {
-            self.data.added.departures.push_back(departure);
+            self.data.departures.push_back(departure);
             return self.continue_departures();
         }
         let mut ids: Vec<SessionId> = self.index.connections_of(process).map(|(_, id)| id).collect();
@@ -23,7 +23,7 @@ impl Apply<'_> {
 
     pub(super) fn continue_departures(&mut self) {
         while self.budget > 0
-            && let Some(&Departure { process, since, last_epoch }) = self.data.added.departures.front()
+            && let Some(&Departure { process, since, last_epoch }) = self.data.departures.front()
         {
             let next = self.index.connections_of(process).next();
             match next.filter(|(epoch, _)| *epoch <= last_epoch) {
@@ -31,7 +31,7 @@ impl Apply<'_> {
                     self.spend(self.cost_of(id));
                     self.lose(id, since);
                 }
-                None => drop(self.data.added.departures.pop_front()),
+                None => drop(self.data.departures.pop_front()),
             }
         }
     }
@@ -40,7 +40,7 @@ impl Apply<'_> {
     pub(super) fn lose_if_departed(&mut self, id: SessionId) {
         let Some(session) = self.data.sessions.get(&id) else { return };
         let process = session.connection().map(|(process, _)| process);
-        let mut departures = self.data.added.departures.iter();
+        let mut departures = self.data.departures.iter();
         if let Some(departure) =
             departures.find(|lost| Some(lost.process) == process && session.epoch <= lost.last_epoch)
         {

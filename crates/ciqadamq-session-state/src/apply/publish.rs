@@ -2,16 +2,17 @@
 
 use ciqadamq_core::topic_name_fault;
 
+use super::admission::Demand;
 use super::queue_messages::Entering;
-use super::quota::Demand;
 use super::{Apply, Outcome, Quota};
 use crate::payloads::COPY_BYTES;
+use crate::room::{FAIR_SHARE, Room};
 use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    Audience, Delivery, Inbound, KeyedMessage, Limits, Matches, Message, Millis, QoS, Recipient, Refusal, Reply,
-    Retain, Retained, Route, SessionId,
+    Audience, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
+    Retained, Route, SessionId, Usage,
 };
 
 impl Apply<'_> {
@@ -19,7 +20,7 @@ impl Apply<'_> {
         if self.data.sessions.get(&id).is_some_and(|session| session.has_unreleased(inbound)) {
             return Ok(Reply::Duplicate);
         }
-        let reply = self.publish(message, Quota::Strict)?;
+        let reply = self.publish(message, Quota::Client)?;
         if let Some(session) = self.data.sessions.get_mut(&id) {
             session.inbound.insert(inbound.packet_id, inbound.fingerprint);
         }
@@ -34,11 +35,9 @@ impl Apply<'_> {
             // This precedes the quota check, so that clients can empty a full store.
             self.clear_retained(&message.topic);
         }
-        // The broker's limit is for sessions, so only a shorter expiry is the publisher's.
-        let has_own_expiry = message.expiry_secs < self.data.added.policy.message_expiry_secs;
-        let has_publisher = matches!(quota, Quota::Strict | Quota::WithReserve);
+        let has_publisher = quota.has_publisher();
         let entering = Entering {
-            expiry_millis: has_own_expiry.then(|| u64::from(message.expiry_secs) * 1000),
+            expiry_millis: self.has_own_expiry(message).then(|| u64::from(message.expiry_secs) * 1000),
             is_refusable: has_publisher && message.qos != QoS::AtMostOnce,
         };
         let reply = self.distribute(message, quota, self.recipients(message), entering)?;
@@ -58,31 +57,54 @@ impl Apply<'_> {
             true => self.index.queues.get(key).copied().into_iter().collect(),
             false => self.index.bindings.matching(key.split('.')),
         };
-        self.distribute(message, Quota::Strict, matches, Entering { expiry_millis: *expiry_millis, is_refusable: true })
+        self.distribute(message, Quota::Client, matches, Entering { expiry_millis: *expiry_millis, is_refusable: true })
     }
 
     fn distribute(&mut self, message: &Message, quota: Quota, matches: Matches, entering: Entering) -> Outcome {
         let count =
             matches.route.recipients.len() + matches.route.shares.len() + matches.readers + matches.queues.len();
-        if count > 0 || matches!(message.retain, Retain::Set { .. }) {
-            self.check_queue_limits(&matches.queues, message.size.get(), entering)?;
-            let absent_users = self.users_to_notify(message, &matches);
-            self.check_quotas(message, quota, &self.demand(message, &matches, absent_users.len()))?;
-            let Matches { mut route, streams, queues, .. } = matches;
-            let delivery = self.store_message(message, after(self.now, message.expiry_secs));
-            self.retain(message, &delivery, self.now);
-            let limits = self.queue_limits();
+        if count == 0 && !matches!(message.retain, Retain::Set { .. }) {
+            return Ok(Reply::Published(0));
+        }
+        if entering.is_refusable {
+            self.check_queue_limits(&matches, message.size.get(), quota)?;
+        }
+        self.check_retained(message, quota)?;
+        let absent_users = self.absent_users(message, &matches);
+        self.admit(&self.demand(message, &matches, quota, absent_users.len()))?;
+        let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
+        delivery.is_fanout = self.data.has_version_4() && self.data.policy.is_fanout(&message.topic);
+        self.retain(message, &delivery, self.now);
+        self.await_acknowledgements(message, &delivery, &matches);
+        let room = self.room(quota);
+        let Matches { mut route, streams, queues, .. } = matches;
+        let for_groups = (!route.shares.is_empty()).then(|| self.with_affinity(&delivery, message));
+        if let Some(shared) = &for_groups {
             route.shares.retain(|id| {
                 let member = message.members.iter().find(|(share, _)| share == id);
-                !member.is_some_and(|(_, member)| self.assign(*id, *member, &delivery, &limits))
+                !member.is_some_and(|(_, member)| self.assign(*id, *member, shared, &room))
             });
-            self.fan_out(&delivery, &route, limits);
-            queues.into_iter().for_each(|id| self.enqueue_named(id, &delivery, entering));
-            self.append(&streams, message, &delivery, &limits);
-            self.out.unused.push(delivery.payload);
-            self.publish_offline_events(absent_users, message);
         }
+        self.fan_out(&delivery, for_groups.as_ref(), &route, &room);
+        queues.into_iter().for_each(|id| self.enqueue_named(id, &delivery, entering, &room));
+        self.append(&streams, message, &delivery, &room);
+        self.out.unused.push(delivery.payload);
+        self.publish_offline_events(absent_users, message);
         Ok(Reply::Published(count))
+    }
+
+    /// Whether the publisher chose the expiry. The broker's limit is for sessions, and does not apply to named queues.
+    ///
+    /// Before version 4 the publisher's node has applied that limit already.
+    pub(super) fn has_own_expiry(&self, message: &Message) -> bool {
+        let limit = self.data.policy.message_expiry_secs;
+        let is_longer = self.data.has_version_4() && message.expiry_secs > limit && message.expiry_secs < u32::MAX;
+        message.expiry_secs < limit || is_longer
+    }
+
+    fn session_expiry_secs(&self, message: &Message) -> u32 {
+        let limit = if self.data.has_version_4() { self.data.policy.message_expiry_secs } else { u32::MAX };
+        message.expiry_secs.min(limit)
     }
 
     /// The caller owns one reference to the payload.
@@ -94,16 +116,18 @@ impl Apply<'_> {
             expires_at,
             qos: message.qos,
             retain,
+            is_fanout: false,
             extra: None,
         }
     }
 
-    pub(super) fn fan_out(&mut self, delivery: &Delivery, route: &Route, limits: Limits) {
+    /// The groups get `for_groups`, if that is set.
+    pub(super) fn fan_out(&mut self, delivery: &Delivery, for_groups: Option<&Delivery>, route: &Route, room: &Room) {
         for recipient in &route.recipients {
-            self.enqueue(recipient.session, delivery.copy_for(recipient), &limits);
+            self.enqueue(recipient.session, delivery.copy_for(recipient), room);
         }
         for share in &route.shares {
-            self.enqueue_shared(*share, delivery.clone(), &limits);
+            self.enqueue_shared(*share, for_groups.unwrap_or(delivery).clone(), room);
         }
     }
 
@@ -112,7 +136,7 @@ impl Apply<'_> {
         self.clear_retained(&message.topic);
         let retained = Retained {
             delivery: Delivery { expires_at: after(since, *expiry_secs), ..delivery.clone() },
-            queue_expiry_secs: message.expiry_secs,
+            queue_expiry_secs: self.session_expiry_secs(message),
             owner: owner.clone().map(Box::new),
         };
         self.index.add_retained(&message.topic, &retained);
@@ -124,8 +148,9 @@ impl Apply<'_> {
         self.index.retained_owned -= usize::from(owner.is_some());
         self.out.unused.push(delivery.payload);
         self.index.timers.remove(&(delivery.expires_at, Timer::Retained(topic.into())));
-        if let Some(owner) = owner
-            && let Some(topics) = self.index.retained_by_user.get_mut(&owner.username)
+        let Some(owner) = owner else { return };
+        self.index.disown(&owner.username, delivery.size);
+        if let Some(topics) = self.index.retained_by_user.get_mut(&owner.username)
             && topics.remove(topic)
             && topics.is_empty()
         {
@@ -157,27 +182,43 @@ impl Apply<'_> {
         Matches { route, ..Matches::default() }
     }
 
-    fn demand(&self, message: &Message, Matches { route, streams, queues, .. }: &Matches, events: usize) -> Demand {
-        let size = u64::from(message.size.get());
+    /// `events` is the number of offline events of version 3, which copy the message.
+    fn demand(&self, message: &Message, matches: &Matches, quota: Quota, events: usize) -> Demand {
+        let size = message.size.get();
+        let mut demand = Demand { qos: message.qos, ..Demand::new(Usage::of(size), quota) };
         if !self.data.has_version_3() {
-            return Demand { messages: 1, bytes: size, is_for_online: false };
+            return demand;
         }
+        let is_retained = matches!(message.retain, Retain::Set { .. });
+        let Matches { route, streams, queues, .. } = matches;
+        let mut copies = route.recipients.len() + route.shares.len() + streams.len() + queues.len();
+        copies += usize::from(is_retained && self.data.has_version_4());
+        demand.usage.messages += events as u64;
+        demand.usage.bytes += events as u64 * u64::from(size) + copies.saturating_sub(1) as u64 * COPY_BYTES;
+        if let Quota::Delayed { size } = quota {
+            demand.usage = Usage { messages: 0, bytes: demand.usage.bytes.saturating_sub(size.into()) };
+        }
+        demand.is_for_online = !is_retained && self.are_all_online(matches, message.qos);
+        demand
+    }
+
+    /// Whether a message will leave its queues soon.
+    pub(super) fn are_all_online(&self, Matches { route, streams, queues, .. }: &Matches, qos: QoS) -> bool {
         let is_online =
             |recipient: &Recipient| self.data.sessions.get(&recipient.session).is_some_and(|to| to.link.is_some());
         // A lane limits its QoS 0 messages by itself, and the driver sends them directly once the store is full.
-        let is_brief = |filter| {
-            message.qos == QoS::AtMostOnce || self.index.readers.get(filter).is_none_or(|all| all.offline.is_empty())
-        };
-        // A named queue has no limit of its own, so one with a slow consumer could fill the reserve.
+        let is_brief =
+            |filter| qos == QoS::AtMostOnce || self.index.readers.get(filter).is_none_or(|all| all.offline.is_empty());
+        // The backend's queues do not share the budget, so one with a slow consumer could fill the reserve.
+        let is_served = |group: &Share| !group.online.is_empty() && !self.is_large(group);
         let keeps_up = |queue: &Share| !queue.online.is_empty() && queue.backlog.items().is_empty();
-        let is_for_online = !matches!(message.retain, Retain::Set { .. })
-            && route.recipients.iter().all(is_online)
-            && route.shares.iter().all(|id| self.data.shares.get(id).is_some_and(|share| !share.online.is_empty()))
+        route.recipients.iter().all(is_online)
+            && route.shares.iter().all(|id| self.data.shares.get(id).is_some_and(is_served))
             && streams.iter().all(is_brief)
-            && queues.iter().filter_map(|id| self.data.shares.get(id)).all(keeps_up);
-        let messages = 1 + events as u64;
-        let copies =
-            (route.recipients.len() + route.shares.len() + streams.len() + queues.len()).saturating_sub(1) as u64;
-        Demand { messages, bytes: messages * size + copies * COPY_BYTES, is_for_online }
+            && queues.iter().filter_map(|id| self.data.shares.get(id)).all(keeps_up)
+    }
+
+    fn is_large(&self, group: &Share) -> bool {
+        self.data.has_version_4() && group.backlog.load().share(&self.limits) >= FAIR_SHARE
     }
 }

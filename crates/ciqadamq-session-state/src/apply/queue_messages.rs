@@ -2,10 +2,11 @@
 //!
 //! [`Apply::dispatch`] hands them out, as it does a group's.
 
-use super::Apply;
+use super::{Apply, Quota};
+use crate::room::Room;
 use crate::session::Share;
 use crate::types::after_millis;
-use crate::{Delivery, DropReason, Flow, QoS, Refusal, SessionId, ShareId};
+use crate::{Delivery, DropReason, Flow, Matches, QoS, Refusal, SessionId, ShareId};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
@@ -16,13 +17,15 @@ pub(super) struct Entering {
 }
 
 impl Apply<'_> {
-    pub(super) fn check_queue_limits(&self, ids: &[ShareId], size: u32, entering: Entering) -> Result<(), Refusal> {
-        let mut shares = ids.iter().filter_map(|id| self.data.shares.get(id));
-        if entering.is_refusable && shares.any(|share| rejects(share, size)) { Err(Refusal::StoreFull) } else { Ok(()) }
+    /// Refuses a message that a named queue rejects, or that one of the backend's queues has no room for.
+    pub(super) fn check_queue_limits(&self, matches: &Matches, size: u32, quota: Quota) -> Result<(), Refusal> {
+        let mut shares = matches.queues.iter().chain(&matches.route.shares).filter_map(|id| self.data.shares.get(id));
+        let refuses = |share: &Share| rejects(share, size, &self.room(quota));
+        if shares.any(refuses) { Err(Refusal::StoreFull) } else { Ok(()) }
     }
 
     /// A queue keeps a message until it is settled, whatever its QoS.
-    pub(super) fn enqueue_named(&mut self, id: ShareId, delivery: &Delivery, entering: Entering) {
+    pub(super) fn enqueue_named(&mut self, id: ShareId, delivery: &Delivery, entering: Entering, room: &Room) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let ttl = share.queue.as_ref().and_then(|queue| queue.settings.message_ttl_millis);
         // With a limit of 0, a consumer that has credit now still gets it.
@@ -30,15 +33,20 @@ impl Apply<'_> {
         let copy =
             Delivery { expires_at: after_millis(self.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
         self.index.payloads.hold(copy.payload, copy.size);
-        if rejects(share, copy.size) {
+        if rejects(share, copy.size, room) {
             return self.out.discard(None, [copy], DropReason::QueueFull);
         }
-        share.backlog.insert(share.backlog.items().len(), copy);
+        let kind = share.kind();
+        // Its length is limited only by its own settings, which `dispatch` applies.
+        self.out.discard(None, room.push(&mut share.backlog, copy, kind), DropReason::QueueFull);
         self.changed_shares.insert(id);
     }
 
     /// Gives a session the next message that has not expired.
     pub(super) fn assign_next(&mut self, id: ShareId, session: SessionId) {
+        if self.data.sessions.get(&session).is_none_or(|session| !self.may_consume(session)) {
+            return;
+        }
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let Some(session) = self.data.sessions.get_mut(&session) else { return };
         let end = session.window.end();
@@ -48,6 +56,11 @@ impl Apply<'_> {
     }
 
     pub(super) fn apply_flow(&mut self, session: SessionId, flow: &Flow) {
+        if self.data.sessions.get(&session).is_some_and(|session| !self.may_consume(session)) {
+            // Its queues have waited for these settlements.
+            let memberships = self.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));
+            self.changed_shares.extend(memberships.map(|(_, queue)| queue));
+        }
         for position in &flow.removed {
             let removed = self.take_assigned(session, *position);
             self.out.unused.extend(removed.map(|delivery| delivery.payload));
@@ -91,7 +104,8 @@ impl Apply<'_> {
     }
 }
 
-fn rejects(share: &Share, size: u32) -> bool {
+fn rejects(share: &Share, size: u32, room: &Room) -> bool {
     let queue = share.queue.as_ref().filter(|queue| queue.settings.rejects_publish);
     queue.is_some_and(|queue| queue.overflows(&share.backlog, 1, size.into()))
+        || room.is_closed(share.backlog.load(), share.kind())
 }

@@ -36,7 +36,7 @@ impl Apply<'_> {
             (QueueRequest::Inspect, _) => {}
             (QueueRequest::Bind(key), _) => self.bind_queue(id, key)?,
             (QueueRequest::Unbind(key), _) => self.unbind_queue(id, key),
-            (QueueRequest::Purge, _) => return Ok(Reply::Published(self.purge_queue(id))),
+            (QueueRequest::Purge, _) => return Ok(Reply::Published(self.purge_share(id))),
             (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
             (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
             (QueueRequest::Delete { .. }, _) => return Ok(Reply::Published(self.delete_queue(id))),
@@ -68,6 +68,7 @@ impl Apply<'_> {
         let id = ShareId(self.data.next_id());
         let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None });
         share.queue = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
+        owner.and_then(|owner| self.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
         self.data.shares.insert(id, share);
         self.index.queues.insert(name.into(), id);
         if let Some(owner) = owner {
@@ -92,7 +93,7 @@ impl Apply<'_> {
 
     /// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
     pub(super) fn delete_queue(&mut self, id: ShareId) -> usize {
-        let count = self.purge_queue(id);
+        let count = self.purge_share(id);
         let Some(mut share) = self.data.shares.remove(&id) else { return count };
         self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
         self.index.queues.remove(&share.key.filter);
@@ -123,14 +124,6 @@ impl Apply<'_> {
         if self.data.queue_mut(id).is_some_and(|queue| queue.bindings.remove(key)) {
             self.index.bindings.remove(key, id);
         }
-    }
-
-    fn purge_queue(&mut self, id: ShareId) -> usize {
-        let Some(share) = self.data.shares.get_mut(&id) else { return 0 };
-        let purged = share.backlog.truncate(0);
-        self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
-        self.changed_shares.insert(id);
-        purged.len()
     }
 
     fn join_queue(&mut self, id: ShareId, session: SessionId) -> Option<&mut Consumption> {

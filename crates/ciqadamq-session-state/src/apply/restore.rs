@@ -1,10 +1,13 @@
 //! Applies the steps of a restore.
 
-use super::{Apply, Outcome};
+use super::admission::Demand;
+use super::{Apply, Outcome, Quota};
 use crate::delayed::DelayedMessage;
+use crate::room::Room;
+use crate::session::Role;
 use crate::{
-    BackupId, Broadcast, Delayed, Delivery, Epoch, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedExtra, SavedSession, Session, SessionId, ShareId,
+    BackupId, Broadcast, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
+    SavedExtra, SavedSession, Session, SessionId, ShareId, Usage,
 };
 
 impl Apply<'_> {
@@ -38,6 +41,11 @@ impl Apply<'_> {
                 (*next, _) = *progress.payloads.get(next).ok_or(Refusal::OutOfOrder)?;
             }
         }
+        if let SavedExtra::Receipts(receipts) = &mut extra {
+            // The backup leaves out the messages of revoked sessions.
+            let renumber = |(payload, user): &(PayloadId, u64)| Some((progress.payloads.get(payload)?.0, *user));
+            *receipts = receipts.iter().filter_map(renumber).collect();
+        }
         if number != progress.items {
             return Err(Refusal::OutOfOrder);
         }
@@ -49,10 +57,10 @@ impl Apply<'_> {
                     self.restore_cursor(&client_id, next, keeps_backlog);
                 }
             }
-            SavedExtra::Delayed(topic, Delivery { payload, size, expires_at, .. }) => {
-                self.index.payloads.hold(payload, size);
-                self.data.added.delayed.insert(Delayed { due_at: expires_at, payload }, DelayedMessage { topic, size });
-            }
+            SavedExtra::Delayed(topic, delivery) => self.restore_delayed(topic, &delivery, None),
+            SavedExtra::OwnedDelayed(topic, delivery, owner) => self.restore_delayed(topic, &delivery, Some(owner)),
+            SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| self.restore_role(id)),
+            SavedExtra::Receipts(receipts) => self.data.reports.receipts.0.extend(receipts),
             SavedExtra::Queue(name, settings, keys, messages) => {
                 let existing = self.index.queues.get(&name).copied();
                 let id = existing.map_or_else(|| self.create_queue(&name, &settings, None), Ok)?;
@@ -61,6 +69,23 @@ impl Apply<'_> {
             }
         }
         Ok(Reply::Done)
+    }
+
+    fn restore_delayed(&mut self, topic: Box<str>, delivery: &Delivery, owner: Option<Owner>) {
+        let delayed = Delayed { due_at: delivery.expires_at, payload: delivery.payload };
+        self.add_delayed(delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
+    }
+
+    fn restore_role(&mut self, client_id: &str) {
+        let Some(session) = self.index.clients.get(client_id).and_then(|id| self.data.sessions.get_mut(id)) else {
+            return;
+        };
+        session.standing.role = Role::User;
+        for id in &session.shares {
+            if let Some(share) = self.data.shares.get_mut(id) {
+                share.note_login(session);
+            }
+        }
     }
 
     fn restore_queued(&mut self, id: ShareId, messages: Vec<Delivery>) {
@@ -84,7 +109,7 @@ impl Apply<'_> {
 
     fn restore_stream(&mut self, filter: &str, broadcasts: Vec<Broadcast>) {
         self.open_stream(filter);
-        let streams = &mut self.data.added.streams;
+        let streams = &mut self.data.streams;
         let Some(stream) = streams.by_filter.get_mut(filter) else { return };
         for broadcast in broadcasts {
             streams.newest = streams.newest.max(broadcast.delivery.payload);
@@ -135,6 +160,7 @@ impl Apply<'_> {
                 Delivery { payload, size, ..delivery.with(delivery.qos, delivery.retain, delivery.subscription_ids()) };
         }
         match item {
+            Saved::Content(_, size, _) if !self.has_room_to_restore(size) => return Err(Refusal::StoreFull),
             Saved::Content(id, size, content) => {
                 progress.payloads.entry(id).or_insert_with(|| (self.store(&content, size), size));
             }
@@ -142,9 +168,7 @@ impl Apply<'_> {
             Saved::Session(session) => self.restore_session(*session),
             Saved::Group(key, queue) => {
                 if let Some(&id) = self.index.shares.get(&key) {
-                    queue
-                        .into_iter()
-                        .for_each(|delivery| self.enqueue_shared(id, delivery, &self.without_queue_limit()));
+                    queue.into_iter().for_each(|delivery| self.enqueue_shared(id, delivery, &Room::Unlimited));
                 }
             }
             // The API or a bridge has published a newer one.
@@ -155,6 +179,13 @@ impl Apply<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A restore drops nothing. It stops instead, and can continue once the limits are raised.
+    fn has_room_to_restore(&self, size: u32) -> bool {
+        let demand = Demand::new(Usage::of(size), Quota::Stored);
+        let is_limited = self.data.has_version_4() && size > 0;
+        !is_limited || self.fits_beside(self.index.payloads.usage, demand.usage, demand.reserve_tenths())
     }
 
     fn restore_session(&mut self, saved: SavedSession) {

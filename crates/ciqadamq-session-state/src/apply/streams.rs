@@ -1,12 +1,16 @@
 //! Creates streams, appends to them, moves their readers, and frees their messages.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::{Apply, Output};
+use super::admission::Demand;
+use super::{Apply, Output, Quota};
+use crate::payloads::COPY_BYTES;
+use crate::room::{QueueKind, Room};
 use crate::routes::Subscriber;
 use crate::state::Timer;
 use crate::stream::{Broadcast, Lane, Reader, Readers, Removed, Round, Stream, StreamNotice, interleave};
-use crate::{Delivery, DropReason, Limits, Message, Millis, PayloadId, Session, SessionId};
+use crate::{Delivery, DropReason, LossReason, Message, Millis, PayloadId, Session, SessionId, Usage};
 
 /// The readers of one stream that are served before the next stream has its turn.
 const ROUND_STEP: usize = 256;
@@ -29,7 +33,7 @@ impl Apply<'_> {
         let Some(readers) = self.index.readers.get_mut(filter).filter(|readers| readers.contains(id)) else {
             return false;
         };
-        readers.remove(id);
+        readers.remove(id, self.data.sessions.get(&id).map(|session| session.cursor).unwrap_or_default());
         if readers.len() == 0 {
             self.close_stream(filter);
         } else if let Some(reader) = self.data.sessions.get(&id).map(Session::reader) {
@@ -39,7 +43,7 @@ impl Apply<'_> {
     }
 
     pub(super) fn open_stream_if_wide(&mut self, filter: &str) {
-        let threshold = self.data.added.policy.stream_subscribers.max(1) as usize;
+        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
         if self.data.has_version_3() && self.index.routes.persistent(filter).nth(threshold - 1).is_some() {
             self.open_stream(filter);
         }
@@ -60,36 +64,35 @@ impl Apply<'_> {
             readers.insert(session);
         }
         self.index.readers.insert(filter.into(), readers);
-        self.data.added.streams.by_filter.insert(filter.into(), stream);
+        self.data.streams.by_filter.insert(filter.into(), stream);
     }
 
     /// Gives streams to the filters that became wide under an earlier version.
     pub(super) fn open_all_streams(&mut self) {
-        let threshold = self.data.added.policy.stream_subscribers.max(1) as usize;
+        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
         for filter in self.index.routes.filters_with(threshold) {
             self.open_stream(&filter);
         }
     }
 
-    pub(super) fn append(&mut self, filters: &[Box<str>], message: &Message, delivery: &Delivery, limits: &Limits) {
+    pub(super) fn append(&mut self, filters: &[Box<str>], message: &Message, delivery: &Delivery, room: &Room) {
         if filters.is_empty() {
             return;
         }
-        self.data.added.streams.newest = delivery.payload;
+        self.data.streams.newest = delivery.payload;
         for filter in filters {
-            let Some(stream) = self.data.added.streams.by_filter.get_mut(filter) else { continue };
+            let Some(stream) = self.data.streams.by_filter.get_mut(&**filter) else { continue };
             let lane = stream.lane_for(delivery.qos);
-            // As a backlog does, a lane that is over the byte limit keeps its size.
-            let weight_max = limits.queue_bytes.max(lane.weight());
+            let before = lane.load();
             self.index.payloads.hold(delivery.payload, delivery.size);
             let topic = message.topic.clone();
             lane.push(Broadcast { delivery: delivery.clone(), topic, publisher: message.publisher.clone() });
-            while lane.len() > limits.queue_messages.max(1) as usize && lane.weight() > weight_max {
-                self.out.remove(lane.pop(), DropReason::QueueFull);
+            while lane_overflows(room, lane, before) {
+                self.out.remove(filter, lane.pop(), LossReason::QueueFull);
             }
             self.change_stream(filter, |_| {});
             if self.index.readers.get(filter).is_some_and(|readers| !readers.online.is_empty()) {
-                self.data.added.streams.request_round(filter);
+                self.data.streams.request_round(filter);
             }
         }
         self.out.notify(StreamNotice::Queued(filters.to_vec(), delivery.clone()));
@@ -100,13 +103,11 @@ impl Apply<'_> {
         let Some(session) = self.data.sessions.get(&id) else { return };
         let after = session.reader();
         let is_online = session.link.is_some();
-        let filters: Vec<Box<str>> =
-            self.data.added.streams.of(session).into_iter().map(|(name, _)| name.into()).collect();
+        let filters: Vec<Box<str>> = self.data.streams.of(session).into_iter().map(|(name, _)| name.into()).collect();
         for filter in &filters {
-            if let Some(readers) =
-                self.index.readers.get_mut(filter).filter(|all| all.online.contains(&id) != is_online)
-            {
-                readers.remove(id);
+            let has_moved = |all: &&mut Readers| !is_online || !all.online.contains(&id);
+            if let Some(readers) = self.index.readers.get_mut(filter).filter(has_moved) {
+                readers.remove(id, before.cursor);
                 readers.insert(session);
             }
         }
@@ -118,24 +119,27 @@ impl Apply<'_> {
         }
     }
 
-    /// Moves a session's unread messages to its backlog, as far as its limit allows, and its cursor to the end.
-    pub(super) fn unstream(&mut self, id: SessionId) {
-        let streams = &self.data.added.streams;
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+    /// Moves a session's unread messages to its backlog, as far as the limits allow, and its cursor to the end.
+    pub(super) fn unstream(&mut self, id: SessionId, room: &Room) {
+        self.check_stream_loss(id);
+        let streams = &self.data.streams;
+        let Some(session) = self.data.sessions.get(&id) else { return };
         let len_max = session.stream_limit(self.limits.queue_messages);
         let lanes = streams.unread_lanes(session);
-        let skipped: usize = lanes.iter().map(|lane| lane.after(session.cursor).len().saturating_sub(len_max)).sum();
-        let unread = streams.unread(session, len_max);
         let has_unread = !lanes.is_empty();
+        let beyond_limit = |lane: &&Lane| lane.after(session.cursor).len().saturating_sub(len_max);
+        let skipped: usize = lanes.iter().map(beyond_limit).sum();
+        let has_skipped =
+            |filter: &str| streams.by_filter.get(filter).is_some_and(|stream| beyond_limit(&&stream.lanes[1]) > 0);
+        let has_lost = skipped > 0 && session.acknowledged_filters().any(has_skipped);
         if has_unread {
-            unread.iter().for_each(|copy| self.index.payloads.hold(copy.payload, copy.size));
-            for delivery in interleave(session.backlog.truncate(0), unread) {
-                session.backlog.insert(session.queued(), delivery);
-            }
-            self.index.schedule(session);
+            self.take_unread(id, streams.unread(session, len_max), room);
         }
         if skipped > 0 {
             self.out.notify(StreamNotice::Dropped(skipped as u64, DropReason::QueueFull));
+        }
+        if has_lost {
+            self.note_loss(id, LossReason::QueueFull);
         }
         self.skip_unread(id);
         if has_unread {
@@ -143,30 +147,67 @@ impl Apply<'_> {
         }
     }
 
+    /// The new copies drop nothing from other queues. Those that do not fit into the store are lost.
+    fn take_unread(&mut self, id: SessionId, unread: Vec<Delivery>, room: &Room) {
+        let used = self.index.charged(self.data);
+        let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
+        let ceiling = self.limits.store_bytes.saturating_add(self.limits.store_bytes / 10 * reserve_tenths);
+        let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
+        let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let before = session.backlog.load();
+        unread.iter().for_each(|copy| self.index.payloads.hold(copy.payload, copy.size));
+        for delivery in interleave(session.backlog.truncate(0), unread) {
+            session.backlog.insert(session.queued(), delivery);
+        }
+        // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
+        let kind = QueueKind { is_online: true, ..session.kind() };
+        let mut dropped = room.trim(&mut session.backlog, before, kind);
+        dropped.extend(session.backlog.drop_while(|load| load.messages > before.messages.saturating_add(copies_max)));
+        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        self.index.schedule(session);
+    }
+
     /// Moves a session's cursor to the end, and returns the number of messages that it has passed.
     pub(super) fn skip_unread(&mut self, id: SessionId) -> u64 {
-        let streams = &self.data.added.streams;
+        let streams = &self.data.streams;
         let Some(session) = self.data.sessions.get_mut(&id) else { return 0 };
         let before = session.reader();
         let skipped: usize = streams.unread_lanes(session).iter().map(|lane| lane.after(before.cursor).len()).sum();
         session.cursor = before.cursor.max(streams.newest);
         if skipped > 0 {
             self.move_reader(id, before);
+        } else if session.link.is_none() && session.cursor != before.cursor {
+            // Its place in the lanes is the same.
+            for (filter, _) in streams.of(session) {
+                if let Some(readers) = self.index.readers.get_mut(filter) {
+                    readers.remove(id, before.cursor);
+                    readers.insert(session);
+                }
+            }
         }
         skipped as u64
+    }
+
+    /// The sessions that read any of these streams, each once.
+    pub(super) fn readers_of(&self, filters: &[Box<str>]) -> impl Iterator<Item = &Session> + use<'_> {
+        let readers = filters.iter().filter_map(|filter| self.index.readers.get(filter));
+        let ids: BTreeSet<SessionId> = readers.flat_map(|all| all.online.iter().chain(&all.offline)).copied().collect();
+        let sessions = &self.data.sessions;
+        ids.into_iter().filter_map(|id| sessions.get(&id))
     }
 
     /// Whether a session has more unread messages in a lane than an offline queue may hold.
     pub(super) fn lags(&self, id: SessionId) -> bool {
         let Some(session) = self.data.sessions.get(&id) else { return false };
-        let lanes = self.data.added.streams.unread_lanes(session);
+        let lanes = self.data.streams.unread_lanes(session);
         lanes.iter().any(|lane| lane.after(session.cursor).len() > self.limits.queue_messages.max(1) as usize)
     }
 
     /// Fills the windows of online readers, until the entry's budget is spent.
     pub(super) fn serve_streams(&mut self) {
         while self.budget > 0
-            && let Some(Round { filter, after, .. }) = self.data.added.streams.rounds.front().cloned()
+            && let Some(Round { filter, after, .. }) = self.data.streams.rounds.front().cloned()
         {
             let online = self.index.readers.get(&filter).into_iter();
             let next = online.flat_map(|readers| readers.online.range((Excluded(after), Unbounded)));
@@ -177,22 +218,22 @@ impl Apply<'_> {
                     is_complete = false;
                     break;
                 }
-                self.data.added.streams.rounds[0].after = id;
+                self.data.streams.rounds[0].after = id;
                 self.serve(id);
             }
-            let rounds = &mut self.data.added.streams.rounds;
+            let rounds = &mut self.data.streams.rounds;
             match rounds.pop_front() {
                 Some(round) if !is_complete => rounds.push_back(round),
-                Some(round) if round.must_repeat => self.data.added.streams.request_round(&round.filter),
+                Some(round) if round.must_repeat => self.data.streams.request_round(&round.filter),
                 _ => {}
             }
         }
     }
 
     pub(super) fn expire_stream(&mut self, filter: &str) {
-        let Some(stream) = self.data.added.streams.by_filter.get_mut(filter) else { return };
+        let Some(stream) = self.data.streams.by_filter.get_mut(filter) else { return };
         for lane in &mut stream.lanes {
-            self.out.remove(lane.expire(self.now), DropReason::Expired);
+            self.out.remove(filter, lane.expire(self.now), LossReason::Expired);
         }
         self.change_stream(filter, |_| {});
     }
@@ -202,11 +243,11 @@ impl Apply<'_> {
         // A restore adds the messages first, and then the cursors that point to them.
         let is_restoring = self.data.is_restoring();
         let len_max = self.limits.queue_messages.max(1) as usize;
-        let Some(stream) = self.data.added.streams.by_filter.get_mut(filter) else { return };
+        let Some(stream) = self.data.streams.by_filter.get_mut(filter) else { return };
         for lane in &mut stream.lanes {
             change(lane);
             while !is_restoring && (lane.is_front_read() || lane.len() > len_max && lane.is_front_unprotected()) {
-                self.out.remove(lane.pop(), DropReason::QueueFull);
+                self.out.remove(filter, lane.pop(), LossReason::QueueFull);
             }
         }
         let deadline = stream.deadline();
@@ -225,7 +266,8 @@ impl Apply<'_> {
     }
 
     fn serve(&mut self, id: SessionId) {
-        match self.data.sessions.get(&id).filter(|session| session.cursor < self.data.added.streams.newest) {
+        self.check_stream_loss(id);
+        match self.data.sessions.get(&id).filter(|session| session.cursor < self.data.streams.newest) {
             Some(session) if session.has_room() => self.refill(id),
             // Its node may widen the window.
             Some(session) => self.out.wake(session),
@@ -235,7 +277,7 @@ impl Apply<'_> {
     }
 
     fn close_stream(&mut self, filter: &str) {
-        let Some(mut stream) = self.data.added.streams.by_filter.remove(filter) else { return };
+        let Some(mut stream) = self.data.streams.by_filter.remove(filter) else { return };
         self.out.unused.extend(stream.broadcasts().map(|broadcast| broadcast.delivery.payload));
         self.index.set_timer(Timer::Stream(filter.into()), Millis::MAX, &mut stream.timer);
         self.index.routes.remove(filter, Subscriber::Stream);
@@ -248,12 +290,32 @@ impl Output {
         self.stream_notices.push((self.origin, notice));
     }
 
-    pub(super) fn remove(&mut self, all: impl IntoIterator<Item = Removed>, reason: DropReason) {
-        for Removed { payload, unread_by } in all {
+    pub(super) fn remove(&mut self, filter: &str, all: impl IntoIterator<Item = Removed>, loss: LossReason) {
+        let reason = if loss == LossReason::Expired { DropReason::Expired } else { DropReason::QueueFull };
+        for Removed { payload, qos, unread_by } in all {
             self.unused.push(payload);
-            if unread_by > 0 {
-                self.notify(StreamNotice::Dropped(unread_by, reason));
+            if unread_by == 0 {
+                continue;
+            }
+            self.notify(StreamNotice::Dropped(unread_by, reason));
+            if let Some(losses) = &mut self.losses {
+                losses.of_stream(filter, qos, payload, loss);
             }
         }
     }
+}
+
+/// Whether a lane that had the load `before` must drop a message, now that it has taken one.
+///
+/// As a backlog does, a lane that is over its limit keeps its size.
+fn lane_overflows(room: &Room, lane: &Lane, before: Usage) -> bool {
+    let load = lane.load();
+    if let Room::BeforeVersion4(limits) = room {
+        return load.messages > limits.queue_messages.max(1).into()
+            && load.weight() > limits.queue_bytes.max(before.weight());
+    }
+    let newest = lane.after(PayloadId(0)).next_back().map_or(0, |broadcast| broadcast.delivery.size);
+    let older = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - u64::from(newest) };
+    let has_grown = load.messages > before.messages || load.bytes > before.bytes;
+    has_grown && room.is_full(older, QueueKind { lengths: Some(1), is_online: true, is_backend: false })
 }

@@ -2,14 +2,16 @@
 
 use ciqadamq_core::is_valid_filter;
 
-use super::{Apply, Outcome};
+use super::admission::Demand;
+use super::{Apply, Outcome, Quota};
+use crate::room::Room;
 use crate::routes::Subscriber;
 use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    Delivery, DropReason, Effect, Millis, Notice, Options, Recipient, Refusal, Reply, RetainHandling, SessionId,
-    ShareId, Subscription, SubscriptionKey, retained,
+    Delivery, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling, SessionId, ShareId,
+    Subscription, SubscriptionKey, retained,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -48,7 +50,7 @@ impl Apply<'_> {
             .get(&id)
             .is_some_and(|session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options));
         if key.share.is_none() && !is_unchanged {
-            self.unstream(id);
+            self.unstream(id, &self.room(Quota::Stored));
         }
         let share_id = key
             .share
@@ -86,7 +88,7 @@ impl Apply<'_> {
     /// Returns whether the subscription existed. Messages that the session already has stay with it.
     pub(super) fn unsubscribe(&mut self, id: SessionId, key: &SubscriptionKey) -> bool {
         if key.share.is_none() && self.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
-            self.unstream(id);
+            self.unstream(id, &self.room(Quota::Stored));
         }
         let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         let Ok(at) = session.find(key) else { return false };
@@ -97,6 +99,7 @@ impl Apply<'_> {
             session.shares.remove(&share_id);
             share.members.remove(&id);
             share.online.remove(&id);
+            share.users.remove(&id);
             if share.members.is_empty() {
                 share.ends_at = after(self.now, MEMBER_WAIT_SECS);
                 self.changed_shares.insert(share_id);
@@ -123,7 +126,7 @@ impl Apply<'_> {
         }
     }
 
-    /// Queues all matching Retained Messages, or none if the queue is already full.
+    /// Queues all matching Retained Messages, or none if the queue is already full or the store has no room for them.
     fn replay(&mut self, id: SessionId, subscription: &Subscription) {
         if self.data.sessions.get(&id).is_none_or(|session| !session.is_persistent) {
             return;
@@ -136,16 +139,17 @@ impl Apply<'_> {
         let copies: Vec<_> = copies.filter(|copy| copy.expires_at > self.now).collect();
         if !copies.is_empty() {
             // The copies have old identifiers, and would overtake the unread messages.
-            self.unstream(id);
+            self.unstream(id, &self.room(Quota::Stored));
         }
+        let demand = Demand::of_copies(copies.len(), Quota::Stored);
+        let fits = !self.data.has_version_4() || self.fits(&demand, demand.reserve_tenths());
         let Some(session) = self.data.sessions.get(&id) else { return };
-        if session.backlog.is_full(&self.queue_limits(), session.link.is_some()) {
-            for copy in copies {
-                let client_id = Some(session.client_id.clone());
-                self.out.tell(Effect::Notice(Notice::Dropped(client_id, copy, DropReason::QueueFull)));
-            }
-        } else {
-            copies.into_iter().for_each(|copy| self.enqueue(id, copy, &self.without_queue_limit()));
+        if fits && !self.room(Quota::Stored).is_full(session.backlog.load(), session.kind()) {
+            return copies.into_iter().for_each(|copy| self.enqueue(id, copy, &Room::Unlimited));
+        }
+        let loss = if fits { LossReason::QueueFull } else { LossReason::StoreFull };
+        for copy in copies {
+            self.out.report_dropped(Some(&session.client_id), copy, DropReason::QueueFull, Some(loss));
         }
     }
 }

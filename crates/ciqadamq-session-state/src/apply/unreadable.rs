@@ -26,10 +26,9 @@ impl Apply<'_> {
             self.changed_shares.insert(id);
         }
         self.extract_from_streams(|payload| lost.contains(&payload));
-        let delayed = self.data.added.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
+        let delayed = self.data.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
         for delayed in delayed.copied().collect::<Vec<_>>() {
-            self.data.added.delayed.remove(&delayed);
-            self.out.unused.push(delayed.payload);
+            self.remove_delayed(delayed);
         }
         let retained = self.data.retained.iter().filter(|(_, retained)| is_lost(&retained.delivery));
         for topic in retained.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {

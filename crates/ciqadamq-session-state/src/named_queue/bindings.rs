@@ -1,7 +1,13 @@
 //! The index of the queues' binding keys: a trie of their words.
+//!
+//! A search visits each node at most once, with all the positions in the routing key at which that node can stand.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod positions;
 
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashMap};
+
+use self::positions::Positions;
 use crate::ShareId;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -12,11 +18,17 @@ pub(crate) struct Bindings {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Word {
-    /// It is `#`, and so can take further words.
-    repeats: bool,
     next: BTreeMap<Box<str>, Word>,
-    /// The queues whose keys end here.
-    queues: BTreeSet<ShareId>,
+    /// The queues whose keys end here, with the number of those keys.
+    queues: BTreeMap<ShareId, u32>,
+}
+
+/// The search for one routing key.
+struct Search<'a> {
+    words: Vec<&'a str>,
+    /// Where each word occurs. Only a search that passes a `#` needs it.
+    occurrences: OnceCell<HashMap<&'a str, Positions>>,
+    queues: Vec<ShareId>,
 }
 
 impl Bindings {
@@ -28,22 +40,31 @@ impl Bindings {
         self.root.next.contains_key(word)
     }
 
+    /// Whether a key starts with the word `first`, and may match `second` after it.
+    pub(crate) fn may_start_with(&self, first: &str, second: &str) -> bool {
+        self.root
+            .next
+            .get(first)
+            .is_some_and(|word| [second, "*", "#"].iter().any(|next| word.next.contains_key(*next)))
+    }
+
+    /// The queue must not have this key yet.
     pub(crate) fn insert(&mut self, key: &str, queue: ShareId) {
         let mut last = &mut self.root;
-        for word in key.split('.') {
-            last = last.next.entry(word.into()).or_insert_with(|| Word { repeats: word == "#", ..Word::default() });
+        for word in normalize(key) {
+            last = last.next.entry(word.into()).or_default();
         }
-        self.len += usize::from(last.queues.insert(queue));
+        *last.queues.entry(queue).or_default() += 1;
+        self.len += 1;
     }
 
     pub(crate) fn remove(&mut self, key: &str, queue: ShareId) {
-        self.len -= usize::from(self.root.remove(key.split('.'), queue));
+        self.len -= usize::from(self.root.remove(&normalize(key), queue));
     }
 
     /// The queues with a key that matches these words, in order and each once.
     ///
-    /// All branches advance together, so several `#` in a key cost no backtracking. As in MQTT, a wildcard does not match
-    /// a first word that starts with `$`.
+    /// As in MQTT, a wildcard does not match a first word that starts with `$`.
     pub(crate) fn matching<'a>(&self, words: impl Iterator<Item = &'a str>) -> Vec<ShareId> {
         if self.len == 0 {
             return Vec::new();
@@ -53,43 +74,94 @@ impl Bindings {
             Some(word) => self.root.next.get(word),
             None => Some(&self.root),
         };
-        let mut reached = with_empty_matches(first.into_iter().collect());
-        for word in words {
-            let steps = reached.iter().flat_map(|at| [at.next.get(word), at.next.get("*"), at.repeats.then_some(*at)]);
-            reached = with_empty_matches(steps.flatten().collect());
-            if reached.is_empty() {
-                break;
-            }
-        }
-        let mut queues: Vec<_> = reached.iter().flat_map(|at| &at.queues).copied().collect();
-        queues.sort_unstable();
-        queues.dedup();
-        queues
+        let mut search = Search { words: words.collect(), occurrences: OnceCell::new(), queues: Vec::new() };
+        first.inspect(|first| search.visit(first, &Positions::only(0)));
+        search.queues.sort_unstable();
+        search.queues.dedup();
+        search.queues
     }
 }
 
 impl Word {
-    fn remove<'a>(&mut self, mut words: impl Iterator<Item = &'a str>, queue: ShareId) -> bool {
-        let Some(word) = words.next() else { return self.queues.remove(&queue) };
-        let Some(next) = self.next.get_mut(word) else { return false };
-        let existed = next.remove(words, queue);
+    fn remove(&mut self, words: &[&str], queue: ShareId) -> bool {
+        let Some((word, rest)) = words.split_first() else {
+            let count = self.queues.remove(&queue);
+            self.queues.extend(count.filter(|count| *count > 1).map(|count| (queue, count - 1)));
+            return count.is_some();
+        };
+        let Some(next) = self.next.get_mut(*word) else { return false };
+        let existed = next.remove(rest, queue);
         if next.next.is_empty() && next.queues.is_empty() {
-            self.next.remove(word);
+            self.next.remove(*word);
         }
         existed
     }
 }
 
-/// Adds each `#` that follows, because it may match no word, and removes repeats.
-fn with_empty_matches(mut reached: Vec<&Word>) -> Vec<&Word> {
-    let mut at = 0;
-    while let Some(word) = reached.get(at) {
-        reached.extend(word.next.get("#"));
-        at += 1;
+impl<'a> Search<'a> {
+    /// `reached` has the numbers of words that the path to `at` can have matched. A key's length limits the recursion.
+    fn visit(&mut self, at: &Word, reached: &Positions) {
+        let end = self.words.len();
+        let Some(first) = reached.first() else { return };
+        if reached.contains(end) {
+            self.queues.extend(at.queues.keys());
+        }
+        if let Some(next) = at.next.get("#") {
+            self.visit(next, &Positions::between(first, end));
+        }
+        if let Some(next) = at.next.get("*") {
+            self.visit(next, &reached.advance(end));
+        }
+        if reached.len() == 1 {
+            if let Some(next) =
+                self.words.get(first).filter(|word| is_literal(word)).and_then(|word| at.next.get(*word))
+            {
+                self.visit(next, &Positions::only(first + 1));
+            }
+            return;
+        }
+        for (next, matched) in self.literal_steps(at, reached) {
+            self.visit(next, &matched.advance(end));
+        }
     }
-    reached.sort_unstable_by_key(|word| std::ptr::from_ref(*word));
-    reached.dedup_by_key(|word| std::ptr::from_ref(*word));
-    reached
+
+    /// The literal words after `at` that occur in the routing key, each with the reached positions at which it does.
+    fn literal_steps<'w>(&self, at: &'w Word, reached: &Positions) -> Vec<(&'w Word, Positions)> {
+        if at.next.is_empty() {
+            return Vec::new();
+        }
+        let occurrences = self.occurrences.get_or_init(|| {
+            let mut all = HashMap::<&'a str, Positions>::new();
+            for (position, word) in self.words.iter().enumerate().filter(|(_, word)| is_literal(word)) {
+                all.entry(word).or_default().insert(position);
+            }
+            all
+        });
+        if at.next.len() <= occurrences.len() {
+            let step = |(word, next): (&str, &'w Word)| Some((next, reached.intersection(occurrences.get(word)?)));
+            at.next.iter().map(|(word, next)| (&**word, next)).filter_map(step).collect()
+        } else {
+            let step = |(word, found): (&&str, &Positions)| Some((at.next.get(*word)?, reached.intersection(found)));
+            occurrences.iter().filter_map(step).collect()
+        }
+    }
+}
+
+fn is_literal(word: &str) -> bool {
+    !matches!(word, "*" | "#")
+}
+
+/// The words of a key, with each run of wildcards as its `*` and at most one `#`. That matches the same routing keys.
+fn normalize(key: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    for word in key.split('.') {
+        match (words.last().copied(), word) {
+            (Some("#"), "#") => {}
+            (Some("#"), "*") => words.insert(words.len() - 1, word),
+            _ => words.push(word),
+        }
+    }
+    words
 }
 
 #[cfg(test)]
@@ -127,5 +199,58 @@ mod tests {
             bindings.remove(binding, ShareId(1));
             assert_eq!(bindings, Bindings::default());
         }
+    }
+
+    fn matches_by_definition(binding: &[&str], key: &[&str]) -> bool {
+        match binding.split_first() {
+            None => key.is_empty(),
+            Some((&"#", rest)) => (0..=key.len()).any(|skipped| matches_by_definition(rest, &key[skipped..])),
+            Some((word, rest)) => {
+                key.first().is_some_and(|first| *word == "*" || word == first) && matches_by_definition(rest, &key[1..])
+            }
+        }
+    }
+
+    /// All sequences of one to `len_max` of these words.
+    fn sequences(words: &[&'static str], len_max: usize) -> Vec<Vec<&'static str>> {
+        let extend = |all: &Vec<Vec<&'static str>>| {
+            Some(all.iter().flat_map(|start| words.iter().map(move |word| [&start[..], &[*word]].concat())).collect())
+        };
+        std::iter::successors(Some(vec![Vec::new()]), extend).skip(1).take(len_max).flatten().collect()
+    }
+
+    #[test]
+    fn the_search_agrees_with_the_definition() {
+        let keys = sequences(&["a", "b", "*", "#"], 5);
+        let mut bindings = Bindings::default();
+        keys.iter().zip(0..).for_each(|(key, id)| bindings.insert(&key.join("."), ShareId(id / 2)));
+        let long = [vec!["a"; 63], vec!["b"; 2], vec!["a"; 3]].concat();
+        for routing_key in sequences(&["a", "b", "*", "#"], 4).into_iter().chain([long]) {
+            let is_cheap = |key: &[&str]| routing_key.len() < 5 || key.iter().filter(|word| **word == "#").count() < 3;
+            let found = bindings.matching(routing_key.iter().copied());
+            for (pair, id) in keys.chunks(2).zip(0..).filter(|(pair, _)| pair.iter().all(|key| is_cheap(key))) {
+                let expected = pair.iter().any(|key| matches_by_definition(key, &routing_key));
+                assert_eq!(found.binary_search(&ShareId(id)).is_ok(), expected, "{pair:?} and {routing_key:?}");
+            }
+        }
+        keys.iter().zip(0..).for_each(|(key, id)| bindings.remove(&key.join("."), ShareId(id / 2)));
+        assert_eq!(bindings, Bindings::default());
+    }
+
+    fn nodes(word: &Word) -> usize {
+        1 + word.next.values().map(nodes).sum::<usize>()
+    }
+
+    /// A search visits each node at most once.
+    #[test]
+    fn a_thousand_keys_of_wildcards_share_a_few_nodes() {
+        let mut bindings = Bindings::default();
+        for number in 0..1000 {
+            let pattern = (0..10).map(|bit| if number >> bit & 1 == 1 { ".*" } else { ".#" });
+            bindings.insert(&format!("fanout{}{}", ".#".repeat(100), String::from_iter(pattern)), ShareId(1));
+        }
+        assert_eq!(bindings.len(), 1000);
+        assert!(nodes(&bindings.root) <= 24, "{} nodes", nodes(&bindings.root));
+        assert_eq!(bindings.matching(["fanout", "news"].into_iter()), [ShareId(1)]);
     }
 }

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
-use super::proposer::Purpose;
 use super::{Connection, Node};
 use crate::stream::next_in;
-use crate::{Ack, ConnectionId, Delivery, Flow, Identities, Operation, PayloadId, QoS, Request, Session, State};
+use crate::{Ack, ConnectionId, Decline, Delivery, Flow, Operation, PayloadId, QoS, Request, Session, State};
 
 const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
 
 /// A packet to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outbound {
-    /// PUBLISH. If the driver discards it as expired or too large, it calls [`Node::settled`].
+    /// PUBLISH. If the driver discards it as expired or too large, it calls [`Node::declined`].
     Publish {
         /// The message.
         delivery: Delivery,
@@ -37,6 +36,7 @@ pub(super) struct Progress {
     /// Exchanges that need a PUBREL once their PUBREC is committed.
     releases: BTreeSet<u64>,
     acks: BTreeMap<u64, Ack>,
+    declined: Vec<(u64, Decline)>,
     /// What has not been proposed about named queues.
     pub(super) flow: Option<Box<Flow>>,
 }
@@ -101,7 +101,7 @@ impl Node {
         if let Some(slot) = session.window.first_from(connection.progress.unsent) {
             return Some(slot.delivery.payload);
         }
-        let lanes = state.data.added.streams.unread_lanes(session);
+        let lanes = state.data.streams.unread_lanes(session);
         let unread = next_in(&lanes, session.cursor).map(|broadcast| &broadcast.delivery);
         session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload).min()
     }
@@ -130,6 +130,27 @@ impl Node {
     /// Ends an exchange of this QoS, and returns its message if it exists. See [`Ack::Settled`].
     pub fn settled(&mut self, state: &State, id: ConnectionId, packet_id: NonZeroU16, qos: QoS) -> Option<Delivery> {
         self.acknowledge(state, id, packet_id, qos, Ack::Settled)
+    }
+
+    /// Ends an exchange without the client's acknowledgement, and returns its message if it exists.
+    pub fn declined(
+        &mut self,
+        state: &State,
+        id: ConnectionId,
+        packet_id: NonZeroU16,
+        qos: QoS,
+        decline: Decline,
+    ) -> Option<Delivery> {
+        let delivery = self.settled(state, id, packet_id, qos)?;
+        let connection = self.connections.get_mut(&id)?;
+        let session = state.data.attached(connection.handle, (self.process, id))?;
+        let position = session.window.find(packet_id)?.position;
+        // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
+        if state.data.has_version_4() && position < connection.progress.unsent {
+            connection.progress.acks.remove(&position);
+            connection.progress.declined.push((position, decline));
+        }
+        Some(delivery)
     }
 
     fn acknowledge(
@@ -170,9 +191,11 @@ impl Node {
             && let Some(connection) = self.connections.get_mut(&id)
         {
             if let Some(flow) = connection.progress.flow.take() {
-                let identities = Identities { session: Some(connection.identity), addressee: None };
-                self.proposer.push_operation(Operation::Flow(connection.handle, flow), identities, Purpose::Internal);
-                return;
+                return self.proposer.push_for(connection.session(), |handle| Operation::Flow(handle, flow));
+            }
+            let declined = std::mem::take(&mut connection.progress.declined);
+            if !declined.is_empty() {
+                self.proposer.push_for(connection.session(), |handle| Operation::Decline(handle, declined));
             }
             let acks = std::mem::take(&mut connection.progress.acks).into_iter().collect();
             self.proposer.push_request(connection.session(), Request::Acknowledge(acks));

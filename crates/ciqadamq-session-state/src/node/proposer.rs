@@ -99,12 +99,24 @@ impl Proposer {
         self.push(Command::Session(handle, request), identities, Purpose::Internal);
     }
 
+    /// The same for an operation.
+    pub(super) fn push_for(
+        &mut self,
+        (handle, identity): (Handle, SessionIdentity),
+        operation: impl FnOnce(Handle) -> Operation,
+    ) {
+        let identities = Identities { session: Some(identity), addressee: None };
+        self.push_operation(operation(handle), identities, Purpose::Internal);
+    }
+
     /// Withdraws what pending requests say about window positions, which may hold other messages in a new replica.
     pub(super) fn forget_positions(&mut self) {
         for pending in &mut self.pending {
             match &mut pending.change {
                 Change::Operation { operation: Operation::Yield(_, _, unsent), .. } => *unsent = u64::MAX,
                 Change::Operation { operation: Operation::Flow(_, flow), .. } => **flow = Flow::default(),
+                Change::Operation { operation: Operation::Leave(_, leave), .. } => leave.unsent = u64::MAX,
+                Change::Operation { operation: Operation::Decline(_, declined), .. } => declined.clear(),
                 _ => {}
             }
             let Change::Record(Record::Proposal { command, .. }, _) = &mut pending.change else { continue };

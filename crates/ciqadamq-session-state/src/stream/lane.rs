@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::{MESSAGE_OVERHEAD, SWEEP_INTERVAL};
-use crate::{Delivery, Millis, PayloadId};
+use crate::queue::SWEEP_INTERVAL;
+use crate::{Delivery, Millis, PayloadId, QoS, Usage};
 
 /// A message in a stream. Each reader works out its own copies from the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,7 @@ pub(crate) struct Reader {
 /// A message that has left a lane, and the number of readers that had not read it.
 pub(crate) struct Removed {
     pub(crate) payload: PayloadId,
+    pub(crate) qos: QoS,
     pub(crate) unread_by: u64,
 }
 
@@ -72,9 +73,8 @@ impl Lane {
         self.unread
     }
 
-    /// Its size, counted as a backlog's is.
-    pub(crate) fn weight(&self) -> u64 {
-        self.bytes + self.items.len() as u64 * MESSAGE_OVERHEAD
+    pub(crate) fn load(&self) -> Usage {
+        Usage { messages: self.items.len() as u64, bytes: self.bytes }
     }
 
     pub(crate) fn deadline(&self) -> Millis {
@@ -134,7 +134,7 @@ impl Lane {
             self.items = VecDeque::new();
             self.sweep_at = None;
         }
-        Some(Removed { payload: delivery.payload, unread_by: crowd.all.into() })
+        Some(Removed { payload: delivery.payload, qos: delivery.qos, unread_by: crowd.all.into() })
     }
 
     /// Removes the messages that meet a condition.
@@ -149,7 +149,7 @@ impl Lane {
             carried.join(crowd);
             if condition(&broadcast.delivery) {
                 self.unread -= unread_by;
-                removed.push(Removed { payload: broadcast.delivery.payload, unread_by });
+                removed.push(Removed { payload: broadcast.delivery.payload, qos: broadcast.delivery.qos, unread_by });
             } else {
                 self.count(&broadcast);
                 self.items.push_back((broadcast, std::mem::take(&mut carried)));

@@ -16,16 +16,16 @@ pub struct Store {
 }
 
 impl Store {
-    /// With a policy, the entry is applied under version 3.
-    fn apply(&mut self, entry: &Entry, policy: Option<&Policy>) -> Effects {
+    /// Without a later version and its policy, the entry is applied under version 1.
+    fn apply(&mut self, entry: &Entry, policy: Option<(u16, &Policy)>) -> Effects {
         let index = self.state.applied() + 1;
         let effects = match policy {
             None => self.state.apply(index, entry),
-            Some(policy) => {
+            Some((version, policy)) => {
                 let &Entry { leader, time, limits, .. } = entry;
                 let mut changes = vec![Change::Configure(Box::new(policy.clone()))];
                 changes.extend(entry.records.iter().cloned().map(Change::from));
-                let bytes = VersionedEntry { version: 3, leader, time, limits, changes }.encode(GROUP).unwrap();
+                let bytes = VersionedEntry { version, leader, time, limits, changes }.encode(GROUP).unwrap();
                 self.state.apply_encoded(index, GROUP, &bytes).unwrap().effects
             }
         };
@@ -39,6 +39,17 @@ impl Store {
         }
         for id in &effects.released {
             self.payloads.remove(id).expect("a payload was released twice");
+        }
+    }
+
+    /// The content of a delivery, or a description of the event about it.
+    pub fn text(&self, delivery: &Delivery) -> String {
+        let content = &self.payloads[&delivery.payload];
+        let Some(event) = delivery.event() else { return content.clone() };
+        let to = event.client_id.as_ref().unwrap_or(&event.userid);
+        match event.kind {
+            MessageEventKind::Push(reason) => format!("push {content} to {to}: {}", reason.as_str()),
+            _ => format!("{to} got {content}"),
         }
     }
 
@@ -87,8 +98,8 @@ pub struct Cluster {
     pub leader: usize,
     pub now: Millis,
     pub limits: Limits,
-    /// The index from which version 3 is in force, and its policy.
-    pub upgrade: Option<(u64, Policy)>,
+    /// The index from which version 3 is in force, the one for version 4, and the policy.
+    pub upgrade: Option<(u64, u64, Policy)>,
     pub log: Vec<(Entry, Effects)>,
     /// Applies every entry at its commit, and never restarts.
     pub head: Store,
@@ -151,8 +162,10 @@ impl Cluster {
     }
 }
 
-fn policy_after<'a>(upgrade: &'a Option<(u64, Policy)>, store: &Store) -> Option<&'a Policy> {
-    upgrade.as_ref().filter(|(index, _)| store.state.applied() + 1 >= *index).map(|(_, policy)| policy)
+fn policy_after<'a>(upgrade: &'a Option<(u64, u64, Policy)>, store: &Store) -> Option<(u16, &'a Policy)> {
+    let (version_3, version_4, policy) = upgrade.as_ref()?;
+    let index = store.state.applied() + 1;
+    (index >= *version_3).then_some((if index >= *version_4 { 4 } else { 3 }, policy))
 }
 
 /// The content of a message, or a description of an event.
@@ -162,6 +175,8 @@ pub fn text_of(content: &Blob) -> String {
             format!("{userid} {}", if online { "online" } else { "offline" })
         }
         Some(UserEvent::Offline { userid, content, .. }) => format!("{userid} misses {}", text_of(&content)),
+        Some(UserEvent::Dropped { client_id, reason, .. }) => format!("{client_id} lost: {}", reason.as_str()),
+        Some(about @ UserEvent::About(_)) => about.topic(),
         _ => String::from_utf8(content.0.to_vec()).unwrap(),
     }
 }

@@ -2,10 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "test support code")]
 
 mod cluster;
+mod greed;
 mod model;
+mod month;
 mod rig;
 mod simulation;
 mod stories;
 mod values;
 mod version_3;
+mod version_4;
 mod versions;

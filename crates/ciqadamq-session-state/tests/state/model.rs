@@ -37,8 +37,9 @@ fn full_queues_drop_only_what_they_report() {
 fn run_seeds(limits: Limits, overflow: Overflow) -> u64 {
     let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let first = setting("SIM_SEED", 0);
+    let run = |seed| (3..=LATEST_VERSION).map(|version| World::run(version, seed, limits, overflow)).sum::<u64>();
     let seeds = first..first + setting("SIM_SEEDS", 40);
-    seeds.inspect(|seed| println!("SIM_SEED={seed} SIM_SEEDS=1")).map(|seed| World::run(seed, limits, overflow)).sum()
+    seeds.inspect(|seed| println!("SIM_SEED={seed} SIM_SEEDS=1")).map(run).sum()
 }
 
 #[derive(Default)]
@@ -59,11 +60,11 @@ struct World {
 }
 
 impl World {
-    fn run(seed: u64, limits: Limits, overflow: Overflow) -> u64 {
+    fn run(version: u16, seed: u64, limits: Limits, overflow: Overflow) -> u64 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut policy = policy(rng.random_range(1..4), rng.random_range(1..8));
         policy.overflow = overflow;
-        let rig = Rig::new(policy, limits);
+        let rig = Rig::with_version(version, policy, limits);
         let mut world =
             Self { rng, rig, clients: BTreeMap::new(), is_limited: limits != LIMITS, published: 0, lost: 0 };
         (0..STEPS).for_each(|_| world.step());

@@ -1,4 +1,4 @@
-//! One process under version 3, which runs each call to completion and checks its indexes after every entry.
+//! One process under version 3 or later, which runs each call to completion and checks its indexes after every entry.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use ciqadamq_session_state::*;
 
 use crate::cluster::{Store, text_of};
 use crate::values::*;
+
+pub const SUPERUSER: &str = "root";
 
 pub fn policy(stream_subscribers: u32, work_per_entry: u32) -> Policy {
     let mut policy = Policy::default();
@@ -18,6 +20,12 @@ pub fn policy(stream_subscribers: u32, work_per_entry: u32) -> Policy {
 pub type Seen = (String, QoS, bool, Vec<u32>);
 
 pub struct Rig {
+    pub version: u16,
+    pub delivery_policy: DeliveryPolicy,
+    /// Whether every entry is followed by the checks, which visit the whole state.
+    pub checks_entries: bool,
+    /// The first broken invariant under version 3, which does not keep them all.
+    pub violation: Option<Violation>,
     pub store: Store,
     pub node: Node,
     pub process: Process,
@@ -38,8 +46,16 @@ pub struct Rig {
 
 impl Rig {
     pub fn new(policy: Policy, limits: Limits) -> Self {
+        Self::with_version(3, policy, limits)
+    }
+
+    pub fn with_version(version: u16, policy: Policy, limits: Limits) -> Self {
         let process = Process { node: 1, boot: 1 };
         let mut rig = Self {
+            version,
+            delivery_policy: DeliveryPolicy::default(),
+            checks_entries: true,
+            violation: None,
             store: Store::default(),
             node: node(process),
             process,
@@ -63,7 +79,13 @@ impl Rig {
     }
 
     pub fn commit(&mut self, changes: Vec<Change>) {
-        let entry = VersionedEntry { version: 3, leader: self.process, time: self.now, limits: self.limits, changes };
+        let entry = VersionedEntry {
+            version: self.version,
+            leader: self.process,
+            time: self.now,
+            limits: self.limits,
+            changes,
+        };
         let bytes = entry.encode(GROUP).unwrap();
         let applied = self.store.state.apply_encoded(self.state().applied() + 1, GROUP, &bytes).unwrap();
         self.log.extend(bytes);
@@ -83,7 +105,23 @@ impl Rig {
                 _ => {}
             }
         }
+        if self.checks_entries {
+            self.check();
+        }
+    }
+
+    pub fn check(&mut self) {
+        let violation = self.state().check_invariants(&self.limits).err();
+        assert!(self.version < 4 || violation.is_none(), "{violation:?}");
+        self.violation = self.violation.take().or(violation);
         self.store = self.store.snapshot();
+    }
+
+    pub fn configure(&mut self, change: impl FnOnce(&mut DeliveryPolicy)) {
+        change(&mut self.delivery_policy);
+        if self.version >= 4 {
+            self.commit(vec![Change::ConfigureDelivery(self.delivery_policy)]);
+        }
     }
 
     /// Commits what is pending, and returns whether there was anything.
@@ -116,7 +154,8 @@ impl Rig {
     pub fn connect(&mut self, attach: Attach, receive_max: u16) {
         let client_id = attach.client_id.to_string();
         let claim = self.state().session(&client_id).map(|session| (session.attach_epoch, Claim::Resume));
-        let id = self.node.attach_limited(Attach { claim, ..attach }, None, receive_max.try_into().ok()).unwrap();
+        let client = Client::new(receive_max.try_into().unwrap(), &*attach.owner.username == SUPERUSER);
+        let id = self.node.connect(self.version, Attach { claim, ..attach }, None, client).unwrap();
         self.settle();
         assert_eq!(self.events.pop(), None);
         self.connections.insert(client_id, id);
@@ -171,14 +210,14 @@ impl Rig {
         let id = self.connections[client_id];
         let mut seen = Vec::new();
         loop {
-            let Store { state, payloads } = &self.store;
+            let state = &self.store.state;
             while let Some(packet) = self.node.poll_send(state, id, true) {
                 let Outbound::Publish { delivery, packet_id, .. } = packet else { panic!("{packet:?}") };
                 let mut ids = delivery.subscription_ids().to_vec();
                 ids.sort_unstable();
                 // The driver discards a message that has expired in the window.
                 if delivery.expires_at > self.now {
-                    seen.push((payloads[&delivery.payload].clone(), delivery.qos, delivery.retain, ids));
+                    seen.push((self.store.text(&delivery), delivery.qos, delivery.retain, ids));
                 }
                 assert!(packet_id.is_none_or(|packet| self.node.settled(state, id, packet, delivery.qos).is_some()));
             }
@@ -194,6 +233,11 @@ impl Rig {
 
     /// Restores a backup into an empty state.
     pub fn restored(&self) -> Self {
+        self.restored_with(|_| {})
+    }
+
+    /// `meanwhile` runs before the end of the restore.
+    pub fn restored_with(&self, meanwhile: impl FnOnce(&mut Self)) -> Self {
         let (items, mut extras) = self.store.state.snapshot().into_state().into_backup(self.now);
         let mut items: Vec<_> = items.iter().collect();
         let deliveries = items.iter_mut().flat_map(Saved::deliveries_mut);
@@ -203,7 +247,9 @@ impl Rig {
         let items: Vec<_> = sizes.into_iter().map(content).chain(items).collect();
         let counts = (items.len() as u64, (items.len() + extras.len()) as u64);
 
-        let mut rig = Self::new(self.policy.clone(), self.limits);
+        let mut rig = Self::with_version(self.version, self.policy.clone(), self.limits);
+        rig.configure(|policy| *policy = self.delivery_policy);
+        rig.violation.clone_from(&self.violation);
         rig.now = self.now;
         let steps = (0..).zip(items).map(|(number, item)| Restore::Item(number, Some(item)));
         for step in [Restore::Begin].into_iter().chain(steps) {
@@ -213,6 +259,7 @@ impl Rig {
         for (number, extra) in (counts.0..).zip(extras) {
             assert_eq!(rig.operate(Operation::Restore(Box::new(([1; 32], number, extra)))), Ok(Reply::Done));
         }
+        meanwhile(&mut rig);
         rig.node.propose(Command::Restore(Box::new(([1; 32], Restore::End(counts.1))))).unwrap();
         assert_eq!(rig.reply(), Ok(Reply::Done));
         rig.overflows = self.overflows;

@@ -5,6 +5,7 @@ use std::mem::take;
 
 use crate::apply::{Apply, Outcome};
 use crate::import::{SessionCopy, Waiting};
+use crate::room::Room;
 use crate::{
     Addressee, Delivery, DropReason, Effect, Letter, Millis, NodeId, Notice, Owner, Refusal, Reply, Session, SessionId,
     ShareId, Subscription,
@@ -108,7 +109,7 @@ impl Apply<'_> {
 
     fn undeliverable(&mut self, client_id: &str, share: Option<ShareId>, delivery: Delivery) {
         if let Some(share) = share {
-            return self.enqueue_shared(share, delivery, &self.without_queue_limit());
+            return self.enqueue_shared(share, delivery, &Room::Unlimited);
         }
         self.out.tell(Effect::Notice(Notice::Dropped(Some(client_id.into()), delivery, DropReason::Ended)));
     }

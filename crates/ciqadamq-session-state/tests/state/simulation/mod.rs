@@ -74,7 +74,10 @@ impl World {
         policy.work_per_entry = rng.random_range(1..10);
         // The checker needs to know which session lost a message, and a stream reports only how many did.
         policy.stream_subscribers = if may_overflow { u32::MAX } else { rng.random_range(1..3) };
-        let upgrade = rng.random_bool(0.7).then(|| (rng.random_range(1..100), policy));
+        let upgrade = rng.random_bool(0.7).then(|| {
+            let version_3 = rng.random_range(1..100);
+            (version_3, version_3 + seed % 4 * 100, policy)
+        });
         let mut world = Self {
             rng,
             cluster: Cluster { limits, upgrade, ..Cluster::new(nodes) },
