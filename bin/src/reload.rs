@@ -37,8 +37,10 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     let rules = settings::access_rules(&config)?;
     logging::set_filter(&config.log)?;
     let mut changed = changed_keys(started, &config);
+    let fanout_prefixes = settings::policy(&config).fanout_prefixes;
     let certificates = running.certificates.clone();
     let tls = spawn_blocking(move || certificates.reload(&config)).await?;
+    running.log.change_policies(|policies| policies.policy.fanout_prefixes = fanout_prefixes);
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;
     }

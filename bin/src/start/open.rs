@@ -29,6 +29,10 @@ impl<'a> Node<'a> {
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
         let gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        if let Some(gate) = gate.as_ref().filter(|_| config.mqtt.tcp_keepalive_secs > 0) {
+            let idle = Duration::from_secs(config.mqtt.tcp_keepalive_secs.into());
+            gate.set_tcp_keepalive(idle).context("mqtt.tcp_keepalive_secs")?;
+        }
         let secrets = secrets::load(config, health.clone(), &metrics).await?;
         let peers = Arc::new(HttpPeers::new(settings::peers(config, &secrets)?)?);
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), &metrics)?;
@@ -79,6 +83,7 @@ async fn open_sessions(
     let mut options = LogOptions::default();
     options.version_max = config.cluster.version_max;
     options.policy = settings::policy(config);
+    options.delivery_policy = settings::delivery_policy(config);
     options.is_only_member = voters == [settings.node];
     let opening = tokio::task::spawn_blocking(move || {
         let old_dir = settings.path.parent().filter(|_| settings.durability != Durability::Memory);

@@ -39,6 +39,7 @@ impl Node<'_> {
         let connections =
             ciqadamq_connection::register(&self.scx, settings::connection(self.config), deps, &self.metrics).await?;
         connections.set_ack_without_quorum(self.config.cluster.ack_without_quorum);
+        connections.set_options(settings::connection_options(self.config));
         connections.set_lenient_v311(self.config.rabbitmq.compatible);
         Ok(connections)
     }
@@ -56,7 +57,7 @@ impl Node<'_> {
         connections.adapt_storage_plugins().await;
         if self.starts("ciqadamq-expiry") {
             let cap = NonZeroU32::new(self.config.mqtt.message_expiry_secs).unwrap_or(NonZeroU32::MIN);
-            ciqadamq_expiry::register_cap(scx, cap).await.context("ciqadamq-expiry")?;
+            ciqadamq_expiry::register_for_connections(scx, cap).await.context("ciqadamq-expiry")?;
         }
         let quota = self.register_store(connections).await.context("ciqadamq-session-store")?;
         if self.starts("ciqadamq-metrics") {

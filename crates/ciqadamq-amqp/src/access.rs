@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ciqadamq_core::ResourceAccess::{self, Configure, Read, Write};
 use ciqadamq_core::{
     MQTT_EXCHANGE, Permissions, Principal, Publication, QueueConnection, QueueError, QueueRequest, Ruling,
+    covering_filter,
 };
 use rmqtt::types::Publish;
 
@@ -167,18 +168,6 @@ fn imported_request(
 /// `$SYS` and `$events` describe other users. RabbitMQ has nothing there, so no regex was written with them in mind.
 fn check_prefix(key: &str) -> Result<(), QueueError> {
     if key.starts_with('$') { Err(denied("only a superuser may use a key that starts with $")) } else { Ok(()) }
-}
-
-/// A Topic Filter that matches at least the topics that a binding key matches.
-fn covering_filter(key: &str) -> String {
-    let mut levels = Vec::new();
-    for word in key.split('.') {
-        levels.push(if word == "*" { "+" } else { word });
-        if word == "#" {
-            break;
-        }
-    }
-    levels.join("/")
 }
 
 fn may_use(permissions: &Permissions, right: ResourceAccess, name: &str) -> Result<(), QueueError> {

@@ -216,6 +216,12 @@ impl Admission for Authenticator {
         is_allowed
     }
 
+    fn may_publish(&self, user: &ciqadamq_core::User, client_id: &str, topic: &str) -> bool {
+        let own = Permissions::of(user);
+        let allows = |rules: &AccessRules| rules.may_publish_with(&Subject::of(user, client_id), own.as_ref(), topic);
+        self.rules.as_deref().is_none_or(|rules| allows(rules).is_ok())
+    }
+
     fn may_read(&self, principal: &Principal, topic: &str) -> bool {
         let own = principal.permissions();
         let allows =

@@ -9,7 +9,7 @@ use ciqadamq_config::Overrides;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
-use crate::remote::{PresenceArgs, PublishArgs, QueuesCommand, SessionsCommand, TraceArgs};
+use crate::remote::{DelayedCommand, PresenceArgs, PublishArgs, QueuesCommand, SessionsCommand, StoreArgs, TraceArgs};
 use crate::store::StoreCommand;
 
 const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
@@ -100,6 +100,14 @@ pub enum Command {
         #[command(subcommand)]
         command: QueuesCommand,
     },
+    /// List and cancel delayed messages
+    #[command(after_help = EXIT_CODES)]
+    Delayed {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: DelayedCommand,
+    },
     /// Show which users are online
     #[command(after_help = EXIT_CODES)]
     Presence {
@@ -159,11 +167,11 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Check or repair the session store of a stopped node; run it as the node's user, with the node's configuration
+    /// Show the session store, or check and repair that of a stopped node as the node's user, with its configuration
     #[command(after_help = EXIT_CODES)]
     Store {
         #[command(subcommand)]
-        command: StoreCommand,
+        command: StoreAction,
     },
     /// Check whether a node is running; needs no token
     #[command(after_help = EXIT_CODES)]
@@ -191,6 +199,19 @@ pub enum Command {
         /// The directory, which is created if necessary
         dir: PathBuf,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum StoreAction {
+    /// Show how full the store of a running broker is, with its largest and oldest queues
+    Status {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    #[command(flatten)]
+    Offline(StoreCommand),
 }
 
 #[derive(Debug, Subcommand)]

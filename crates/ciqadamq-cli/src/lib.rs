@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-use args::{Cli, Command, SecretsCommand};
+use args::{Cli, Command, SecretsCommand, StoreAction};
 pub use args::{Global, LogFormat};
 pub use print::failed;
 pub use remote::local_url;
@@ -65,6 +65,8 @@ impl Tool {
             Command::Acl { api, command } => remote::acl(&global, &api, &command),
             Command::Import { api, command } => remote::import(&global, &api, &command),
             Command::Sessions { api, command } => remote::sessions(&global, &api, &command),
+            Command::Store { command: StoreAction::Status { api, store } } => remote::store(&global, &api, &store),
+            Command::Delayed { api, command } => remote::delayed(&global, &api, &command),
             Command::Queues { api, command } => remote::queues(&global, &api, &command),
             Command::Presence { api, presence } => remote::presence(&global, &api, &presence),
             Command::Publish { api, message } => remote::publish(&global, &api, &message),
@@ -72,7 +74,7 @@ impl Tool {
             Command::Cluster { api, command } => remote::cluster(&global, &api, &command),
             Command::Backup { file, api } => remote::backup(&global, &api, &file),
             Command::Restore { file, check, api } => remote::restore(&global, &api, &file, check),
-            Command::Store { command } => store::run(&global, command),
+            Command::Store { command: StoreAction::Offline(command) } => store::run(&global, command),
             Command::Health { ready, api } => remote::health(&global, api.as_deref(), ready),
             Command::Secrets { command: SecretsCommand::Check } => secrets_check::run(&global),
             Command::Man { dir } => manual::man(definition(version), &dir),

@@ -16,13 +16,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
 use ciqadamq_connection::ConnectionConfig;
+use ciqadamq_connection::ConnectionOptions;
 use ciqadamq_core::{AccessRules, Rate, Secret, SecretSource as _, file_text};
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
 use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
-use ciqadamq_session_state::Policy;
+use ciqadamq_session_state::{DeliveryPolicy, Policy};
 use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
@@ -43,6 +44,28 @@ pub fn policy(config: &Config) -> Policy {
     let prefixes = config.acl.fanout_prefixes.iter().chain(&config.acl.admin_prefixes);
     policy.fanout_prefixes = prefixes.map(|prefix| prefix.as_str().into()).collect();
     policy
+}
+
+/// The same from cluster version 4 on. The connection plugin adds the affinity of shared groups.
+pub fn delivery_policy(config: &Config) -> DeliveryPolicy {
+    /// What an event's PUBLISH needs apart from its payload.
+    const EVENT_HEADER_BYTES: u32 = 512;
+    let fitting = config.mqtt.max_packet_size.saturating_sub(EVENT_HEADER_BYTES);
+    let mut policy = DeliveryPolicy::default();
+    policy.delayed_per_user = config.limits.delayed_per_user;
+    policy.push_wait_secs = config.events.push_wait_secs;
+    policy.push_per_device = config.events.push_per_device;
+    policy.event_bytes = if config.events.max_bytes == 0 { fitting } else { config.events.max_bytes.min(fitting) };
+    policy
+}
+
+/// The further settings of the connection plugin.
+pub fn connection_options(config: &Config) -> ConnectionOptions {
+    let mut options = ConnectionOptions::default();
+    options.delay_secs_max = config.limits.max_delay_secs;
+    options.keep_alive_secs_max = config.mqtt.max_keepalive_secs;
+    options.server_topic_aliases = config.mqtt.server_topic_aliases;
+    options
 }
 
 /// The rules of the ACL.

@@ -18,7 +18,6 @@ use ciqadamq_core::{
     StoredMessage, excerpt,
 };
 use ciqadamq_protocol::code;
-use ciqadamq_session_log::Payload;
 use ciqadamq_session_state::ShareId;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
@@ -32,6 +31,7 @@ use crate::broker::Broker;
 use crate::operations::named_queues::{self, unavailable};
 use crate::publish::Pipeline;
 use crate::replica::Flush;
+use crate::replica::content::Stored;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
@@ -44,7 +44,7 @@ struct QueueClient {
     /// The messages that have no outcome yet.
     pipeline: Pipeline<()>,
     /// The content of assigned messages that have not been read, by position.
-    unread: BTreeMap<u64, Option<Payload>>,
+    unread: BTreeMap<u64, Stored>,
     /// The queues whose deletion it must be told of.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,

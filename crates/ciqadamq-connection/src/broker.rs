@@ -102,7 +102,8 @@ impl Broker {
             dispatcher.clone(),
         ));
         let wills = Arc::new(Wills::new(env.clone(), sessions.clone(), owners.clone(), publisher.clone()));
-        let delays = Arc::new(Delays::new(env.clone(), sessions.clone(), dispatcher.clone(), publisher.clone()));
+        let delays =
+            Arc::new(Delays::new(env.clone(), sessions.clone(), owners.clone(), dispatcher.clone(), publisher.clone()));
         Self {
             env,
             sessions,

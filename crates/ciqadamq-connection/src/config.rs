@@ -27,3 +27,15 @@ pub struct ConnectionConfig {
     /// Whether OfflineMessage fires. Building its session object costs several times as much as queueing the message.
     pub fires_offline_message: bool,
 }
+
+/// Further settings, for [`crate::Connections::set_options`]. Each is off by default.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct ConnectionOptions {
+    /// The longest delay of the delayed messages of users other than superusers, in seconds. 0 means no limit.
+    pub delay_secs_max: u32,
+    /// The longest Keep Alive in seconds. 0 means no limit. See [`ciqadamq_protocol::Connection::limit_keep_alive`].
+    pub keep_alive_secs_max: u16,
+    /// The most Topic Aliases that the broker sends to one client.
+    pub server_topic_aliases: u16,
+}

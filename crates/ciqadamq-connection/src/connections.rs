@@ -28,6 +28,7 @@ use crate::cluster::Cluster;
 use crate::cluster::calls::{self, Calls};
 use crate::cluster::handover::HandoverService;
 use crate::cluster::surveys::{self, Surveys};
+use crate::delivery::turns;
 use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
@@ -105,6 +106,11 @@ impl Connections {
         self.env.set_lenient_v311(is_lenient);
     }
 
+    /// Replaces the further settings. They apply to later logins and messages.
+    pub fn set_options(&self, options: crate::ConnectionOptions) {
+        self.env.set_options(options);
+    }
+
     /// Lets rmqtt-retainer and rmqtt-message-storage keep topics such as `a/$b`, which they cannot parse.
     ///
     /// Call it after they have started, and before [`Self::register_store`] or a plugin that wraps their stores.
@@ -155,6 +161,8 @@ impl Connections {
     pub async fn restore(&self, admission: Option<Arc<dyn Admission>>, old: Option<OldStore>) -> Result<()> {
         let setup = self.setup.lock().take().context("call restore only once")?;
         let replica = self.sessions.replica();
+        let affinity = turns::affinity(self.env.scx());
+        replica.log.change_policies(|policies| policies.delivery.affinity = affinity);
         let importer = Importer::new(self.env.clone(), replica.clone(), setup.health.clone());
         let broker = self.build(setup, admission).await?;
         dollar_levels::add_acl_hooks(self.env.scx()).await;

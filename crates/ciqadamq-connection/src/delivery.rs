@@ -27,7 +27,7 @@ use crate::delivery::routing::{Plan, Routed, Routing, Target};
 use crate::env::{Env, guarded};
 use crate::replica::content;
 use crate::replica::failure::Failure;
-use crate::replica::{Commit, Flush, Replica};
+use crate::replica::{Commit, Flush, Published, Replica};
 
 /// Takes messages to this node's mailboxes and to the other nodes.
 pub(crate) struct Dispatcher {
@@ -63,7 +63,12 @@ impl Dispatcher {
         retain: Retain,
         plan: Plan,
     ) -> Result<Box<state::Message>, Failure> {
-        encode(self.env.config(), message, annex, retain, plan)
+        let mut encoded = encode(self.env.config(), message, annex, retain, plan)?;
+        if self.replica.version() >= 4 {
+            // The log applies the limit, which is for sessions and not for named queues.
+            encoded.expiry_secs = message.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
+        }
+        Ok(encoded)
     }
 
     /// Waits until the other nodes have queued the direct messages sent so far. Call it before proposing a message that
@@ -78,7 +83,10 @@ impl Dispatcher {
     pub(crate) async fn deliver_published(self: Arc<Self>) {
         loop {
             for logged in self.replica.published.take().await {
-                let message = content::decode(&logged.content.0).filter(|_| logged.audience == Audience::All);
+                let message = match logged {
+                    Published::Content(content) => content::decode(&content.0),
+                    Published::Event(stored) => Box::pin(stored.read()).await,
+                };
                 if let Some(mut message) = message {
                     // An event has no date, and the wall clock must not decide when it expires.
                     message.publish.create_time.get_or_insert_with(|| self.now());
@@ -190,6 +198,7 @@ impl Dispatcher {
     pub(crate) async fn enqueue(&self, deliveries: Vec<(Arc<Mailbox>, Delivery)>) {
         self.env.metrics().delivered.inc_by(deliveries.len() as u64);
         let follows = self.replica.last_id();
+        let is_fanout = |topic: &str| self.replica.log.policies().policy.is_fanout(topic);
         for (mailbox, delivery) in deliveries {
             let (dropped, reason) = mailbox.with(|state| {
                 match () {
@@ -197,7 +206,8 @@ impl Dispatcher {
                     () if state.is_blocked => self.env.metrics().deferred.inc(),
                     () => state.wake(),
                 }
-                (self.backlog.push(&mut state.queue, Delivery { follows, ..delivery }), Reason::MessageQueueFull)
+                let dropped = self.backlog.push(&mut state.queue, Delivery { follows, ..delivery }, is_fanout);
+                (dropped, Reason::MessageQueueFull)
             });
             if !dropped.is_empty() {
                 Box::pin(self.discard(&mailbox, dropped, DropCause::Other(reason))).await;
@@ -216,6 +226,11 @@ impl Dispatcher {
     /// Tells the hooks about deliveries that have left a connection's queue unsent.
     pub(crate) async fn discard(&self, mailbox: &Mailbox, deliveries: Vec<Delivery>, cause: DropCause) {
         self.env.recorder().dropped(&mailbox.id, &cause, deliveries.len());
+        if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get())
+            && deliveries.iter().any(|delivery| delivery.qos != QoS::AtMostOnce)
+        {
+            self.replica.with_node(|node, state| node.report_loss(state, *connection, reason));
+        }
         for (count, delivery) in (1..).zip(deliveries) {
             let (from, publish) = delivery.to_publish(None);
             self.env

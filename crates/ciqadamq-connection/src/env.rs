@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ciqadamq_core::{AUDIT, LogBudget, Principal, excerpt};
 use ciqadamq_protocol::Violation;
 use futures::FutureExt as _;
+use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
 use rmqtt::types::{Id, ListenerId};
 use tracing::warn;
 
-use crate::config::ConnectionConfig;
+use crate::config::{ConnectionConfig, ConnectionOptions};
 use crate::delivery::message::Message;
 use crate::metrics::Metrics;
 use crate::recorder::Recorder;
@@ -33,6 +34,7 @@ pub(crate) struct Env {
     /// Anybody can cause these lines, so they must not use up those of the other events.
     connect_log_budget: LogBudget,
     is_v311_lenient: AtomicBool,
+    options: RwLock<ConnectionOptions>,
 }
 
 impl Env {
@@ -46,6 +48,7 @@ impl Env {
             log_budget: LogBudget::default(),
             connect_log_budget: LogBudget::default(),
             is_v311_lenient: AtomicBool::new(false),
+            options: RwLock::default(),
         }
     }
 
@@ -79,6 +82,14 @@ impl Env {
 
     pub(crate) fn set_lenient_v311(&self, is_lenient: bool) {
         self.is_v311_lenient.store(is_lenient, Ordering::Relaxed);
+    }
+
+    pub(crate) fn options(&self) -> ConnectionOptions {
+        *self.options.read()
+    }
+
+    pub(crate) fn set_options(&self, options: ConnectionOptions) {
+        *self.options.write() = options;
     }
 
     pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {

@@ -8,13 +8,14 @@ pub(crate) mod named_queues;
 mod publish;
 mod queues;
 mod retained;
+mod store;
 pub(crate) mod timeline;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    ApplicationMessage, Diagnosis, FailedLogin, FailedLogins, Inspection, OperationError, Operations, Page, QueuePage,
-    QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery, SharedGroup, Statistics, Timeline, Trace,
-    TraceBatch, UserPresence,
+    ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
+    OperationError, Operations, Page, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery,
+    SharedGroup, Statistics, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
 };
 use ciqadamq_session_log::Availability;
 
@@ -80,6 +81,31 @@ impl Operations for Connections {
         let replica = self.started()?.replica();
         self.calls().refresh().await;
         Ok(replica.read(|state| groups::page(state, after, limit)))
+    }
+
+    async fn read_group(
+        &self,
+        name: &str,
+        filter: &str,
+        query: QueueQuery,
+    ) -> Result<Option<QueuePage>, OperationError> {
+        groups::read(self, &groups::key(name, filter), query).await
+    }
+
+    async fn purge_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {
+        groups::purge(self, groups::key(name, filter)).await
+    }
+
+    async fn store_status(&self, limit: usize) -> Result<StoreStatus, OperationError> {
+        store::status(self, limit).await
+    }
+
+    async fn list_delayed(&self, query: &DelayedQuery) -> Result<Page<DelayedMessage>, OperationError> {
+        store::list_delayed(self, query).await
+    }
+
+    async fn cancel_delayed(&self, id: DelayedId) -> Result<bool, OperationError> {
+        store::cancel_delayed(self, id).await
     }
 
     fn queues(&self) -> Option<&dyn ciqadamq_core::Queues> {

@@ -126,7 +126,7 @@ impl Recorder {
             DropCause::Other(Reason::MessageExpiration) => "expired",
             DropCause::Other(Reason::SessionExpiration) => "session_expired",
             DropCause::TooLarge => "too_large",
-            DropCause::Other(_) => "session_ended",
+            DropCause::Forbidden | DropCause::Other(_) => "session_ended",
         };
         self.history.add_drops(&id.client_id, reason, count as u64);
         self.traces.record(id, "dropped", || format!("{reason} count={count}"));

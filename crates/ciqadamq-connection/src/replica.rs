@@ -9,15 +9,14 @@ pub(crate) mod failure;
 pub(crate) mod notices;
 
 use std::collections::VecDeque;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Attach, Command, ConnectionId, Detach, Identities, Node, NodeConfig, Operation, ProposeError,
-    Request, SessionIdentity, State,
+    self as state, Attach, Client, Command, ConnectionId, Detach, Identities, Node, NodeConfig, Operation,
+    ProposeError, Request, SessionIdentity, State,
 };
 use parking_lot::Mutex;
 use rmqtt::types::{HashMap, Publish};
@@ -48,7 +47,7 @@ pub(crate) struct Replica {
     /// Broadcasts whose OfflineMessage hooks have not fired.
     pub(crate) broadcasts: Inbox<Broadcast>,
     /// Wills, delayed and retained messages and events, for this node's clean sessions.
-    pub(crate) published: Inbox<state::Message>,
+    pub(crate) published: Inbox<Published>,
     pub(crate) will_due: Notify,
     inner: Mutex<Inner>,
     metrics: Arc<Metrics>,
@@ -74,6 +73,13 @@ struct Inner {
     /// The last proposal that a single node must sync.
     sync_until: u64,
     sending: Sending,
+}
+
+/// A message that the log publishes to this node's clean sessions.
+pub(crate) enum Published {
+    Content(state::Blob),
+    /// An event that refers to a stored message.
+    Event(content::Stored),
 }
 
 /// When the next batch goes to the log.
@@ -216,7 +222,12 @@ impl Replica {
 
     /// Whether the log takes an [`Operation`].
     pub(crate) fn has_operations(&self) -> bool {
-        self.read(|state| state.version() >= 3)
+        self.version() >= 3
+    }
+
+    /// The cluster version in force.
+    pub(crate) fn version(&self) -> u16 {
+        self.read(State::version)
     }
 
     pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<(Arc<Mailbox>, SessionIdentity)> {
@@ -250,14 +261,15 @@ impl Replica {
         &self,
         attach: Attach,
         holder: Option<SessionIdentity>,
-        receive_max: NonZeroU16,
+        client: Client,
         mailbox: Arc<Mailbox>,
         flush: Flush,
     ) -> Result<Attached, Failure> {
         let (sender, outcome) = oneshot::channel();
-        let receive_max = self.has_operations().then_some(receive_max);
+        let version = self.version();
         let proposed = self.when_there_is_room(flush, |inner| {
-            let id = inner.node.attach_limited(attach, holder, receive_max)?;
+            let id = inner.node.connect(version, attach, holder, client)?;
+            mailbox.connection.get_or_init(|| id);
             inner.mailboxes.insert(id, mailbox);
             inner.logins.insert(id, sender);
             Ok(id.0)
@@ -329,8 +341,8 @@ impl Replica {
         operation: Operation,
         session: Option<SessionIdentity>,
     ) -> Result<Commit, Failure> {
-        if !self.has_operations() {
-            return Err(Failure::OldVersion);
+        if self.version() < operation.version() {
+            return Err(Failure::OldVersion(operation.version()));
         }
         self.submit(Flush::Now, |node| node.propose_operation(operation, Identities { session, addressee: None })).await
     }

@@ -72,6 +72,11 @@ pub trait Admission: Send + Sync {
     /// Whether the ACL still allows a stored subscription.
     fn may_keep(&self, owner: &Identity, prefix: Option<FilterPrefix<'_>>, filter: &str) -> bool;
 
+    /// Whether the ACL allows this user to publish to a topic, from a client with this Client Identifier.
+    fn may_publish(&self, _user: &crate::User, _client_id: &str, _topic: &str) -> bool {
+        true
+    }
+
     /// Whether the ACL would allow a subscription to exactly this topic.
     fn may_read(&self, _principal: &Principal, _topic: &str) -> bool {
         true

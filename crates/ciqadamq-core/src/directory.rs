@@ -103,6 +103,9 @@ pub trait UserObserver: Send + Sync {
     /// Must not block and must not call back into the directory's `execute`.
     fn user_changed(&self, change: &UserChange);
 
+    /// The last user name with this userid was deleted, or has another userid now. It follows [`Self::user_changed`].
+    fn userid_removed(&self, _userid: &UserId) {}
+
     /// Whether this observer revokes the principals of open connections. It hears of a change before the others, so that
     /// work which they start finds those principals revoked.
     fn revokes_principals(&self) -> bool {

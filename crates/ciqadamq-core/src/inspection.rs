@@ -135,6 +135,9 @@ pub struct QueuedMessage {
     pub expires_at: Option<i64>,
     /// `None` unless it was asked for.
     pub payload: Option<Vec<u8>>,
+    /// An earlier connection may have sent it. Only the node that reads the log sets this.
+    #[serde(skip)]
+    pub is_in_flight: bool,
 }
 
 /// The group of a Shared Subscription.

@@ -59,6 +59,7 @@ mod retained;
 mod secret;
 mod secrets;
 mod sessions;
+mod store;
 mod text;
 mod topic;
 mod user;
@@ -118,10 +119,11 @@ pub use retained::RetainedQuota;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
+pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreStatus, StoredQueue};
 pub use text::file_text;
 pub use topic::{
-    FilterFault, FilterPrefix, TopicNameFault, USER_PROPERTIES_MAX, filter_contains, filter_matches,
-    has_malformed_properties, is_valid_filter, split_prefix, topic_name_fault,
+    FilterFault, FilterPrefix, TopicNameFault, USER_PROPERTIES_MAX, covering_filter, expand_queue_prefix,
+    filter_contains, filter_matches, has_malformed_properties, is_valid_filter, split_prefix, topic_name_fault,
 };
 pub use user::{
     InvalidName, LOGIN_PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX, PasswordHash, Revision, User, UserChange, UserId,

@@ -79,7 +79,7 @@ pub trait Operations: Send + Sync {
         Err(unsupported("failed logins"))
     }
 
-    /// Messages that wait for a session, without those in flight. `None` if there is no such session.
+    /// Messages that wait for a session. An offline session's include those that it had not acknowledged. `None` if there is no such session.
     async fn read_queue(&self, _client_id: &str, _query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
         Err(unsupported("queues"))
     }
@@ -92,6 +92,36 @@ pub trait Operations: Send + Sync {
     /// A page of shared groups, sorted by filter and name. `after` is the [`Page::next`] of the previous page.
     async fn shared_groups(&self, _after: Option<&str>, _limit: usize) -> Result<Page<SharedGroup>, OperationError> {
         Err(unsupported("shared groups"))
+    }
+
+    /// Messages that wait in the group with this Share Name and filter. `None` if there is no such group.
+    async fn read_group(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _query: QueueQuery,
+    ) -> Result<Option<QueuePage>, OperationError> {
+        Err(unsupported("shared groups"))
+    }
+
+    /// Discards them, and returns their number. `None` if there is no such group.
+    async fn purge_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {
+        Err(unsupported("shared groups"))
+    }
+
+    /// The use of the store, with up to `limit` of the largest and of the oldest queues.
+    async fn store_status(&self, _limit: usize) -> Result<crate::StoreStatus, OperationError> {
+        Err(unsupported("its store"))
+    }
+
+    /// A page of delayed messages.
+    async fn list_delayed(&self, _query: &crate::DelayedQuery) -> Result<Page<crate::DelayedMessage>, OperationError> {
+        Err(unsupported("delayed messages"))
+    }
+
+    /// Discards a delayed message, and returns whether it was still waiting.
+    async fn cancel_delayed(&self, _id: crate::DelayedId) -> Result<bool, OperationError> {
+        Err(unsupported("delayed messages"))
     }
 
     /// The named queues, if the implementation has them.

@@ -157,6 +157,23 @@ pub fn split_prefix(raw: &str) -> Result<(Option<FilterPrefix<'_>>, &str), Filte
     Ok((Some(prefix), filter))
 }
 
+/// A Topic Filter that matches at least the topics that a binding key matches.
+pub fn covering_filter(key: &str) -> String {
+    let mut levels = Vec::new();
+    for word in key.split('.') {
+        levels.push(if word == "*" { "+" } else { word });
+        if word == "#" {
+            break;
+        }
+    }
+    levels.join("/")
+}
+
+/// Turns EMQX's `$queue/FILTER` into the Shared Subscription `$share/$queue/FILTER`. Other filters stay as they are.
+pub fn expand_queue_prefix(raw: &str) -> Option<String> {
+    raw.starts_with("$queue/").then(|| format!("$share/{raw}"))
+}
+
 /// A Share Name has at least one character and none of `/ + #` (MQTT-4.8.2-1, -2).
 pub(crate) fn is_valid_share_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(['/', '+', '#', '\0'])

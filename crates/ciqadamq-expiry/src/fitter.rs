@@ -19,15 +19,16 @@ use rmqtt::types::{ConnectInfo, Disconnect, FitterType, Id, ListenerConfig};
 /// "No end" for a storage that knows only ends.
 const FOR_EVER: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 
-pub(crate) struct AsTheStandardSays(pub(crate) Box<dyn FitterManager>);
+/// The second field is the longest time that a storage plugin keeps a message that is not retained.
+pub(crate) struct AsTheStandardSays(pub(crate) Box<dyn FitterManager>, pub(crate) Duration);
 
 impl FitterManager for AsTheStandardSays {
     fn create(&self, conn_info: Arc<ConnectInfo>, id: Id, cfg: ListenerConfig) -> FitterType {
-        Arc::new(Fitted(self.0.create(conn_info, id, cfg)))
+        Arc::new(Fitted(self.0.create(conn_info, id, cfg), self.1))
     }
 }
 
-struct Fitted(FitterType);
+struct Fitted(FitterType, Duration);
 
 impl Fitter for Fitted {
     fn message_expiry_interval(&self, publish: &rmqtt::codec::types::Publish) -> Duration {
@@ -36,7 +37,7 @@ impl Fitter for Fitted {
         if publish.retain {
             interval.map_or(FOR_EVER, |interval| Duration::from_secs(interval.get().into()))
         } else {
-            self.0.message_expiry_interval(publish)
+            self.0.message_expiry_interval(publish).min(self.1)
         }
     }
 
@@ -80,7 +81,7 @@ mod tests {
         let connect = v5::Connect { session_expiry_interval_secs: session_expiry_secs, ..Default::default() };
         let connect = Arc::new(ConnectInfo::V5(id.clone(), Box::new(connect)));
         let listener = Builder::new().max_session_expiry_interval(max_session_expiry);
-        AsTheStandardSays(Box::new(DefaultFitterManager)).create(connect, id, Arc::new(listener))
+        AsTheStandardSays(Box::new(DefaultFitterManager), Duration::MAX).create(connect, id, Arc::new(listener))
     }
 
     fn disconnect(secs: Option<u32>) -> Disconnect {

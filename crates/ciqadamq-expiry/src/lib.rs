@@ -25,6 +25,6 @@ mod stock;
 mod sweep;
 
 pub use hooks::PRIORITY;
-pub use plugin::register_cap;
+pub use plugin::{register_cap, register_for_connections};
 #[cfg(feature = "compat")]
 pub use stock::register;

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rmqtt::Result;
@@ -16,9 +17,16 @@ use crate::hooks;
 
 const NAME: &str = env!("CARGO_PKG_NAME");
 
-/// Registers and starts the plugin without the sweep, for a node on which `ciqadamq-connection` holds the queues.
+/// Registers and starts the plugin without the sweep. It rewrites each message whose interval is over the cap.
 pub async fn register_cap(scx: &ServerContext, cap_secs: NonZeroU32) -> Result<()> {
     register_with(scx, cap_secs, None).await
+}
+
+/// Registers and starts the plugin for a node on which `ciqadamq-connection` holds the queues.
+///
+/// Messages keep their publisher's interval, because the cap applies to sessions and not to AMQP queues.
+pub async fn register_for_connections(scx: &ServerContext, cap_secs: NonZeroU32) -> Result<()> {
+    register_plugin(scx, cap_secs, None, false).await
 }
 
 /// The part of the plugin that only a stock rmqtt server needs.
@@ -35,13 +43,22 @@ pub(crate) async fn register_with(
     cap_secs: NonZeroU32,
     offline: Option<Arc<dyn StockQueues>>,
 ) -> Result<()> {
+    register_plugin(scx, cap_secs, offline, true).await
+}
+
+async fn register_plugin(
+    scx: &ServerContext,
+    cap_secs: NonZeroU32,
+    offline: Option<Arc<dyn StockQueues>>,
+    rewrites_messages: bool,
+) -> Result<()> {
     let scx1 = scx.clone();
     scx.plugins
         .register(NAME, true, false, move || -> DynPluginResult {
             let (scx, offline) = (scx1.clone(), offline.clone());
             Box::pin(async move {
                 let register = scx.extends.hook_mgr().register();
-                Ok(Box::new(ExpiryPlugin { scx, cap_secs, offline, register }) as DynPlugin)
+                Ok(Box::new(ExpiryPlugin { scx, cap_secs, offline, rewrites_messages, register }) as DynPlugin)
             })
         })
         .await
@@ -52,13 +69,16 @@ struct ExpiryPlugin {
     scx: ServerContext,
     cap_secs: NonZeroU32,
     offline: Option<Arc<dyn StockQueues>>,
+    rewrites_messages: bool,
     register: Box<dyn Register>,
 }
 
 #[async_trait]
 impl Plugin for ExpiryPlugin {
     async fn init(&mut self) -> Result<()> {
-        hooks::add(&*self.register, self.cap_secs).await;
+        if self.rewrites_messages {
+            hooks::add(&*self.register, self.cap_secs).await;
+        }
         if let Some(offline) = &self.offline {
             offline.add_hooks(&*self.register).await;
         }
@@ -69,7 +89,7 @@ impl Plugin for ExpiryPlugin {
         {
             let mut fitters = self.scx.extends.fitter_mgr_mut().await;
             let inner = std::mem::replace(&mut *fitters, Box::new(rmqtt::fitter::DefaultFitterManager));
-            *fitters = Box::new(AsTheStandardSays(inner));
+            *fitters = Box::new(AsTheStandardSays(inner, Duration::from_secs(self.cap_secs.get().into())));
         }
         if let Some(offline) = &self.offline {
             offline.start();

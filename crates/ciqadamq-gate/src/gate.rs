@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::Registry;
+use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
@@ -151,6 +152,15 @@ impl Gate {
             #[cfg(feature = "compat")]
             peers: EnginePeers::default(),
         })
+    }
+
+    /// Has the kernel probe each connection that is silent for `idle`, and close it within another 40 % of that time if
+    /// the peer does not respond. Connections inherit this from their listener, so call it before serving.
+    pub fn set_tcp_keepalive(&self, idle: Duration) -> io::Result<()> {
+        const PROBES: u32 = 4;
+        let interval = (idle / 10).max(Duration::from_secs(1));
+        let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(PROBES);
+        self.listeners.iter().try_for_each(|(listener, _)| SockRef::from(listener).set_tcp_keepalive(&keepalive))
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.

@@ -37,6 +37,7 @@ pub(crate) fn accept(
     let required = v5::ConnectAck {
         session_present: accept.session_present,
         session_expiry_interval_secs: (expiry_secs != requested.session_expiry_secs).then_some(expiry_secs),
+        server_keepalive_sec: requested.is_keep_alive_limited.then_some(requested.keep_alive_secs),
         receive_max: config.receive_max,
         max_packet_size: Some(config.max_packet_size),
         assigned_client_id: accept.assigned_client_id,

@@ -7,6 +7,7 @@ use crate::buffer::Buffer;
 use crate::decode::{self, Header};
 use crate::encode::Writer;
 use crate::inflight::{Awaiting, Inbound, Outbound};
+use crate::server_aliases::ServerAliases;
 use crate::wire::{Version, first_byte};
 use crate::{Accept, Connect, Event, Outgoing, QoS, TooLarge, Violation, code, connack};
 
@@ -71,6 +72,9 @@ pub(crate) struct Requested {
     pub keep_alive_secs: u16,
     pub session_expiry_secs: u32,
     pub receive_max: Option<NonZeroU16>,
+    pub topic_alias_max: u16,
+    /// The server has replaced `keep_alive_secs`.
+    pub is_keep_alive_limited: bool,
 }
 
 impl Connection {
@@ -96,6 +100,22 @@ impl Connection {
     /// packets. The fixed header of CONNECT must still be exact. Call this before the first poll.
     pub fn set_lenient_v311(&mut self, is_lenient: bool) {
         self.is_v311_lenient = is_lenient;
+    }
+
+    /// Limits the Keep Alive. 0 means no limit. Call this between CONNECT and [`accept`](Self::accept).
+    ///
+    /// An MQTT 5 client is told with Server Keep Alive. An MQTT 3 client cannot be, so only its Keep Alive of 0 is replaced.
+    pub fn limit_keep_alive(&mut self, secs_max: u16) {
+        let requested = self.requested.keep_alive_secs;
+        if secs_max > 0 && (requested == 0 || requested > secs_max && self.writer.is_v5()) {
+            self.requested.keep_alive_secs = secs_max;
+            self.requested.is_keep_alive_limited = true;
+        }
+    }
+
+    /// Sends up to `max` Topic Aliases, or as many as the client takes. Call this between CONNECT and the first PUBLISH.
+    pub fn send_topic_aliases(&mut self, max: u16) {
+        self.writer.aliases = ServerAliases::new(max.min(self.requested.topic_alias_max));
     }
 
     /// Appends input.
@@ -292,6 +312,8 @@ impl Connection {
                     keep_alive_secs: connect.keep_alive,
                     session_expiry_secs: connect.session_expiry_interval_secs,
                     receive_max: connect.receive_max,
+                    topic_alias_max: connect.topic_alias_max,
+                    is_keep_alive_limited: false,
                 };
             }
         }

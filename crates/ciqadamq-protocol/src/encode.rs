@@ -6,6 +6,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 
 use crate::buffer::Buffer;
+use crate::server_aliases::{Alias, ServerAliases};
 use crate::wire::{VARINT_MAX, Version, first_byte, property, varint_len};
 use crate::{Publish, QoS, code, v5};
 
@@ -58,11 +59,20 @@ pub(crate) struct Writer {
     pub version: Option<Version>,
     /// The client's limit, including the fixed header.
     pub max_packet_size: u32,
+    /// `None` if no Topic Aliases are sent.
+    pub aliases: Option<Box<ServerAliases>>,
+}
+
+/// What a PUBLISH has apart from its [`Outgoing`].
+#[derive(Clone, Copy)]
+struct Form {
+    expiry_secs: Option<u32>,
+    alias: Option<Alias>,
 }
 
 impl Writer {
     pub fn new() -> Self {
-        Self { buffer: Buffer::default(), version: None, max_packet_size: u32::MAX }
+        Self { buffer: Buffer::default(), version: None, max_packet_size: u32::MAX, aliases: None }
     }
 
     pub fn is_v5(&self) -> bool {
@@ -112,39 +122,48 @@ impl Writer {
     }
 
     pub fn publish(&mut self, outgoing: &Outgoing<'_>) -> Result<(), TooLarge> {
-        match outgoing.expiry {
-            Expiry::None => self.publish_with(outgoing, None),
-            Expiry::Publisher(secs) => self.publish_with(outgoing, Some(secs)),
-            Expiry::Server(secs) => {
-                self.publish_with(outgoing, Some(secs)).or_else(|_| self.publish_with(outgoing, None))
+        let topic = &outgoing.message.topic;
+        let alias = self.aliases.as_ref().and_then(|aliases| aliases.choose(topic));
+        let expiry_secs = match outgoing.expiry {
+            Expiry::None => None,
+            Expiry::Publisher(secs) | Expiry::Server(secs) => Some(secs),
+        };
+        if self.publish_with(outgoing, Form { expiry_secs, alias }).is_ok() {
+            if let Some((aliases, Alias::New(number))) = self.aliases.as_mut().zip(alias) {
+                aliases.assign(topic, number);
             }
+            return Ok(());
         }
+        // The packet may fit without what the server has added.
+        let expiry_secs = expiry_secs.filter(|_| matches!(outgoing.expiry, Expiry::Publisher(_)));
+        self.publish_with(outgoing, Form { expiry_secs, alias: alias.filter(|alias| matches!(alias, Alias::Known(_))) })
     }
 
-    fn publish_with(&mut self, outgoing: &Outgoing<'_>, expiry_secs: Option<u32>) -> Result<(), TooLarge> {
+    fn publish_with(&mut self, outgoing: &Outgoing<'_>, form: Form) -> Result<(), TooLarge> {
         let Outgoing { message, qos, retain, dup, packet_id, .. } = *outgoing;
+        let topic: &[u8] = if matches!(form.alias, Some(Alias::Known(_))) { &[] } else { message.topic.as_bytes() };
         let v5 = self.is_v5();
         let mut length = Length(0);
         if v5 {
-            put_properties(&mut length, outgoing, expiry_secs);
+            put_properties(&mut length, outgoing, form);
         }
         let properties_len = length.0;
         if v5 {
             length.varint(properties_len);
         }
-        length.binary(message.topic.as_bytes());
+        length.binary(topic);
         length.add(if packet_id.is_some() { 2 } else { 0 });
         length.put(&message.payload);
 
         let flags = (u8::from(dup) << 3) | (qos.value() << 1) | u8::from(retain);
         let out = self.begin(first_byte::PUBLISH | flags, length.0)?;
-        out.binary(message.topic.as_bytes());
+        out.binary(topic);
         if let Some(packet_id) = packet_id {
             out.put(&packet_id.get().to_be_bytes());
         }
         if v5 {
             out.varint(properties_len);
-            put_properties(out, outgoing, expiry_secs);
+            put_properties(out, outgoing, form);
         }
         out.put(&message.payload);
         Ok(())
@@ -166,8 +185,12 @@ impl Writer {
     }
 }
 
-fn put_properties(out: &mut impl Sink, outgoing: &Outgoing<'_>, expiry_secs: Option<u32>) {
-    if let Some(secs) = expiry_secs {
+fn put_properties(out: &mut impl Sink, outgoing: &Outgoing<'_>, form: Form) {
+    if let Some(Alias::New(number) | Alias::Known(number)) = form.alias {
+        out.put(&[property::TOPIC_ALIAS]);
+        out.put(&number.to_be_bytes());
+    }
+    if let Some(secs) = form.expiry_secs {
         out.put(&[property::MESSAGE_EXPIRY]);
         out.put(&secs.to_be_bytes());
     }

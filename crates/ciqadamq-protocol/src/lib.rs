@@ -14,6 +14,7 @@ mod decode;
 mod encode;
 mod event;
 mod inflight;
+mod server_aliases;
 mod text;
 mod wire;
 

@@ -1,14 +1,15 @@
-//! `GET /api/v1/groups`: the groups of shared subscriptions.
+//! `/api/v1/groups`: the groups of shared subscriptions, and their backlogs.
 
-use ciqadamq_core::{Page, SharedGroup};
+use ciqadamq_core::{AUDIT, Page, SharedGroup, excerpt};
 use salvo::Depot;
-use salvo::http::Request;
+use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
 use serde::Serialize;
 
 use crate::app::Call;
 use crate::error::ApiError;
 use crate::query::Query;
+use crate::queues::{MessageList, Purged, audited_change, read_query};
 use crate::reply::{Answer, Reply};
 
 const LIMIT_DEFAULT: usize = 100;
@@ -65,4 +66,61 @@ pub(crate) async fn list_groups(req: &mut Request, depot: &mut Depot) -> Answer 
         backlog,
     };
     Reply::json(&GroupList { groups: items.into_iter().map(view).collect(), next })
+}
+
+/// List the messages that wait in a group
+///
+/// Messages that a member has taken are not listed. Pages go by position, so they shift when the backlog changes.
+#[endpoint(
+    operation_id = "list_group_messages", tags("sessions"),
+    parameters(
+        ("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`"),
+        ("payloads" = Option<bool>, Query, description = "include the payloads; needs the management token, and is audited"),
+        ("after" = Option<u32>, Query, description = "the number of messages to skip"),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "page size; default 100"),
+    ),
+    responses((status_code = 200, description = "one page", body = MessageList))
+)]
+pub(crate) async fn list_group_messages(req: &mut Request, depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let wanted = read_query(call, req)?;
+    let (name, filter) = split_group(&call.parameter)?;
+    let page = call.operations()?.read_group(name, filter, wanted).await?.ok_or_else(no_such_group)?;
+    if wanted.with_payloads {
+        let group = excerpt(&call.parameter);
+        let count = page.messages.len();
+        tracing::info!(target: AUDIT, event = "payloads_read", group, count, by = call.by, peer = call.peer(), "queued payloads read");
+    }
+    Reply::json(&MessageList::new(page, wanted))
+}
+
+/// Discard the messages that wait in a group
+///
+/// Its members and the messages that they have taken stay. After 503, the messages may be gone.
+#[endpoint(
+    operation_id = "purge_group_messages", tags("sessions"),
+    parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),
+    responses((status_code = 200, description = "purged", body = Purged))
+)]
+pub(crate) async fn purge_group_messages(depot: &mut Depot) -> Answer {
+    let purged = audited_change(depot, |call| async move {
+        let (name, filter) = split_group(&call.parameter)?;
+        let outcome = call.operations()?.purge_group(name, filter).await;
+        if !matches!(outcome, Ok(None)) {
+            let count = outcome.as_ref().ok().copied().flatten();
+            let group = excerpt(&call.parameter);
+            tracing::info!(target: AUDIT, event = "queue_purged", group, count, by = call.by, peer = call.peer(), "group's backlog purged");
+        }
+        outcome?.ok_or_else(no_such_group)
+    });
+    Reply::json(&Purged { purged: purged.await? })
+}
+
+/// Also takes a group as clients subscribe to it, with `$share/` before it.
+fn split_group(text: &str) -> Result<(&str, &str), ApiError> {
+    text.strip_prefix("$share/").unwrap_or(text).split_once('/').ok_or_else(no_such_group)
+}
+
+fn no_such_group() -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, "no such group; name it as NAME/FILTER")
 }

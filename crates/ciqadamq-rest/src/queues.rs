@@ -1,6 +1,6 @@
 //! `/api/v1/sessions/{clientid}/messages`: what waits for a session.
 
-use ciqadamq_core::{AUDIT, QueueQuery, QueuedMessage, excerpt};
+use ciqadamq_core::{AUDIT, QueuePage, QueueQuery, QueuedMessage, excerpt};
 use salvo::Depot;
 use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
@@ -29,6 +29,8 @@ struct MessageView {
     published_at: Option<i64>,
     /// Unix time in milliseconds; null if it never expires
     expires_at: Option<i64>,
+    /// the last connection of an offline session may have sent it, and got no acknowledgement
+    in_flight: bool,
     /// only with `payloads=true`
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = String, required = false))]
@@ -41,7 +43,7 @@ struct MessageView {
 
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = QueuedMessageList))]
-struct MessageList {
+pub(crate) struct MessageList {
     /// oldest first; for a connected client, the stored ones come before those that its node holds in memory
     messages: Vec<MessageView>,
     /// the length of the whole queue
@@ -61,8 +63,8 @@ pub(crate) struct Purged {
 
 /// List the messages that wait for a session
 ///
-/// Messages in flight are not listed. Pages go by position, so they shift when the queue changes. A page ends early at
-/// about 4 MiB of messages.
+/// An offline session's unacknowledged messages come first. Those of a connected client are not listed. Pages go by
+/// position, so they shift when the queue changes. A page ends early at about 4 MiB of messages.
 #[endpoint(
     operation_id = "list_messages", tags("sessions"),
     parameters(
@@ -75,39 +77,27 @@ pub(crate) struct Purged {
 )]
 pub(crate) async fn list_messages(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let wanted = read_query(Query::of(req)?)?;
-    if wanted.with_payloads && call.by == read_only::NAME {
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "the read-only token may not read payloads"));
-    }
+    let wanted = read_query(call, req)?;
     let page = call.operations()?.read_queue(&call.parameter, wanted).await?.ok_or_else(ApiError::no_such_session)?;
-    let count = page.messages.len();
     if wanted.with_payloads {
         let client_id = excerpt(&call.parameter);
+        let count = page.messages.len();
         tracing::info!(target: AUDIT, event = "payloads_read", client_id, count, by = call.by, peer = call.peer(), "queued payloads read");
     }
-    let end = wanted.skip + count;
-    Reply::json(&MessageList {
-        messages: page.messages.into_iter().map(Into::into).collect(),
-        total: page.total,
-        next: (end < page.total).then(|| end.to_string()),
-    })
+    Reply::json(&MessageList::new(page, wanted))
 }
 
 /// Discard the messages that wait for a session
 ///
-/// The session, its subscriptions and its messages in flight stay. After 503, some messages may be gone.
+/// The session, its subscriptions and its QoS 2 exchanges stay, and so do a connected client's unacknowledged messages.
+/// After 503, some messages may be gone.
 #[endpoint(
     operation_id = "purge_messages", tags("sessions"),
     parameters(("clientid" = String, Path, description = "percent-encoded, `/` as `%2F`")),
     responses((status_code = 200, description = "purged", body = Purged))
 )]
 pub(crate) async fn purge_messages(depot: &mut Depot) -> Answer {
-    let call = Call::of(depot)?.clone();
-    let busy = |_| ApiError::unavailable("too many changes are in progress; nothing was purged");
-    let permit = call.app.changes.clone().try_acquire_owned().map_err(busy)?;
-    // A caller that hangs up must not separate the purge from its audit event.
-    let task = tokio::spawn(async move {
-        let _permit = permit;
+    let purged = audited_change(depot, |call| async move {
         let outcome = call.operations()?.purge_queue(&call.parameter).await;
         if !matches!(outcome, Ok(None)) {
             // After a failure the count is unknown, but messages may be gone.
@@ -117,23 +107,54 @@ pub(crate) async fn purge_messages(depot: &mut Depot) -> Answer {
         }
         outcome?.ok_or_else(ApiError::no_such_session)
     });
-    let purged = task.await.map_err(|_| ApiError::internal("a purge was interrupted"))??;
-    Reply::json(&Purged { purged })
+    Reply::json(&Purged { purged: purged.await? })
 }
 
-fn read_query(mut query: Query) -> Result<QueueQuery, ApiError> {
+/// Discards messages in a task, so that a caller that hangs up cannot separate that from its audit event.
+pub(crate) async fn audited_change<T, F>(depot: &mut Depot, change: impl FnOnce(Call) -> F) -> Result<T, ApiError>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ApiError>> + Send + 'static,
+{
+    let call = Call::of(depot)?.clone();
+    let busy = |_| ApiError::unavailable("too many changes are in progress; nothing was purged");
+    let permit = call.app.changes.clone().try_acquire_owned().map_err(busy)?;
+    let changing = change(call);
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        changing.await
+    });
+    task.await.map_err(|_| ApiError::internal("a purge was interrupted"))?
+}
+
+pub(crate) fn read_query(call: &Call, req: &Request) -> Result<QueueQuery, ApiError> {
+    let mut query = Query::of(req)?;
     let skip = query.take("after").map_or(Ok(0), |text| text.parse::<u32>());
     let mut wanted = QueueQuery::default();
     wanted.skip = skip.map_err(|_| ApiError::invalid("after".into(), "must be a number of messages"))? as usize;
     wanted.limit = query.limit()?.unwrap_or(LIMIT_DEFAULT);
     wanted.with_payloads = query.boolean("payloads")?.unwrap_or(false);
+    if wanted.with_payloads && call.by == read_only::NAME {
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "the read-only token may not read payloads"));
+    }
     Ok(wanted)
+}
+
+impl MessageList {
+    pub(crate) fn new(page: QueuePage, wanted: QueueQuery) -> Self {
+        let end = wanted.skip + page.messages.len();
+        Self {
+            messages: page.messages.into_iter().map(Into::into).collect(),
+            total: page.total,
+            next: (end < page.total).then(|| end.to_string()),
+        }
+    }
 }
 
 impl From<QueuedMessage> for MessageView {
     fn from(message: QueuedMessage) -> Self {
-        let QueuedMessage { topic, qos, retain, bytes, published_at, expires_at, payload, .. } = message;
+        let QueuedMessage { topic, qos, retain, bytes, published_at, expires_at, payload, is_in_flight, .. } = message;
         let (payload, encoding) = payload.map(encode_payload).unzip();
-        Self { topic, qos, retain, bytes, published_at, expires_at, payload, encoding }
+        Self { topic, qos, retain, bytes, published_at, expires_at, in_flight: is_in_flight, payload, encoding }
     }
 }

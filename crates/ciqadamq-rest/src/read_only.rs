@@ -18,9 +18,12 @@ const ALLOWED: &[(Method, &str)] = &[
     (Method::GET, "/api/v1/users/{username}/failed-logins"),
     (Method::GET, "/api/v1/sessions"),
     (Method::GET, "/api/v1/sessions/{clientid}"),
-    // Its handler refuses `payloads=true`.
+    // The handlers of these two refuse `payloads=true`.
     (Method::GET, "/api/v1/sessions/{clientid}/messages"),
+    (Method::GET, "/api/v1/groups/{group}/messages"),
     (Method::GET, "/api/v1/groups"),
+    (Method::GET, "/api/v1/store"),
+    (Method::GET, "/api/v1/delayed"),
     (Method::GET, "/api/v1/queues"),
     (Method::GET, "/api/v1/queues/{name}"),
     (Method::POST, "/api/v1/presence"),

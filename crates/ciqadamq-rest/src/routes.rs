@@ -11,8 +11,8 @@ use salvo::routing::{Filter, PathState};
 use salvo::{Handler, Router, async_trait};
 
 use crate::{
-    acl, amqp_queues, cluster, console, diagnosis, docs, failed_logins, groups, history, import, internal, members,
-    node, presence, publish, queues, read_only, retained, services, sessions, stats, trace, users,
+    acl, amqp_queues, cluster, console, delayed, diagnosis, docs, failed_logins, groups, history, import, internal,
+    members, node, presence, publish, queues, read_only, retained, services, sessions, stats, store, trace, users,
 };
 
 /// Who may call a route.
@@ -72,6 +72,20 @@ pub(crate) const ROUTES: &[Route] = &[
         query: &["payloads", "after", "limit"],
     },
     Route { path: "/api/v1/groups", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
+    Route {
+        path: "/api/v1/groups/{group}/messages",
+        methods: &["GET", "DELETE"],
+        guard: Guard::Management,
+        query: &["payloads", "after", "limit"],
+    },
+    Route { path: "/api/v1/store", methods: &["GET"], guard: Guard::Management, query: &["limit"] },
+    Route {
+        path: "/api/v1/delayed",
+        methods: &["GET"],
+        guard: Guard::Management,
+        query: &["username", "after", "limit"],
+    },
+    Route { path: "/api/v1/delayed/{id}", methods: &["DELETE"], guard: Guard::Management, query: &[] },
     Route { path: "/api/v1/queues", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
     Route { path: "/api/v1/queues/{name}", methods: &["GET", "DELETE"], guard: Guard::Management, query: &[] },
     Route { path: "/api/v1/queues/{name}/messages", methods: &["DELETE"], guard: Guard::Management, query: &[] },
@@ -180,6 +194,14 @@ pub(crate) fn router() -> Router {
                         .delete(queues::purge_messages),
                 )
                 .push(Router::with_path("groups").push(get(groups::list_groups)))
+                .push(
+                    Router::with_path("groups/{group}/messages")
+                        .push(get(groups::list_group_messages))
+                        .delete(groups::purge_group_messages),
+                )
+                .push(Router::with_path("store").push(get(store::show_store)))
+                .push(Router::with_path("delayed").push(get(delayed::list_delayed)))
+                .push(Router::with_path("delayed/{id}").delete(delayed::cancel_delayed))
                 .push(Router::with_path("queues").push(get(amqp_queues::list_queues)).push(
                     Router::with_path("{name}").push(get(amqp_queues::read_queue)).delete(amqp_queues::delete_queue),
                 ))

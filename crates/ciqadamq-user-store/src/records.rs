@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use ciqadamq_core::{Revision, User, UserId, UserPage, UserQuery, Username};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::digest::Digest;
 use crate::snapshot::SnapshotState;
@@ -27,6 +27,8 @@ pub(crate) struct Records {
     revision: AtomicU64,
     /// the state of the replicated log that belongs to these records
     raft_state: RwLock<Option<Vec<u8>>>,
+    /// The userids that have lost their last user name, until the writer has told the observers.
+    removed_userids: Mutex<Vec<UserId>>,
 }
 
 /// What one moment looks like.
@@ -45,7 +47,12 @@ impl Records {
         let people = people(&users);
         let digest = Digest::of(users.values().map(Arc::as_ref));
         let view = View { users, people, digest, fault: None, snapshots: Vec::new() };
-        Self { view: RwLock::new(view), revision: AtomicU64::new(last.0), raft_state: RwLock::new(None) }
+        Self {
+            view: RwLock::new(view),
+            revision: AtomicU64::new(last.0),
+            raft_state: RwLock::new(None),
+            removed_userids: Mutex::default(),
+        }
     }
 
     /// One record.
@@ -109,6 +116,10 @@ impl Records {
         *self.raft_state.write() = state;
     }
 
+    pub(crate) fn take_removed_userids(&self) -> Vec<UserId> {
+        std::mem::take(&mut self.removed_userids.lock())
+    }
+
     /// Shows a change that is durable.
     pub(crate) fn publish(&self, last: Revision, after: Images) {
         let mut view = self.view.write();
@@ -130,6 +141,9 @@ impl Records {
             if before.as_ref().map(|user| &user.userid) != userid.as_ref() {
                 if let Some(before) = before {
                     view.people.remove(&(before.userid.clone(), username.clone()));
+                    if view.names_of(&before.userid, None).next().is_none() {
+                        self.removed_userids.lock().push(before.userid.clone());
+                    }
                 }
                 if let Some(userid) = userid {
                     view.people.insert((userid, username));

@@ -146,6 +146,7 @@ impl Writer {
         for change in &batch.changes {
             self.tell(change);
         }
+        self.tell_removed_userids();
         Ok(batch)
     }
 
@@ -215,6 +216,18 @@ impl Writer {
         for (revision, username) in changed {
             let after = self.records.get(username.as_str());
             self.tell(&UserChange { revision, username, after });
+        }
+        self.tell_removed_userids();
+    }
+
+    fn tell_removed_userids(&self) {
+        for userid in self.records.take_removed_userids() {
+            let observers = self.observers.read().clone();
+            for observer in observers {
+                if catch_unwind(AssertUnwindSafe(|| observer.userid_removed(&userid))).is_err() {
+                    tracing::error!(%userid, "observer of user changes panicked");
+                }
+            }
         }
     }
 

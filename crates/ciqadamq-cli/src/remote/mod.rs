@@ -15,6 +15,7 @@ mod publish;
 mod queues;
 mod sessions;
 mod status;
+mod store;
 mod table;
 mod trace;
 mod user_files;
@@ -30,6 +31,7 @@ pub use backup::{backup, restore};
 pub use presence::PresenceArgs;
 pub use publish::PublishArgs;
 pub use sessions::SessionsCommand;
+pub use store::{DelayedCommand, StoreArgs};
 pub use trace::TraceArgs;
 
 /// Why a command did not do what it was asked for; the exit code follows.
@@ -78,6 +80,16 @@ pub fn acl(global: &Global, args: &ApiArgs, command: &AclCommand) -> ExitCode {
 /// `ciqadamq sessions ...`
 pub fn sessions(global: &Global, args: &ApiArgs, command: &SessionsCommand) -> ExitCode {
     run(global, args, async |api| sessions::run(&api, command, args.json).await)
+}
+
+/// `ciqadamq store status`
+pub fn store(global: &Global, args: &ApiArgs, store: &StoreArgs) -> ExitCode {
+    run(global, args, async |api| store::show(&api, store, args.json).await)
+}
+
+/// `ciqadamq delayed ...`
+pub fn delayed(global: &Global, args: &ApiArgs, command: &DelayedCommand) -> ExitCode {
+    run(global, args, async |api| store::delayed(&api, command, args.json).await)
 }
 
 /// `ciqadamq queues ...`

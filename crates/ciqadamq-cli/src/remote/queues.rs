@@ -7,14 +7,17 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::Failure;
-use super::api::Api;
+use super::api::{Api, encode};
 use super::sessions::{cell, items, messages, read_pages, session_path, time};
 use super::table::align;
 
 #[derive(Debug, Args)]
 pub struct MessagesArgs {
-    /// Client id
+    /// Client id, or with --group the group's NAME/FILTER
     clientid: String,
+    /// List the backlog of a shared group
+    #[arg(long)]
+    group: bool,
     /// Also show the payloads; takes the management token, and is audited
     #[arg(long)]
     payloads: bool,
@@ -28,7 +31,7 @@ pub struct MessagesArgs {
 
 /// Each command returns its text and its JSON.
 pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Value), Failure> {
-    let path = format!("{}/messages", session_path(&args.clientid)?);
+    let path = messages_path(&args.clientid, args.group)?;
     let options = [("payloads", &args.payloads.then(|| "true".into()))];
     let after = args.after.map(|count| count.to_string());
     let body = read_pages(api, &path, &options, "messages", after, args.limit).await?;
@@ -42,7 +45,10 @@ pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Valu
             Some("utf8") => cell(&message["payload"]),
             Some(encoding) => format!("({encoding}) {}", cell(&message["payload"])),
         };
-        let [qos, bytes, topic] = ["qos", "bytes", "topic"].map(|key| cell(&message[key]));
+        let [mut qos, bytes, topic] = ["qos", "bytes", "topic"].map(|key| cell(&message[key]));
+        if message["in_flight"] == true {
+            qos.push_str(" (unacknowledged)");
+        }
         [time(&message["published_at"]), time(&message["expires_at"]), qos, bytes, topic, payload]
     });
     let mut lines = align([head.map(String::from)].into_iter().chain(rows));
@@ -50,10 +56,11 @@ pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Valu
     Ok((lines.join("\n"), body))
 }
 
-pub(super) async fn purge(api: &Api, clientid: &str) -> Result<(String, Value), Failure> {
-    let body = api.call(Method::DELETE, &format!("{}/messages", session_path(clientid)?), None).await?;
+pub(super) async fn purge(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {
+    let body = api.call(Method::DELETE, &messages_path(name, is_group)?, None).await?;
     let purged = messages(body["purged"].as_u64().unwrap_or(0));
-    Ok((format!("discarded {purged} of {clientid}; its session and subscriptions stay"), body))
+    let kept = if is_group { "its members stay" } else { "its session and subscriptions stay" };
+    Ok((format!("discarded {purged} of {name}; {kept}"), body))
 }
 
 pub(super) async fn groups(api: &Api) -> Result<(String, Value), Failure> {
@@ -64,4 +71,14 @@ pub(super) async fn groups(api: &Api) -> Result<(String, Value), Failure> {
     }
     let rows = items(&body["groups"]).iter().map(|group| COLUMNS.map(|key| cell(&group[key])));
     Ok((align([COLUMNS.map(str::to_uppercase)].into_iter().chain(rows)).join("\n"), body))
+}
+
+fn messages_path(name: &str, is_group: bool) -> Result<String, Failure> {
+    if !is_group {
+        return Ok(format!("{}/messages", session_path(name)?));
+    }
+    if !name.contains('/') {
+        return Err(Failure::Usage("name a group as NAME/FILTER; `ciqadamq sessions groups` lists them".into()));
+    }
+    Ok(format!("/api/v1/groups/{}/messages", encode(name)))
 }

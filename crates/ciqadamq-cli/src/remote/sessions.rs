@@ -28,8 +28,11 @@ pub enum SessionsCommand {
     Messages(MessagesArgs),
     /// Discard the messages that wait for a client; its session and subscriptions stay
     Purge {
-        /// Client id
+        /// Client id, or with --group the group's NAME/FILTER
         clientid: String,
+        /// Discard the backlog of a shared group
+        #[arg(long)]
+        group: bool,
     },
     /// List the groups of shared subscriptions, with their members and backlog
     Groups,
@@ -75,7 +78,7 @@ pub async fn run(api: &Api, command: &SessionsCommand, as_json: bool) -> Result<
             api.call(Method::GET, &session_path(clientid)?, None).await.map(|body| (diagnosis_text(&body), body))?
         }
         SessionsCommand::Messages(args) => queues::list(api, args).await?,
-        SessionsCommand::Purge { clientid } => queues::purge(api, clientid).await?,
+        SessionsCommand::Purge { clientid, group } => queues::purge(api, clientid, *group).await?,
         SessionsCommand::Groups => queues::groups(api).await?,
         SessionsCommand::Kick { clientid, keep_session } => kick(api, clientid, *keep_session).await?,
     };

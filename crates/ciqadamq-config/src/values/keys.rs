@@ -85,6 +85,10 @@ keys! {
     mqtt.max_mqueue_len = Int::<usize>(1, QUEUE_MAX);
     mqtt.max_mqueue_bytes = Size(1024, 2048 * 1024 * 1024);
     mqtt.max_topic_aliases = Int::<u16>(0, 1024);
+    mqtt.server_topic_aliases = Int::<u16>(0, 1024);
+    mqtt.max_keepalive_secs = Secs::<u16>(0, u16::MAX);
+    // The most that Linux takes.
+    mqtt.tcp_keepalive_secs = Secs::<u16>(0, 32_767);
     mqtt.allow_control_characters = Bool;
     mqtt.max_inflight = Int::<u16>(1, u16::MAX);
     mqtt.max_packet_size = Size(1024, 256 * 1024 * 1024);
@@ -125,6 +129,10 @@ keys! {
 
     presence.grace_secs = Secs::<u32>(0, 86_400);
 
+    events.push_wait_secs = Secs::<u32>(0, 86_400);
+    events.push_per_device = Bool;
+    events.max_bytes = Size(0, 256 * 1024 * 1024);
+
     acl.enabled = Bool;
     acl.publish_topics = List;
     acl.fanout_prefixes = List;
@@ -141,6 +149,8 @@ keys! {
     limits.publish_messages_per_sec = Int::<u32>(0, 10_000_000);
     limits.publish_bytes_per_sec = Size(0, u32::MAX);
     limits.retained_per_user = Int::<usize>(0, 100_000_000);
+    limits.delayed_per_user = Int::<u32>(0, 100_000_000);
+    limits.max_delay_secs = Secs::<u32>(0, u32::MAX);
     limits.unauthenticated = Int::<usize>(0, 10_000_000);
     limits.unauthenticated_per_address = Int::<usize>(0, 10_000_000);
     limits.lag_secs = Secs::<u32>(0, 3600);

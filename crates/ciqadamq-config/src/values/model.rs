@@ -22,6 +22,8 @@ pub struct Config {
     pub fanout: Fanout,
     /// The events about users.
     pub presence: Presence,
+    /// The events about messages.
+    pub events: Events,
     /// who may publish and subscribe what
     pub acl: Acl,
     /// what one client may use up
@@ -76,6 +78,12 @@ pub struct Mqtt {
     pub max_mqueue_bytes: u32,
     /// Topic Alias Maximum offered to MQTT 5 clients.
     pub max_topic_aliases: u16,
+    /// The most Topic Aliases that the broker sends to an MQTT 5 client.
+    pub server_topic_aliases: u16,
+    /// The longest Keep Alive. Seconds; 0 = no limit.
+    pub max_keepalive_secs: u16,
+    /// The silence after which TCP probes a connection. Seconds; 0 = never.
+    pub tcp_keepalive_secs: u16,
     /// Whether all users may publish strings with control characters.
     pub allow_control_characters: bool,
     /// Receive Maximum: QoS 1 and 2 messages on their way at once, in each direction
@@ -144,6 +152,9 @@ impl Default for Mqtt {
             max_mqueue_len: 1000,
             max_mqueue_bytes: 64 << 20,
             max_topic_aliases: 32,
+            server_topic_aliases: 0,
+            max_keepalive_secs: 0,
+            tcp_keepalive_secs: 300,
             allow_control_characters: false,
             max_inflight: 65535,
             max_packet_size: 1024 * 1024,
@@ -327,6 +338,17 @@ pub struct Presence {
     pub grace_secs: u32,
 }
 
+/// `[events]`
+#[derive(Debug, Clone, Default)]
+pub struct Events {
+    /// How long a connected device has to acknowledge a message before its push event. Seconds; 0 = no limit.
+    pub push_wait_secs: u32,
+    /// Whether each device has push events of its own.
+    pub push_per_device: bool,
+    /// The size to which an event is shortened. Bytes; 0 = what fits into `mqtt.max_packet_size`.
+    pub max_bytes: u32,
+}
+
 /// `[fanout]`
 #[derive(Debug, Clone)]
 pub struct Fanout {
@@ -410,6 +432,10 @@ pub struct Limits {
     pub publish_bytes_per_sec: u32,
     /// Retained Messages of one user; 0 = no limit
     pub retained_per_user: usize,
+    /// Delayed messages of one user. 0 = no limit.
+    pub delayed_per_user: u32,
+    /// The longest delay of those. Seconds; 0 = no limit.
+    pub max_delay_secs: u32,
     /// connections on which nobody has logged in yet; 0 = no limit
     pub unauthenticated: usize,
     /// the same from one address; 0 = no limit
@@ -428,6 +454,8 @@ impl Default for Limits {
             publish_messages_per_sec: 1000,
             publish_bytes_per_sec: 8 * 1024 * 1024,
             retained_per_user: 100,
+            delayed_per_user: 100,
+            max_delay_secs: 90 * 24 * 3600,
             unauthenticated: 4096,
             unauthenticated_per_address: 256,
             lag_secs: 20,

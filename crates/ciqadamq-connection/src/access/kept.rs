@@ -1,11 +1,12 @@
 //! Sessions that outlive their login: which login may resume one, and which of its messages that login may read.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ciqadamq_core::{Admission, Identity, Permissions, filter_matches, split_prefix};
 use ciqadamq_session_state::Claim;
-use rmqtt::types::Publish;
 
+use crate::delivery::message::Delivery;
 use crate::sessions::session::Session;
 
 /// The permissions of a RabbitMQ user.
@@ -20,20 +21,28 @@ pub(crate) fn claim(login: &Identity, owner: &Identity, needs_topics: bool) -> O
     if login.username != owner.username {
         return Some(Claim::Replace);
     }
-    // Tools replace a topic row by deleting it first. Resuming in between would remove every subscription and message.
-    let lacks_row =
-        permissions(owner).is_some_and(|own| own.profile().mqtt_topics().is_none() && !own.profile().unrestricted);
-    (!needs_topics || !lacks_row || new.subject().superuser).then_some(Claim::Resume)
+    // Resuming without topic permissions would remove every subscription and message.
+    (!needs_topics || !lacks_topic_row(owner) || new.subject().superuser).then_some(Claim::Resume)
 }
 
-/// Whether a message may be sent. A RabbitMQ user's queue can be older than a change that narrowed its permissions.
-pub(crate) async fn may_deliver(admission: Option<&dyn Admission>, session: &Session, publish: &Publish) -> bool {
+/// Whether a user's topic permissions are missing. Tools replace them by deleting them first.
+pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
+    permissions(who).is_some_and(|own| own.profile().mqtt_topics().is_none() && !own.profile().unrestricted)
+}
+
+/// Whether a message may be sent.
+///
+/// A RabbitMQ user's queue can be older than a change that narrowed its permissions. Anybody's window can hold messages
+/// of a group that it has lost.
+pub(crate) async fn may_deliver(admission: Option<&dyn Admission>, session: &Session, delivery: &Delivery) -> bool {
     let Some((admission, principal)) = admission.zip(session.principal.as_ref()) else { return true };
-    if !session.is_persistent
-        || principal.permissions().is_none()
-        || publish.target_clientid.is_some()
-        || matches!(session.engine.session_present().await, Ok(false))
-    {
+    let publish = &delivery.message.publish;
+    let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
+        || session.is_persistent
+            && principal.permissions().is_some()
+            && publish.target_clientid.is_none()
+            && !matches!(session.engine.session_present().await, Ok(false));
+    if !is_doubtful {
         return true;
     }
     // Resuming has removed the forbidden subscriptions.

@@ -2,27 +2,27 @@
 //!
 //! Every node checks a changed user's sessions, so the work survives any node's failure. Ending one twice does nothing.
 
-use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Unbounded};
+mod leftovers;
+mod rights;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{
-    AUDIT, Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver,
+    Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver,
 };
-use ciqadamq_session_state::{self as state, Command, Handle, Owner, Request, Subscription};
+use ciqadamq_session_state::{self as state, Owner, Subscription};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
-use tracing::{debug, info};
+use tracing::debug;
 
 use crate::access::event_topics;
-use crate::access::kept;
 use crate::env::Env;
 use crate::publish::retention::Retention;
-use crate::replica::Flush;
 use crate::replica::failure::Failure;
 use crate::sessions::Sessions;
 use crate::sessions::close::Close;
@@ -55,6 +55,8 @@ pub(crate) struct ChangedUsers {
     names: Mutex<BTreeMap<Box<str>, Option<Revision>>>,
     /// A disabled user also revokes the external logins with its userid, which have other names.
     has_disabled: AtomicBool,
+    /// The userids that no user has any more.
+    removed_userids: Mutex<BTreeSet<UserId>>,
     changed: Notify,
 }
 
@@ -77,6 +79,11 @@ impl UserObserver for ChangedUsers {
     fn user_changed(&self, change: &UserChange) {
         self.has_disabled.fetch_or(change.after.as_ref().is_some_and(|user| user.disabled), Ordering::AcqRel);
         self.add(change.username.as_str(), change.after.is_none().then_some(change.revision));
+    }
+
+    fn userid_removed(&self, userid: &UserId) {
+        self.removed_userids.lock().insert(userid.clone());
+        self.changed.notify_one();
     }
 }
 
@@ -174,7 +181,7 @@ impl Owners {
         }
     }
 
-    /// Ends revoked sessions, and removes the forbidden subscriptions of this node's offline sessions.
+    /// Ends revoked sessions, and removes the forbidden subscriptions of the offline sessions of this node and of down ones.
     pub(crate) async fn check_all_owners(&self) {
         let replica = self.sessions.replica();
         let mut after = Box::<str>::default();
@@ -186,45 +193,26 @@ impl Owners {
             after = last.clone();
             stream::iter(page).for_each_concurrent(CONCURRENCY, |client_id| self.check_session(client_id)).await;
         }
-        let mut after = Unbounded;
-        loop {
-            let page: Vec<_> = replica.read(|state| {
-                state.retained_by_user().range((after, Unbounded)).take(PAGE).map(|(name, _)| name.clone()).collect()
-            });
-            page.iter().for_each(|username| self.changed_users.recheck(username));
-            let Some(last) = page.into_iter().last() else { break };
-            after = Excluded(last);
-            tokio::task::yield_now().await;
-        }
+        self.recheck_owners_of_messages().await;
         self.check_changed_users().await;
     }
 
     async fn check_session(&self, client_id: Box<str>) {
         tokio::task::consume_budget().await;
-        let copy = |session: &state::Session| -> (Handle, Owner, Vec<Subscription>) {
-            let is_ours = session.node == self.env.scx().node.id() && session.connection().is_none();
-            (session.handle(), session.owner.clone(), if is_ours { session.subscriptions.clone() } else { Vec::new() })
+        let me = self.env.scx().node.id();
+        let found = self.sessions.replica().read(|state| {
+            let session = state.session(&client_id)?;
+            // A live node applies its own ACL, which may have been reloaded at another time.
+            let is_ours = session.node == me || state.live_processes().all(|process| process.node != session.node);
+            Some((session.owner.clone(), is_ours && session.connection().is_none()))
+        });
+        let Some((owner, is_ours)) = found else { return };
+        let is_settled = match self.judge(&client_id, &owner).1 {
+            Standing::Valid => !is_ours || self.apply_rights(&client_id).await.is_ok(),
+            _ => false,
         };
-        let Some((handle, owner, subscriptions)) =
-            self.sessions.replica().read(|state| state.session(&client_id).map(copy))
-        else {
-            return;
-        };
-        let who = match self.judge(&client_id, &owner) {
-            (who, Standing::Valid) => who,
-            // Without a principal, the user's record decides. RabbitMQ permissions may be between two changes.
-            (who, Standing::Kept) if !subscriptions.is_empty() && kept::permissions(&who).is_none() => {
-                Identity { principal: None, ..who }
-            }
-            _ => return self.changed_users.recheck(&owner.username),
-        };
-        for subscription in subscriptions {
-            if !self.may_keep(&who, &subscription) {
-                // The client's next CONNECT checks again.
-                let session = (handle, state::SessionIdentity::new(&client_id, &owner));
-                let request = Request::Unsubscribe(subscription.key);
-                drop(self.sessions.replica().change_session(session, request, Flush::Later).await);
-            }
+        if !is_settled {
+            self.changed_users.recheck(&owner.username);
         }
     }
 
@@ -241,6 +229,8 @@ impl Owners {
                 })
                 .await;
         }
+        // The userids are taken first, so that the sessions of their users have ended when they are forgotten.
+        let userids = std::mem::take(&mut *self.changed_users.removed_userids.lock());
         let names = std::mem::take(&mut *self.changed_users.names.lock());
         let checks = stream::iter(names).map(|(username, deleted_at)| async move {
             let outcome = self.check_user(&username, deleted_at).await;
@@ -251,7 +241,14 @@ impl Owners {
                 })
                 .is_ok()
         });
-        checks.buffer_unordered(CONCURRENCY).boxed().fold(true, |all, is_done| async move { all && is_done }).await
+        let checks = checks.buffer_unordered(CONCURRENCY).boxed();
+        let are_users_done = checks.fold(true, |all, is_done| async move { all && is_done }).await;
+        if are_users_done && self.forget_presence(&userids).await.is_ok() {
+            return true;
+        }
+        self.changed_users.removed_userids.lock().extend(userids);
+        self.changed_users.changed.notify_one();
+        false
     }
 
     async fn check_user(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
@@ -265,8 +262,13 @@ impl Owners {
         let sessions: Vec<_> = self.sessions.replica().read(|state| state.sessions_of(username).map(copy).collect());
         for (client_id, owner, is_online) in sessions {
             match self.judge(&client_id, &owner).1 {
-                Standing::Kept if is_online => self.end_unless_closed(&client_id, &owner).await?,
-                Standing::Valid | Standing::Kept => {}
+                Standing::Kept => {
+                    if is_online {
+                        self.end_unless_closed(&client_id, &owner).await?;
+                    }
+                    self.apply_rights(&client_id).await?;
+                }
+                Standing::Valid => {}
                 Standing::Unknown => return Err(Failure::other("the user directory is unavailable")),
                 Standing::Revoked => {
                     // The auth plugin reports the sessions that are online.
@@ -276,7 +278,7 @@ impl Owners {
                 }
             }
         }
-        self.clear_retained_of(username, deleted_at).await
+        self.clear_messages_of(username, deleted_at).await
     }
 
     /// The connection's own node closes it. If that node's directory lags, only the end of the session stops its deliveries.
@@ -287,33 +289,6 @@ impl Owners {
         if !replica.until(CLOSE_WAIT, || !is_open()).await {
             replica.catch_up().await?;
             self.sessions.end(client_id, false, |_| is_open()).await?;
-        }
-        Ok(())
-    }
-
-    async fn clear_retained_of(&self, username: &str, deleted_at: Option<Revision>) -> Result<(), Failure> {
-        let owned = self.sessions.replica().read(|state| {
-            let topics = state.retained_by_user().get(username).into_iter().flatten();
-            topics
-                .filter_map(|topic| Some((topic.clone(), state.retained_at(topic)?.owner.as_ref()?.login)))
-                .collect::<Vec<_>>()
-        });
-        let Some(directory) = self.directory.as_ref().filter(|_| !owned.is_empty() && self.retention.tracks_retained())
-        else {
-            return Ok(());
-        };
-        let revision = directory.revision();
-        let is_absent = directory.get(username).map_err(Failure::other)?.is_none();
-        let Some(before) = is_absent.then_some(revision).or(deleted_at) else { return Ok(()) };
-        if owned.iter().all(|(_, login)| *login >= before) {
-            return Ok(());
-        }
-        let revoke = Command::Revoke { username: username.into(), before, clear_retained: true };
-        self.sessions.replica().propose(revoke, Flush::Now).await?.done().await?;
-        for (topic, _) in owned.iter().filter(|(_, login)| *login < before) {
-            self.env.metrics().retained_cleared.inc();
-            let (event, topic) = ("retained_cleared", &**topic);
-            info!(target: AUDIT, event, username, topic, "retained message of a deleted user cleared");
         }
         Ok(())
     }

@@ -1,18 +1,20 @@
 //! Applies a reloaded ACL to existing subscriptions.
 
+use ciqadamq_core::{QueueRequest, covering_filter};
+use ciqadamq_session_state::{Operation, Options, QueueCommand, Subscription, SubscriptionKey};
 use futures::{StreamExt as _, stream};
 
 use crate::broker::Broker;
 use crate::connections::Connections;
 use crate::replica::failure::Failure;
-use crate::sessions::session::Session;
+use crate::sessions::session::{Session, identity};
 use crate::sessions::subscriptions::Changes;
 
 /// Sessions that are checked at once, so that they share commits.
 const CONCURRENCY: usize = 256;
 
 impl Connections {
-    /// Removes the subscriptions of this node's sessions that the ACL forbids. A connection is closed if that fails.
+    /// Removes the subscriptions and bindings that the ACL forbids, for this node and down ones. A connection is closed if that fails.
     pub async fn remove_forbidden_subscriptions(&self) {
         // A starting node has no connections, and checks its sessions when it restores them.
         let Ok(broker) = self.started() else { return };
@@ -35,5 +37,31 @@ impl Connections {
 async fn check(broker: &Broker, session: &Session) -> Result<(), Failure> {
     let mut changes = Changes::begin(broker.subscriptions(), session).await?;
     changes.remove_forbidden().await.map_err(Failure::other)?;
-    changes.commit().await
+    changes.commit().await?;
+    unbind_forbidden(broker, session).await
+}
+
+/// A native user's bindings stand for subscriptions. Those of a RabbitMQ user do not depend on the ACL.
+async fn unbind_forbidden(broker: &Broker, session: &Session) -> Result<(), Failure> {
+    if session.principal.as_ref().is_none_or(|principal| principal.permissions().is_some()) {
+        return Ok(());
+    }
+    let replica = broker.replica();
+    let bindings: Vec<(Box<str>, Box<str>)> = replica.read(|state| {
+        let queues = state.exclusive_queues(session.handle.session);
+        queues.flat_map(|queue| state.queue_bindings(queue).map(move |key| (queue.into(), key.into()))).collect()
+    });
+    let who = identity(&session.engine.id, session.principal.clone());
+    let mut last_commit = None;
+    for (name, key) in bindings {
+        let filter = SubscriptionKey { filter: covering_filter(&key).into(), share: None };
+        if !broker.owners().may_keep(&who, &Subscription { key: filter, options: Options::default() }) {
+            let command = QueueCommand { session: None, name, request: QueueRequest::Unbind(key) };
+            last_commit = Some(replica.propose_operation(Operation::Queue(Box::new(command)), None).await?);
+        }
+    }
+    match last_commit {
+        Some(commit) => commit.done().await.map(drop),
+        None => Ok(()),
+    }
 }

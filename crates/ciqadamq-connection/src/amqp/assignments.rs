@@ -10,7 +10,7 @@ use rmqtt::types::{Publish, Reason};
 use super::QueueClient;
 use crate::delivery::message::DropCause;
 use crate::operations::named_queues::unavailable;
-use crate::replica::content;
+use crate::replica::content::{self, Stored};
 
 impl QueueClient {
     /// Only queues have consumers here, so what a plugin addresses to the session is dropped.
@@ -33,9 +33,9 @@ impl QueueClient {
                     node.settle(session.connection, &[position], Settlement::Remove);
                     continue;
                 };
-                unread.insert(position, replica.log.payload(delivery.payload));
                 let deliveries = delivery.deliveries();
                 progress.assignments.push(Assignment { queue: queue.0, position, bytes: delivery.size, deliveries });
+                unread.insert(position, Stored::new(&replica.log, delivery));
             }
             progress.deleted.extend(queues.extract_if(.., |queue| !is_member(*queue)).map(|queue| queue.0));
         });
@@ -45,7 +45,9 @@ impl QueueClient {
         &mut self,
         positions: &[u64],
     ) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
-        let payloads: Vec<_> = positions.iter().map(|position| self.unread.remove(position).flatten()).collect();
+        let stored: Option<Vec<Stored>> = positions.iter().map(|position| self.unread.remove(position)).collect();
+        let stored = stored.ok_or_else(|| unavailable("a stored message is missing"))?;
+        let payloads: Vec<_> = stored.iter().map(Stored::payload).collect();
         let cached: Option<Vec<Blob>> = payloads.iter().map(|payload| payload.as_ref()?.cached()).collect();
         let blobs = match cached {
             Some(blobs) => blobs,
@@ -55,11 +57,11 @@ impl QueueClient {
         let replica = self.broker.replica();
         let now = replica.log.now();
         let mut messages = Vec::with_capacity(blobs.len());
-        for (position, blob) in positions.iter().zip(blobs) {
-            let mut message = content::decode(&blob.0).ok_or_else(|| unavailable("a stored message is malformed"))?;
+        for ((position, stored), blob) in positions.iter().zip(&stored).zip(blobs) {
+            let mut message = stored.decode(&blob).ok_or_else(|| unavailable("a stored message is malformed"))?;
             // An event has no date.
             message.publish.create_time.get_or_insert(now);
-            // The log enforces only an expiry that is shorter than the limit for sessions.
+            // The log takes an expiry that equals the limit for sessions for that limit, and does not enforce it here.
             if message.expires_at(Duration::ZERO) <= now {
                 replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
                 let hooks = self.broker.scx().extends.hook_mgr();
@@ -68,7 +70,9 @@ impl QueueClient {
                 continue;
             }
             self.broker.metrics().sent.inc();
-            messages.push(Some(StoredMessage { message: message.publish, annex: message_annex(&blob.0).to_vec() }));
+            // The annex describes the stored message, and not an event about it.
+            let annex = if stored.delivery.event().is_some() { &[] } else { message_annex(&blob.0) };
+            messages.push(Some(StoredMessage { message: message.publish, annex: annex.to_vec() }));
         }
         Ok(messages)
     }

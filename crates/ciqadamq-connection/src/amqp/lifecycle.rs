@@ -31,6 +31,10 @@ impl QueueConnector<Publish> for Connector {
         broker.scx().handshakings.inc();
         let outcome = log_in(broker, info).await;
         broker.scx().handshakings.dec();
+        if outcome.is_err() {
+            let pacing = broker.logins().pacing();
+            pacing.before_refusal(pacing.key((login.peer.ip(), &login.username, login.password.expose()))).await;
+        }
         let client = outcome.map_err(|denial| {
             denial.report(broker.env(), &id);
             match denial.code {
@@ -76,7 +80,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
     let login = authenticate(broker, info, pending()).await?;
     let expires_at = expiry(broker, &login).await?;
     if !broker.replica().has_operations() {
-        return Err(Denial::unavailable(Failure::OldVersion.to_string()));
+        return Err(Denial::unavailable(Failure::OldVersion(3).to_string()));
     }
     let (session, attached) = broker.logins().attach(&login).await?;
     Ok(QueueClient {

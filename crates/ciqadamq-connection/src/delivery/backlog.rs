@@ -29,8 +29,13 @@ impl Backlog {
     }
 
     /// Appends a message within the limit, and returns what was dropped.
-    pub(crate) fn push(&self, queue: &mut Queue, delivery: Delivery) -> Vec<Delivery> {
-        let dropped = queue.push(delivery, self.limit());
+    pub(crate) fn push(
+        &self,
+        queue: &mut Queue,
+        delivery: Delivery,
+        is_fanout: impl Fn(&str) -> bool,
+    ) -> Vec<Delivery> {
+        let dropped = queue.push(delivery, self.limit(), is_fanout);
         self.charge(queue, 1);
         dropped
     }

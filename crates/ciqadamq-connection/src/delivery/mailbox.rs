@@ -1,9 +1,10 @@
 //! The way into a connection's task: direct messages, news from the log, and the request to close.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use ciqadamq_session_state::CloseReason;
+use ciqadamq_session_state::{CloseReason, ConnectionId};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
@@ -14,6 +15,8 @@ use crate::sessions::close::Close;
 /// It exists before the connection has its session, so that no message falls between the two.
 pub(crate) struct Mailbox {
     pub(crate) id: Id,
+    /// Set when its login is proposed.
+    pub(crate) connection: OnceLock<ConnectionId>,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -38,7 +41,7 @@ pub(crate) struct State {
 
 impl Mailbox {
     pub(crate) fn new(scx: ServerContext, id: Id) -> Self {
-        Self { id, scx, state: Mutex::default(), is_superseded: AtomicBool::new(false) }
+        Self { id, connection: OnceLock::new(), scx, state: Mutex::default(), is_superseded: AtomicBool::new(false) }
     }
 
     /// Runs `f` under the lock, and keeps the node's queue gauges in step.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
-use ciqadamq_session_state::Millis;
+use ciqadamq_session_state::{LossReason, Millis};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason};
 use rmqtt::utils::timestamp_millis;
 
@@ -82,6 +82,7 @@ impl Message {
             retain: false,
             subscription_ids: None,
             follows: 0,
+            is_shared: false,
         }
     }
 
@@ -117,6 +118,8 @@ pub(crate) struct Delivery {
     pub(crate) subscription_ids: Option<Box<[u32]>>,
     /// The log's last id when this was queued. The session's messages in the log up to that one go first.
     pub(crate) follows: u64,
+    /// The log has taken it from a group.
+    pub(crate) is_shared: bool,
 }
 
 impl Delivery {
@@ -147,6 +150,8 @@ impl Delivery {
 pub(crate) enum DropCause {
     /// It is over its recipient's Maximum Packet Size.
     TooLarge,
+    /// Its recipient has lost the right to read it.
+    Forbidden,
     Other(Reason),
 }
 
@@ -155,7 +160,18 @@ impl DropCause {
     pub(crate) fn reason(&self) -> Reason {
         match self {
             Self::TooLarge => Reason::from_static("over the client's Maximum Packet Size"),
+            Self::Forbidden => Reason::from_static("the user may no longer read the topic"),
             Self::Other(reason) => reason.clone(),
+        }
+    }
+
+    /// The reason that `$events/dropped` gives, if it reports this.
+    pub(crate) fn loss(&self) -> Option<LossReason> {
+        match self {
+            Self::TooLarge => Some(LossReason::TooLarge),
+            Self::Other(Reason::MessageQueueFull) => Some(LossReason::QueueFull),
+            Self::Other(Reason::MessageExpiration) => Some(LossReason::Expired),
+            Self::Forbidden | Self::Other(_) => None,
         }
     }
 }

@@ -53,6 +53,8 @@ pub(crate) struct Mark(u64);
 pub(crate) struct Queue {
     waiting: VecDeque<Delivery>,
     waiting_bytes: usize,
+    /// For QoS 0 and for fan-out: how many of the first waiting messages are known to be of another kind.
+    searched: [usize; 2],
     in_flight: HashMap<NonZeroU16, InFlight>,
     in_flight_bytes: usize,
     pushed: u64,
@@ -74,23 +76,38 @@ impl Queue {
         self.waiting.len() >= limit.messages && self.waiting_bytes >= limit.bytes
     }
 
-    /// Appends a message, and returns what was dropped: a full queue refuses QoS 0, and otherwise drops its oldest.
+    /// Appends a message, and returns what was dropped, which may include that message.
     ///
-    /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
-    pub(crate) fn push(&mut self, delivery: Delivery, limit: Limit) -> Vec<Delivery> {
-        if self.is_full(limit) && delivery.qos == QoS::AtMostOnce {
-            return vec![delivery];
-        }
-        let (mut dropped, mut freed) = (Vec::new(), 0);
-        while freed < delivery.size
-            && self.is_full(limit)
-            && let Some(oldest) = self.pop_waiting()
-        {
-            freed = freed.saturating_add(oldest.size);
-            dropped.push(oldest);
+    /// A full queue refuses QoS 0. Otherwise it drops QoS 0 first, then messages under the fan-out prefixes, and then its
+    /// oldest. A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
+    pub(crate) fn push(&mut self, delivery: Delivery, limit: Limit, is_fanout: impl Fn(&str) -> bool) -> Vec<Delivery> {
+        let mut dropped = Vec::new();
+        let mut freed = 0;
+        while freed < delivery.size && self.is_full(limit) && !self.waiting.is_empty() {
+            let Some(older) = self.victim_for(&delivery, &is_fanout).and_then(|at| self.remove_waiting(at)) else {
+                dropped.push(delivery);
+                return dropped;
+            };
+            freed = freed.saturating_add(older.size);
+            dropped.push(older);
         }
         self.append(delivery);
         dropped
+    }
+
+    /// The position of the message that makes room for a new one. `None` if the new one is worth less than all.
+    fn victim_for(&mut self, new: &Delivery, is_fanout: impl Fn(&str) -> bool) -> Option<usize> {
+        if new.qos == QoS::AtMostOnce {
+            return None;
+        }
+        let is_broadcast = |delivery: &Delivery| is_fanout(&delivery.message.publish.topic);
+        let [at_most_once, fanout] = &mut self.searched;
+        *at_most_once += self.waiting.range(*at_most_once..).take_while(|queued| queued.qos != QoS::AtMostOnce).count();
+        if *at_most_once < self.waiting.len() {
+            return Some(*at_most_once);
+        }
+        *fanout += self.waiting.range(*fanout..).take_while(|queued| !is_broadcast(queued)).count();
+        if *fanout < self.waiting.len() { Some(*fanout) } else { (!is_broadcast(new)).then_some(0) }
     }
 
     /// Appends a message regardless of the limit.
@@ -115,6 +132,7 @@ impl Queue {
     pub(crate) fn insert(&mut self, mark: &mut Mark, deliveries: Vec<Delivery>) {
         let at = self.waiting.len().saturating_sub((self.pushed - mark.0) as usize);
         let later = self.waiting.split_off(at);
+        self.searched = [0; 2];
         let live = later.iter().enumerate().filter_map(|(at, delivery)| Some((retained_value(delivery)?, at)));
         let live: HashMap<_, _> = live.collect();
         let mut following: BTreeMap<usize, Vec<Delivery>> = BTreeMap::new();
@@ -142,7 +160,7 @@ impl Queue {
 
     /// The next message to write. At QoS 1 and 2 it is in flight from now on.
     pub(crate) fn pop(&mut self, window: Window) -> Option<Outbound> {
-        let delivery = self.can_pop(window).then(|| self.pop_waiting())??;
+        let delivery = self.can_pop(window).then(|| self.remove_waiting(0))??;
         let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.free_id());
         if let Some(id) = packet_id {
             self.in_flight_bytes += delivery.size as usize;
@@ -173,6 +191,7 @@ impl Queue {
         }
         let (expired, rest): (Vec<_>, Vec<_>) = self.waiting.drain(..).partition(is_expired);
         self.waiting = rest.into();
+        self.searched = [0; 2];
         self.waiting_bytes -= expired.iter().map(|delivery| delivery.size as usize).sum::<usize>();
         expired
     }
@@ -180,11 +199,13 @@ impl Queue {
     /// Removes everything.
     pub(crate) fn drain(&mut self) -> Vec<Delivery> {
         (self.waiting_bytes, self.in_flight_bytes) = (0, 0);
+        self.searched = [0; 2];
         self.in_flight.drain().map(|(_, sent)| sent.delivery).chain(self.waiting.drain(..)).collect()
     }
 
-    fn pop_waiting(&mut self) -> Option<Delivery> {
-        let delivery = self.waiting.pop_front()?;
+    fn remove_waiting(&mut self, at: usize) -> Option<Delivery> {
+        let delivery = self.waiting.remove(at)?;
+        self.searched = self.searched.map(|searched| searched - usize::from(at < searched));
         self.waiting_bytes -= delivery.size as usize;
         if self.waiting.is_empty() && self.waiting.capacity() > IDLE_CAPACITY {
             self.waiting = VecDeque::new();

@@ -1,6 +1,6 @@
 //! Lets the members of each shared group take turns.
 
-use ciqadamq_session_state::ShareId;
+use ciqadamq_session_state::{Affinity, ShareId};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::types::HashMap;
@@ -19,13 +19,27 @@ struct Settings {
     strategy: Option<String>,
 }
 
+/// What rmqtt-shared-subscription's strategy keeps together, also among the messages that wait in a group.
+pub(crate) fn affinity(scx: &ServerContext) -> Option<Affinity> {
+    match Settings::read(scx)?.strategy.as_deref()? {
+        "hash_topic" => Some(Affinity::Topic),
+        "hash_clientid" | "sticky" => Some(Affinity::Publisher),
+        _ => None,
+    }
+}
+
+impl Settings {
+    fn read(scx: &ServerContext) -> Option<Self> {
+        scx.plugins.read_config_default(PLUGIN).ok().filter(|_| scx.plugins.is_active(PLUGIN))
+    }
+}
+
 impl Turns {
     /// `None` if the strategy ties a message to a member, so that the plugin must choose.
     pub(crate) fn if_configured(scx: &ServerContext) -> Option<Self> {
-        let settings: Settings =
-            scx.plugins.read_config_default(PLUGIN).ok().filter(|_| scx.plugins.is_active(PLUGIN))?;
+        let strategy = Settings::read(scx)?.strategy;
         let is_any_member =
-            matches!(settings.strategy.as_deref(), None | Some("round_robin" | "round_robin_per_group" | "random"));
+            matches!(strategy.as_deref(), None | Some("round_robin" | "round_robin_per_group" | "random"));
         is_any_member.then(Self::default)
     }
 

@@ -24,6 +24,7 @@ use crate::delivery::message::seconds;
 use crate::engine::client_events::ClientEvents;
 use crate::env::Env;
 use crate::login::denial::Denial;
+use crate::login::pacing::Pacing;
 use crate::replica::failure::Failure;
 use crate::replica::{Attached, Flush};
 use crate::sessions::Sessions;
@@ -79,6 +80,7 @@ pub(crate) struct Logins {
     /// One permit for each client that may be connected.
     connection_slots: Arc<Semaphore>,
     arrivals: AtomicU64,
+    pacing: Pacing,
 }
 
 impl Logins {
@@ -94,7 +96,12 @@ impl Logins {
             events,
             connection_slots: Arc::new(Semaphore::new(slots)),
             arrivals: AtomicU64::new(0),
+            pacing: Pacing::default(),
         }
+    }
+
+    pub(crate) fn pacing(&self) -> &Pacing {
+        &self.pacing
     }
 
     /// Numbers CONNECT packets in their order of arrival.
@@ -173,9 +180,11 @@ impl Attempt<'_> {
                 command.expiry_secs > 0 || holder.as_ref().is_some_and(|holder| holder.view.expiry_secs > 0),
             );
             let identity = holder.as_ref().map(|holder| holder.identity);
-            let receive_max = self.fitter.max_inflight();
+            let is_superuser =
+                self.login.is_superuser || self.login.principal.as_ref().is_some_and(|who| who.subject().superuser);
+            let client = state::Client::new(self.fitter.max_inflight(), is_superuser);
             match replica
-                .attach(Attach { claim, ..command.clone() }, identity, receive_max, self.mailbox.clone(), flush)
+                .attach(Attach { claim, ..command.clone() }, identity, client, self.mailbox.clone(), flush)
                 .await
             {
                 Err(Failure::Refused(Refusal::Conflict)) if is_in_time => {}
@@ -342,6 +351,7 @@ impl Attempt<'_> {
             arrival: login.arrival,
             slot: self.slot.clone(),
             changing: Default::default(),
+            has_lost_group: Default::default(),
             gone: Default::default(),
         }))
     }

@@ -11,6 +11,9 @@ use crate::delivery::message::{DropCause, seconds};
 use crate::env::guarded;
 use crate::sessions::close::Close;
 
+/// A client that has been silent for less than this counts as seen at the end of its connection.
+const IDLE_MILLIS_MIN: u64 = 100;
+
 impl Client {
     /// The session is free before this waits for the socket.
     pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
@@ -74,6 +77,15 @@ impl Client {
     /// Also completes what the client has published. A failure of that is logged, and the connection is ending already.
     async fn detach(&mut self, detach: Detach) {
         let (broker, session) = (self.broker.clone(), self.session.clone());
+        let idle_millis = self.socket.now().saturating_sub(self.socket.last_read());
+        if idle_millis >= IDLE_MILLIS_MIN || session.is_revoked() {
+            broker.replica().with_node(|node, state| {
+                node.note_idle(state, session.connection, idle_millis.try_into().unwrap_or(u32::MAX));
+                if session.is_revoked() {
+                    node.suspend(state, session.connection);
+                }
+            });
+        }
         let info = self.engine.connect_info().await.ok().filter(|_| detach.publish_will);
         let delay = info.and_then(|info| Some(info.last_will()?.will_delay_interval().unwrap_or_default()));
         if delay.is_some_and(|delay| delay.is_zero() || detach.expiry_secs == Some(0)) {

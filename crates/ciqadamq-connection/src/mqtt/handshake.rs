@@ -18,6 +18,7 @@ use crate::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::login::attach::Login;
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
+use crate::login::pacing::LoginKey;
 use crate::publish::Pipeline;
 use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
@@ -53,12 +54,14 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         Err(violation) => {
             broker.metrics().violations.inc();
             let id = identify(peek_client_id(&first_bytes).unwrap_or_default(), None);
-            return refuse(&broker, socket, &id, Denial::invalid(violation)).await;
+            return refuse(&broker, socket, &id, Denial::invalid(violation), None).await;
         }
     };
     drop(first_bytes);
     broker.recorder().connecting(&info);
     let id = info.id().clone();
+    let chosen_id = (!has_assigned_id).then_some(&id.client_id);
+    let login_key = broker.logins().pacing().key((peer.ip(), chosen_id, info.username(), info.password()));
     broker.scx().handshakings.inc();
     let outcome = async {
         let login = authenticate(&broker, info, departure(&mut socket)).await?;
@@ -70,8 +73,11 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     broker.scx().handshakings.dec();
     let ((session, attached), login, expires_at) = match outcome {
         Ok(attached) => attached,
-        Err(denial) => return refuse(&broker, socket, &id, denial).await,
+        Err(denial) => return refuse(&broker, socket, &id, denial, Some(login_key)).await,
     };
+    let options = broker.env().options();
+    socket.mqtt.limit_keep_alive(options.keep_alive_secs_max);
+    socket.mqtt.send_topic_aliases(options.server_topic_aliases);
     broker.scx().connections.inc();
     Some(Box::new(Client {
         engine: session.engine.clone(),
@@ -119,8 +125,17 @@ fn read_connect(socket: &mut Socket, identify: impl Fn(&str, Option<&str>) -> Id
 }
 
 /// Always returns `None`.
-async fn refuse(broker: &Broker, mut socket: Socket, id: &Id, denial: Denial) -> Option<Box<Client>> {
+async fn refuse(
+    broker: &Broker,
+    mut socket: Socket,
+    id: &Id,
+    denial: Denial,
+    key: Option<LoginKey>,
+) -> Option<Box<Client>> {
     denial.report(broker.env(), id);
+    if let Some(key) = key {
+        broker.logins().pacing().before_refusal(key).await;
+    }
     socket.close(Some(denial.code)).await;
     socket.linger().await;
     None

@@ -2,6 +2,7 @@
 
 use std::num::{NonZeroU16, NonZeroU32};
 
+use ciqadamq_core::expand_queue_prefix;
 use ciqadamq_protocol::{Event, Violation, code};
 use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
@@ -59,10 +60,9 @@ impl Client {
                 };
                 self.respond(commit, Response::Complete(packet_id, known));
             }
-            Event::Acknowledged(packet_id) => self.on_settled(packet_id, QoS::AtLeastOnce).await,
-            Event::Completed(packet_id) | Event::Rejected(packet_id) => {
-                self.on_settled(packet_id, QoS::ExactlyOnce).await
-            }
+            Event::Acknowledged(packet_id) => self.on_settled(packet_id, QoS::AtLeastOnce, false).await,
+            Event::Completed(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, false).await,
+            Event::Rejected(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, true).await,
             Event::Received(packet_id) => self.on_received(packet_id),
             Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
             Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
@@ -93,6 +93,7 @@ impl Client {
         let can_share = broker.scx().extends.shared_subscription().await.is_supported();
         let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
         for (filter, mut options) in filters {
+            let filter = with_share_prefix(filter);
             let is_shared = filter.starts_with("$share/");
             // MQTT-3.8.3-4
             if is_shared && options.no_local {
@@ -126,7 +127,7 @@ impl Client {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
         for filter in filters {
-            codes.push(match Unsubscribe::from(&filter, true, true) {
+            codes.push(match Unsubscribe::from(&with_share_prefix(filter), true, true) {
                 Err(_) => code::TOPIC_FILTER_INVALID,
                 Ok(request) => match changes.unsubscribe(request).await {
                     Ok(true) => code::SUCCESS,
@@ -142,4 +143,8 @@ impl Client {
         self.socket.mqtt.unsuback(packet_id, &codes);
         Ok(())
     }
+}
+
+fn with_share_prefix(filter: TopicFilter) -> TopicFilter {
+    expand_queue_prefix(&filter).map_or(filter, Into::into)
 }

@@ -5,14 +5,14 @@ use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_protocol::{Expiry, Outgoing};
-use ciqadamq_session_state::{self as state, Millis, PACKET_IDS, PayloadId};
+use ciqadamq_session_state::{self as state, Decline, Millis, PACKET_IDS, PayloadId};
 use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 use tracing::error;
 
 use super::{Client, Flow};
 use crate::access::kept;
 use crate::delivery::mailbox::State;
-use crate::delivery::message::{Delivery, DropCause};
+use crate::delivery::message::{Delivery, DropCause, seconds};
 use crate::delivery::queue::{InFlight, Outbound, Queue, Window};
 use crate::replica::SKEW_TOLERATED;
 use crate::replica::content::Stored;
@@ -118,8 +118,8 @@ impl Client {
         Ok(())
     }
 
-    /// PUBACK, PUBCOMP, or a PUBREC that refuses the message.
-    pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS) {
+    /// PUBACK, PUBCOMP, or a PUBREC that refuses the message. A refusal counts as no delivery.
+    pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) {
         self.logged.resume();
         let settled = if is_logged(packet_id) {
             let (replica, sent) = (self.broker.replica(), self.logged.in_flight.remove(&packet_id));
@@ -127,7 +127,10 @@ impl Client {
                 self.pacer.acknowledged(packet_id, self.socket.last_read());
             }
             let resumed = replica.with_node(|node, state| {
-                let delivery = node.settled(state, self.session.connection, packet_id, to_qos(qos))?;
+                let delivery = match is_refusal {
+                    true => node.declined(state, self.session.connection, packet_id, to_qos(qos), Decline::Discard)?,
+                    false => node.settled(state, self.session.connection, packet_id, to_qos(qos))?,
+                };
                 sent.is_none().then(|| Stored::new(&replica.log, delivery))
             });
             self.session.mailbox.with(|state| state.logged_in_flight = self.logged.in_flight.len());
@@ -290,17 +293,22 @@ impl Client {
     /// Drops a message instead of sending it.
     async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, cause: DropCause) {
         let Self { broker, session, logged, .. } = self;
+        let decline = if matches!(cause, DropCause::Forbidden) { Decline::Return } else { Decline::Discard };
+        let mut is_returned = false;
         match packet_id {
-            Some(id) if is_logged(id) => drop(
-                broker
-                    .replica()
-                    .with_node(|node, state| node.settled(state, session.connection, id, to_qos(delivery.qos))),
-            ),
+            Some(id) if is_logged(id) => broker.replica().with_node(|node, state| {
+                node.declined(state, session.connection, id, to_qos(delivery.qos), decline);
+                is_returned = decline == Decline::Return && delivery.is_shared && state.version() >= 4;
+            }),
             Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
             None => {}
         }
         logged.resume();
-        broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
+        if is_returned {
+            broker.metrics().redelivered.inc();
+        } else {
+            broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
+        }
     }
 
     /// rmqtt and its plugins compare a message's date with the wall clock, so they are shown the date on that clock.
@@ -316,11 +324,12 @@ impl Client {
     async fn send(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Box<DropCause>> {
         let &Outbound { ref delivery, packet_id, dup } = next;
         let (from, mut publish) = delivery.to_publish(packet_id);
-        if !kept::may_deliver(self.broker.owners().admission(), &self.session, &publish).await {
-            return Err(DropCause::Other(Reason::from_static("the user may no longer read the topic")).into());
+        if !kept::may_deliver(self.broker.owners().admission(), &self.session, delivery).await {
+            return Err(DropCause::Forbidden.into());
         }
         publish.dup = dup;
-        let extension = delivery.extension(self.broker.config().listener.message_expiry_interval);
+        let expiry_max = self.broker.config().listener.message_expiry_interval;
+        let extension = delivery.extension(expiry_max);
         let mut remaining = self.check_expiry(&from, &mut publish, skew + extension).await;
         if remaining.is_expiry()
             && let current = self.broker.replica().log.clock_skew()
@@ -336,6 +345,12 @@ impl Client {
         }
         let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
         let expiry = match delivery.message.expiry_interval() {
+            // A Retained Message is true for as long as its publisher says.
+            Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
+            Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
+                let cut = own.get() - seconds(expiry_max);
+                Expiry::Publisher(remaining.unwrap_or(0).saturating_sub(cut).max(1))
+            }
             Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
             None if delivery.message.publish.retain => Expiry::None,
             None => remaining.map_or(Expiry::None, Expiry::Server),

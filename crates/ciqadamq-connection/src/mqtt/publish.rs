@@ -126,9 +126,15 @@ impl Client {
         Origin::Mqtt { engine: &self.engine, connection: self.session.connection, inbound }
     }
 
-    /// Applies rmqtt-delayed's limit on the number of delayed messages.
+    /// Applies the user's limits, and rmqtt-delayed's on the number of all delayed messages.
     async fn limit_delay(&mut self, publish: &mut Publish) -> Flow<Result<(), Refused>> {
         let delays = self.broker.delays().clone();
+        let user = self.principal.as_ref().filter(|principal| !principal.subject().superuser);
+        if let Some(user) = user.filter(|_| !self.is_superuser)
+            && let Err(refused) = delays.check_user(&user.username, publish)
+        {
+            return Ok(Err(refused));
+        }
         if !delays.logs(publish) || delays.verdict(self.pipeline.len()).await == Verdict::Delay {
             return Ok(Ok(()));
         }

@@ -1,16 +1,44 @@
-//! Lists the groups of Shared Subscriptions.
+//! Lists the groups of Shared Subscriptions, and reads and purges their backlogs.
 
-use ciqadamq_core::{Page, SharedGroup};
-use ciqadamq_session_state::{GroupSummary, State, SubscriptionKey};
+use ciqadamq_core::{OperationError, Page, QueuePage, QueueQuery, SharedGroup};
+use ciqadamq_session_state::{GroupSummary, Operation, Reply, State, SubscriptionKey};
+
+use super::queues::{load_page, to_read};
+use crate::connections::Connections;
 
 /// `after` and the page's `next` have the form `NAME/FILTER`. A Share Name has no slash.
 pub(super) fn page(state: &State, after: Option<&str>, limit: usize) -> Page<SharedGroup> {
-    let key = |(name, filter): (&str, &str)| SubscriptionKey { filter: filter.into(), share: Some(name.into()) };
-    let after = after.and_then(|after| after.split_once('/')).map(key);
+    let after = after.and_then(|after| after.split_once('/')).map(|(name, filter)| key(name, filter));
     let mut groups = state.groups_after(after.as_ref());
     let items: Vec<_> = groups.by_ref().take(limit).map(describe).collect();
     let next = groups.next().and(items.last()).map(|last| format!("{}/{}", last.name, last.filter));
     Page::new(items, next)
+}
+
+pub(super) fn key(name: &str, filter: &str) -> SubscriptionKey {
+    SubscriptionKey { filter: filter.into(), share: Some(name.into()) }
+}
+
+pub(super) async fn read(
+    connections: &Connections,
+    key: &SubscriptionKey,
+    query: QueueQuery,
+) -> Result<Option<QueuePage>, OperationError> {
+    let replica = connections.started()?.replica();
+    connections.calls().refresh().await;
+    let found = replica.read(|state| {
+        let backlog = state.group_backlog(key)?;
+        Some((backlog.len(), to_read(replica, backlog.cloned(), query)))
+    });
+    let Some((total, stored)) = found else { return Ok(None) };
+    load_page(connections, total, &stored, query).await.map(Some)
+}
+
+pub(super) async fn purge(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
+    let replica = connections.started()?.replica();
+    let committed = replica.propose_operation(Operation::PurgeGroup(key), None).await?.done().await?.durable()?;
+    replica.reach_everywhere(committed.index).await?;
+    Ok(if let Reply::Published(count) = committed.reply { Some(count) } else { None })
 }
 
 fn describe(summary: GroupSummary<'_>) -> SharedGroup {

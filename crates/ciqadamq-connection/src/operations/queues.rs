@@ -1,12 +1,13 @@
 //! Reads and purges what waits for a session: first its messages in the log, then the direct ones on its node.
 
 use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage};
-use ciqadamq_session_state::Millis;
+use ciqadamq_session_state::{self as state, Millis};
 
 use super::unavailable;
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
 use crate::delivery::message::Delivery;
+use crate::replica::Replica;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
 
@@ -21,22 +22,22 @@ pub(super) async fn read(
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
     let found = replica.read(|state| {
-        let waiting = state.waiting(state.session(client_id)?);
-        let total = waiting.len();
-        let selected = select(waiting.into_iter(), query, |delivery| delivery.size);
-        Some((total, selected.map(|delivery| Stored::new(&replica.log, delivery)).collect::<Vec<_>>()))
+        let session = state.session(client_id)?;
+        let mut all: Vec<_> = session.unacknowledged().cloned().collect();
+        let in_flight = all.len();
+        all.extend(state.waiting(session));
+        Some((all.len(), in_flight, to_read(replica, all.into_iter(), query)))
     });
-    let Some((total, stored)) = found else { return Ok(None) };
-    let loaded = connections.sessions().contents().load(&stored).await?;
-    let mut page = QueuePage::default();
-    page.total = total;
-    page.messages = loaded.iter().map(|delivery| describe(delivery, query)).collect();
+    let Some((total, in_flight, stored)) = found else { return Ok(None) };
+    let mut page = load_page(connections, total, &stored, query).await?;
+    let sent = page.messages.iter_mut().take(in_flight.saturating_sub(query.skip));
+    sent.for_each(|message| message.is_in_flight = true);
 
     if let Some(node) = node_of(connections, client_id) {
-        let has_all_stored = query.skip.saturating_add(loaded.len()) >= total;
+        let has_all_stored = query.skip.saturating_add(stored.len()) >= total;
         let mut rest = query;
         rest.skip = query.skip.saturating_sub(total);
-        rest.limit = if has_all_stored { query.limit - loaded.len() } else { 0 };
+        rest.limit = if has_all_stored { query.limit - stored.len() } else { 0 };
         let direct = connections.surveys().ask::<QueuePage>(node, Call::ReadQueue(client_id.into(), rest)).await;
         let direct = direct.map_err(|_| unavailable(format!("the client's node {node} did not list its messages")))?;
         page.total += direct.total;
@@ -56,6 +57,24 @@ pub(super) async fn purge(connections: &Connections, client_id: &str) -> Result<
             "{stored} stored messages were purged, but the client's node {node} did not purge the others; try again"
         ))),
     }
+}
+
+/// The messages of one page. The caller holds the state's lock.
+pub(super) fn to_read(replica: &Replica, all: impl Iterator<Item = state::Delivery>, query: QueueQuery) -> Vec<Stored> {
+    select(all, query, |delivery| delivery.size).map(|delivery| Stored::new(&replica.log, delivery)).collect()
+}
+
+pub(super) async fn load_page(
+    connections: &Connections,
+    total: usize,
+    stored: &[Stored],
+    query: QueueQuery,
+) -> Result<QueuePage, OperationError> {
+    let loaded = connections.sessions().contents().load(stored).await?;
+    let mut page = QueuePage::default();
+    page.total = total;
+    page.messages = loaded.iter().map(|delivery| describe(delivery, query)).collect();
+    Ok(page)
 }
 
 /// The direct messages that wait for a connection of this node.

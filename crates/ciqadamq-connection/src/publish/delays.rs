@@ -7,14 +7,16 @@ mod sender;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ciqadamq_protocol::code;
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{Audience, Blob, ConnectionId, Delay, Delayed, Inbound, Operation, Retain};
+use ciqadamq_session_state::{Audience, ConnectionId, Delay, Delayed, Inbound, Operation, Owner, Retain, State};
 use rmqtt::types::{Publish, QoS};
 use tokio::time::sleep;
 use tracing::debug;
 
 use self::sender::Sender;
-use super::Publisher;
+use super::{Publisher, Refused};
+use crate::access::owners::Owners;
 use crate::delivery::Dispatcher;
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
@@ -29,6 +31,8 @@ const PLUGIN: &str = "rmqtt-delayed";
 const TICK: Duration = Duration::from_millis(100);
 /// Due messages that share a commit.
 const BATCH: usize = 64;
+/// A day in 2001, or a delay of 31 years.
+const UNIX_TIME_MIN: u32 = 1_000_000_000;
 
 /// What happens to one more delayed message.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,9 +42,16 @@ pub(crate) enum Verdict {
     Drop,
 }
 
+struct Due {
+    delayed: Delayed,
+    payload: Option<Payload>,
+    owner: Option<Owner>,
+}
+
 pub(crate) struct Delays {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
+    owners: Arc<Owners>,
     dispatcher: Arc<Dispatcher>,
     publisher: Arc<Publisher>,
 }
@@ -49,10 +60,11 @@ impl Delays {
     pub(crate) fn new(
         env: Arc<Env>,
         sessions: Arc<Sessions>,
+        owners: Arc<Owners>,
         dispatcher: Arc<Dispatcher>,
         publisher: Arc<Publisher>,
     ) -> Self {
-        Self { env, sessions, dispatcher, publisher }
+        Self { env, sessions, owners, dispatcher, publisher }
     }
 
     /// Whether this is a delayed message that the log can hold. The plugin keeps the others in memory.
@@ -60,6 +72,31 @@ impl Delays {
         publish.delay_interval.is_some()
             && publish.target_clientid.is_none()
             && self.sessions.replica().has_operations()
+    }
+
+    /// Applies the limits of a user who is not a superuser. The log checks the number again.
+    pub(crate) fn check_user(&self, username: &str, publish: &Publish) -> Result<(), Refused> {
+        if (1..self.delay_secs(publish)).contains(&self.env.options().delay_secs_max) {
+            return Err(Refused::new(code::QUOTA_EXCEEDED, "the delay is over limits.max_delay_secs"));
+        }
+        let has_too_many = |state: &State| {
+            let count_max = state.delivery_policy().delayed_per_user as usize;
+            count_max > 0 && state.delayed_count_of(username) >= count_max
+        };
+        if self.sessions.replica().read(has_too_many) {
+            return Err(Refused::new(code::QUOTA_EXCEEDED, "the user has reached limits.delayed_per_user"));
+        }
+        Ok(())
+    }
+
+    /// A number that is too large for a delay is the Unix time at which to publish, as in EMQX.
+    fn delay_secs(&self, publish: &Publish) -> u32 {
+        let number = publish.delay_interval.unwrap_or_default();
+        if number < UNIX_TIME_MIN {
+            return number;
+        }
+        let millis = i64::from(number) * 1000 - self.sessions.replica().log.now();
+        millis.max(0).unsigned_abs().div_ceil(1000).try_into().unwrap_or(u32::MAX)
     }
 
     /// Applies the plugin's `publish_max` and `publish_immediate`, as if `uncommitted` more messages were stored.
@@ -81,7 +118,7 @@ impl Delays {
     ) -> Result<Commit, Failure> {
         let replica = self.sessions.replica();
         replica.check_disk()?;
-        let secs = message.publish.delay_interval.unwrap_or_default();
+        let secs = self.delay_secs(&message.publish);
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let message = *self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
         match publisher {
@@ -115,33 +152,49 @@ impl Delays {
         }
     }
 
-    fn due(&self) -> Vec<(Delayed, Option<Payload>)> {
+    fn due(&self) -> Vec<Due> {
         let log = &self.sessions.replica().log;
         if !log.leads() || log.fault().is_some() {
             return Vec::new();
         }
         let now = log.now();
         self.sessions.replica().read(|state| {
-            let due = state.delayed_after(None).take_while(|(delayed, _)| delayed.due_at <= now).take(BATCH);
-            due.map(|(delayed, _)| (delayed, log.payload(delayed.payload))).collect()
+            // A restore may not have brought their recipients back yet.
+            let is_due = |delayed: &Delayed| delayed.due_at <= now && !state.is_restoring();
+            let due = state.delayed_after(None).map(|(delayed, _)| delayed).take_while(is_due).take(BATCH);
+            let describe = |delayed: Delayed| Due {
+                delayed,
+                payload: log.payload(delayed.payload),
+                owner: state.delayed_owner(delayed).cloned(),
+            };
+            due.map(describe).collect()
         })
     }
 
-    async fn publish(&self, due: Vec<(Delayed, Option<Payload>)>) -> Result<(), Failure> {
-        let mut last_commit = None;
-        for (delayed, payload) in due {
+    async fn publish(&self, due: Vec<Due>) -> Result<(), Failure> {
+        let mut commits = Vec::with_capacity(due.len());
+        for Due { delayed, payload, owner } in due {
             let content = content::read(vec![payload]).await?.pop().unwrap_or_default();
-            let operation = Operation::PublishDelayed(delayed, guarded(self.prepare(&content)).await);
-            last_commit = Some(self.sessions.replica().propose_operation(operation, None).await?);
+            let mut message = content::decode(&content.0);
+            if let Some((owner, Message { from, publish, .. })) = owner.as_ref().zip(message.as_ref())
+                && !self.owners.may_publish(owner, &from.client_id, &publish.topic)?
+            {
+                let refused = Refused::new(code::NOT_AUTHORIZED, "the user may no longer publish the delayed message");
+                if let Some(message) = message.take() {
+                    guarded(async { drop(self.publisher.refuse(&message, &refused).await) }).await;
+                }
+            }
+            let operation = Operation::PublishDelayed(delayed, guarded(self.prepare(message)).await);
+            commits.push(self.sessions.replica().propose_operation(operation, None).await?);
         }
-        match last_commit {
-            Some(commit) => commit.done().await.map(drop),
-            None => Ok(()),
+        for commit in commits {
+            commit.done().await?;
         }
+        Ok(())
     }
 
-    async fn prepare(&self, content: &Blob) -> Option<Box<ciqadamq_session_state::Message>> {
-        let Message { from, publish, .. } = content::decode(&content.0)?;
+    async fn prepare(&self, message: Option<Message>) -> Option<Box<ciqadamq_session_state::Message>> {
+        let Message { from, publish, .. } = message?;
         let engine = self.sessions.engine_of(&View { client_id: (*from.client_id).into(), ..View::default() })?;
         // Its expiry starts when its delay ends.
         let publish = publish.create_time(self.sessions.replica().log.now());

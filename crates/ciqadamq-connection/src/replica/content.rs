@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
-use ciqadamq_codec::{Decoder, from_qos};
+use ciqadamq_codec::{Decoder, event_message, from_qos};
 use ciqadamq_session_log::{Payload, SessionLog};
 use ciqadamq_session_state::{self as state, Blob, PayloadId};
 use parking_lot::Mutex;
@@ -36,7 +36,31 @@ impl Stored {
         Self { payload: log.payload(delivery.payload), generation: log.generation(), delivery }
     }
 
+    /// Reads the message without the cache of decoded ones. `None` if it cannot be read.
+    pub(crate) async fn read(&self) -> Option<Message> {
+        let content = match self.payload.as_ref()?.cached() {
+            Some(content) => content,
+            None => read(vec![self.payload.clone()]).await.ok()?.pop()?,
+        };
+        self.decode(&content)
+    }
+
+    /// The message that its recipient gets. For an event, that is not the one in `content`.
+    pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
+        decode(&content.0).map(|message| self.event_about(&message).unwrap_or(message))
+    }
+
+    pub(crate) fn payload(&self) -> Option<Payload> {
+        self.payload.clone()
+    }
+
+    fn event_about(&self, message: &Message) -> Option<Message> {
+        let (from, publish) = event_message(self.delivery.event()?, &message.publish);
+        Some(Message::new(from, publish))
+    }
+
     fn with(&self, message: Arc<Message>) -> Delivery {
+        let message = self.event_about(&message).map_or(message, Arc::new);
         let (state::Delivery { size, expires_at, qos, retain, .. }, ids) =
             (&self.delivery, self.delivery.subscription_ids());
         let subscription_ids = (!ids.is_empty()).then(|| ids.into());
@@ -48,6 +72,7 @@ impl Stored {
             retain: *retain,
             subscription_ids,
             follows: 0,
+            is_shared: self.delivery.is_shared(),
         }
     }
 }

@@ -4,10 +4,12 @@ use std::sync::atomic::Ordering;
 
 use ciqadamq_session_log::{Batch, Changes, Driver};
 use ciqadamq_session_state::{
-    Ack, Change, CloseReason, Command, Effects, Event, Notice, Record, Refusal, Reply, Request, State, StreamNotice,
+    Ack, Audience, Blob, Change, CloseReason, Command, Effects, Event, Notice, Record, Refusal, Reply, Request, State,
+    StreamNotice, UserEvent,
 };
 
-use super::{Attached, Committed, Inner, Replica, Sending};
+use super::content::Stored;
+use super::{Attached, Committed, Inner, Published, Replica, Sending};
 use crate::engine::stream_hooks;
 use crate::replica::notices;
 use crate::sessions::close::Close;
@@ -41,7 +43,8 @@ impl Driver for Replica {
     fn applied(&self, state: &State, effects: Effects, is_durable: bool) {
         let mut inner = self.inner.lock();
         if !inner.mailboxes.is_empty() {
-            self.published.extend(effects.wills);
+            let for_all = effects.wills.into_iter().filter(|message| message.audience == Audience::All);
+            self.published.extend(for_all.map(|message| self.published_form(message.content)).collect());
         }
         let events = inner.node.applied(state, effects.addressed);
         self.dispatch(&mut inner, state, events, is_durable);
@@ -78,6 +81,13 @@ impl Driver for Replica {
 }
 
 impl Replica {
+    fn published_form(&self, content: Blob) -> Published {
+        match UserEvent::decode(&content.0) {
+            Some(UserEvent::About(delivery)) => Published::Event(Stored::new(&self.log, delivery)),
+            _ => Published::Content(content),
+        }
+    }
+
     /// Sending a result fails only if its task no longer waits for it.
     fn dispatch(&self, inner: &mut Inner, state: &State, events: Vec<Event>, is_durable: bool) {
         let (mut replies, mut notices) = (Vec::new(), Vec::new());

@@ -24,8 +24,8 @@ pub(crate) enum Failure {
     NoQuorum,
     #[error("the session log did not respond in time")]
     TimedOut,
-    #[error("this needs cluster version 3; upgrade all nodes, and remove cluster.version_max")]
-    OldVersion,
+    #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
+    OldVersion(u16),
     #[error("{0}")]
     Other(String),
 }

@@ -1,6 +1,7 @@
 //! A session while it is connected to this node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ciqadamq_core::{Identity, Principal};
@@ -34,6 +35,8 @@ pub(crate) struct Session {
     pub(crate) slot: Arc<OwnedSemaphorePermit>,
     /// Held across awaits while its subscriptions change, which plugins can ask for too.
     pub(crate) changing: Mutex<()>,
+    /// The ACL has removed one of its Shared Subscriptions. Its window may still hold messages of that group.
+    pub(crate) has_lost_group: AtomicBool,
     /// Set when the connection has detached and left the table.
     pub(crate) gone: SetOnce<()>,
 }

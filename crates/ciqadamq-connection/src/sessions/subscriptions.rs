@@ -7,6 +7,7 @@
 //! as `$share/group/filter`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
@@ -176,6 +177,7 @@ impl<'a> Changes<'a> {
             if self.parent.owners.may_keep(&who, &to_subscription(&subscription)) {
                 kept.push(subscription);
             } else {
+                self.session.has_lost_group.fetch_or(subscription.opts.has_shared_group(), Ordering::AcqRel);
                 self.remove(&subscription.topic_filter, subscription.opts.shared_group()).await?;
             }
         }

@@ -4,9 +4,10 @@ use std::io;
 
 use async_trait::async_trait;
 use ciqadamq_session_log::Commits;
-use ciqadamq_session_state::{Command, Operation};
+use ciqadamq_session_state::{Command, Operation, Refusal};
 
 use crate::connections::Connections;
+use crate::replica::failure::Failure;
 use crate::replica::{Commit, Committed, Flush};
 
 #[async_trait]
@@ -35,7 +36,10 @@ impl Commits for Connections {
 
 async fn all_durable(commits: Vec<Commit>) -> io::Result<()> {
     for commit in commits {
-        commit.done().await.and_then(Committed::durable).map_err(io::Error::other)?;
+        commit.done().await.and_then(Committed::durable).map_err(|failure| match failure {
+            Failure::Refused(Refusal::StoreFull) => io::Error::new(io::ErrorKind::QuotaExceeded, failure),
+            _ => io::Error::other(failure),
+        })?;
     }
     Ok(())
 }

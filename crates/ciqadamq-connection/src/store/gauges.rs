@@ -5,12 +5,12 @@ use std::sync::Arc;
 use ciqadamq_session_state::Usage;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounter, IntGauge};
+use prometheus::{Gauge, IntCounter, IntGauge};
 
 use crate::metrics::Metrics;
 use crate::sessions::Sessions;
 
-const GAUGES: [(&str, &str); 8] = [
+const GAUGES: [(&str, &str); 9] = [
     ("sessions", "Persistent sessions that were last connected to this node"),
     ("owed", "Messages queued for those sessions"),
     ("messages", "Queued messages in the replica, each counted once"),
@@ -18,11 +18,17 @@ const GAUGES: [(&str, &str); 8] = [
     ("bytes", "Bytes of queued and retained messages"),
     ("disk_bytes", "Bytes on disk"),
     ("writable", "1 while the disk takes messages"),
+    ("delayed", "Delayed messages"),
     ("away", "Deprecated; always 0"),
 ];
-const COUNTERS: [(&str, &str); 4] = [
+const RATIOS: [(&str, &str); 2] = [
+    ("usage_ratio", "The part of mqtt.msg_max_bytes or mqtt.msg_max_msgs that is used, whichever is larger"),
+    ("largest_queue_ratio", "The same for the largest queue"),
+];
+const COUNTERS: [(&str, &str); 5] = [
     ("commits_total", "Commits"),
     ("checkpoints_total", "Snapshots written"),
+    ("evicted_total", "Messages that the full store has dropped in the whole cluster"),
     ("unkept_total", "Deprecated; always 0"),
     ("away_dropped_total", "Deprecated; always 0"),
 ];
@@ -39,6 +45,7 @@ pub(super) struct Totals {
 pub(super) struct Gauges {
     sessions: Arc<Sessions>,
     gauges: Vec<IntGauge>,
+    ratios: Vec<Gauge>,
     counters: Vec<IntCounter>,
 }
 
@@ -71,38 +78,39 @@ impl Gauges {
             gauges.push(IntGauge::new("ciqadamq_retain_owned", "Retained messages of users other than superusers")?);
             counters.push(metrics.retained_cleared.clone());
         }
-        Ok(Self { sessions, gauges, counters })
+        let ratios = RATIOS.iter().map(|(key, help)| Gauge::new(name(key), *help)).collect::<Result<_, _>>()?;
+        Ok(Self { sessions, gauges, ratios, counters })
+    }
+
+    fn all(&self) -> impl Iterator<Item = &dyn Collector> {
+        let gauges = self.gauges.iter().map(|gauge| gauge as &dyn Collector);
+        let ratios = self.ratios.iter().map(|ratio| ratio as &dyn Collector);
+        gauges.chain(ratios).chain(self.counters.iter().map(|counter| counter as &dyn Collector))
     }
 }
 
 impl Collector for Gauges {
     fn desc(&self) -> Vec<&Desc> {
-        self.gauges.iter().flat_map(Collector::desc).chain(self.counters.iter().flat_map(Collector::desc)).collect()
+        self.all().flat_map(Collector::desc).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let (Totals { sessions, queued, retained, owned, usage }, log) =
-            (Totals::of(&self.sessions), &self.sessions.replica().log);
-        let (status, messages) = (log.status(), usage.messages.saturating_sub(retained));
-        let values = [
-            sessions,
-            queued,
-            messages,
-            retained,
-            usage.bytes,
-            status.disk_bytes,
-            log.fault().is_none().into(),
-            0,
-            owned,
-        ];
+        let Totals { sessions, queued, retained, owned, usage } = Totals::of(&self.sessions);
+        let log = &self.sessions.replica().log;
+        let status = log.status();
+        let (delayed, evicted, loads) = self.sessions.replica().read(|state| {
+            let largest = state.largest_queues().next().map(|queue| queue.load).unwrap_or_default();
+            (state.delayed_count() as u64, state.evicted(), [state.charged(), largest])
+        });
+        let messages = usage.messages.saturating_sub(retained);
+        let is_writable = log.fault().is_none().into();
+        let values =
+            [sessions, queued, messages, retained, usage.bytes, status.disk_bytes, is_writable, delayed, 0, owned];
         self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value as i64));
-        for (counter, value) in self.counters.iter().zip([status.commits, status.checkpoints]) {
+        self.ratios.iter().zip(loads).for_each(|(gauge, load)| gauge.set(load.ratio(&log.config().limits)));
+        for (counter, value) in self.counters.iter().zip([status.commits, status.checkpoints, evicted]) {
             counter.inc_by(value.saturating_sub(counter.get()));
         }
-        self.gauges
-            .iter()
-            .flat_map(Collector::collect)
-            .chain(self.counters.iter().flat_map(Collector::collect))
-            .collect()
+        self.all().flat_map(Collector::collect).collect()
     }
 }

@@ -16,7 +16,18 @@ fn message(number: Millis, qos: QoS) -> Delivery {
         retain: false,
         subscription_ids: None,
         follows: 0,
+        is_shared: false,
     }
+}
+
+fn is_fanout(topic: &str) -> bool {
+    topic == "fanout"
+}
+
+fn broadcast(number: Millis) -> Delivery {
+    let mut published = crate::delivery::message::Message::placeholder();
+    published.publish.topic = "fanout".into();
+    Delivery { message: published.into(), ..message(number, AtLeastOnce) }
 }
 
 fn queue_of(count: Millis, qos: QoS) -> Queue {
@@ -33,7 +44,8 @@ fn numbers(deliveries: Vec<Delivery>) -> Vec<Millis> {
 fn a_queue_is_full_only_at_both_limits() {
     for (messages, bytes, kept) in [(3, 0, 3), (3, 50, 5), (8, 50, 8)] {
         let mut queue = Queue::default();
-        let dropped = (0..10).flat_map(|n| queue.push(message(n, AtLeastOnce), Limit { messages, bytes })).collect();
+        let dropped =
+            (0..10).flat_map(|n| queue.push(message(n, AtLeastOnce), Limit { messages, bytes }, is_fanout)).collect();
         assert_eq!(numbers(dropped), Vec::from_iter(0..10 - kept));
         assert_eq!(numbers(queue.drain()), Vec::from_iter(10 - kept..10));
     }
@@ -42,22 +54,22 @@ fn a_queue_is_full_only_at_both_limits() {
 #[test]
 fn a_full_queue_refuses_qos_0() {
     let mut queue = queue_of(2, AtLeastOnce);
-    assert_eq!(numbers(queue.push(message(2, AtMostOnce), Limit { messages: 2, bytes: 0 })), [2]);
+    assert_eq!(numbers(queue.push(message(2, AtMostOnce), Limit { messages: 2, bytes: 0 }, is_fanout)), [2]);
     assert_eq!(numbers(queue.drain()), [0, 1]);
 }
 
 #[test]
 fn a_backlog_over_the_limit_keeps_its_size() {
     let (mut queue, offline) = (queue_of(10, AtLeastOnce), Limit { messages: 2, bytes: 0 });
-    assert_eq!(numbers(queue.push(message(10, AtLeastOnce), offline)), [0]);
-    assert_eq!(numbers(queue.push(Delivery { size: 30, ..message(11, AtLeastOnce) }, offline)), [1, 2, 3]);
+    assert_eq!(numbers(queue.push(message(10, AtLeastOnce), offline, is_fanout)), [0]);
+    assert_eq!(numbers(queue.push(Delivery { size: 30, ..message(11, AtLeastOnce) }, offline, is_fanout)), [1, 2, 3]);
 }
 
 #[test]
 fn overflow_and_expiry_spare_messages_in_flight() {
     let mut queue = queue_of(3, AtLeastOnce);
     queue.pop(OPEN).unwrap();
-    assert_eq!(numbers(queue.push(message(3, AtLeastOnce), Limit { messages: 2, bytes: 0 })), [1]);
+    assert_eq!(numbers(queue.push(message(3, AtLeastOnce), Limit { messages: 2, bytes: 0 }, is_fanout)), [1]);
     assert_eq!(numbers(queue.expire(2)), [2]);
     assert_eq!(numbers(queue.drain()), [0, 3]);
     assert_eq!((queue.waiting_bytes, queue.in_flight_bytes), (0, 0));
@@ -89,4 +101,17 @@ fn packet_identifiers_avoid_the_logs_range_and_those_in_use() {
     assert!(ids.iter().map(|id| id.get()).eq(PACKET_IDS + 1..=65_535));
     queue.settle(ids[7]).unwrap();
     assert_eq!(queue.pop(OPEN).unwrap().packet_id, Some(ids[7]));
+}
+
+#[test]
+fn a_full_queue_drops_qos_0_then_broadcasts_then_its_oldest() {
+    let mut queue = Queue::default();
+    [message(0, AtLeastOnce), broadcast(1), message(2, AtMostOnce)].into_iter().for_each(|queued| queue.append(queued));
+    let mut push = |delivery| numbers(queue.push(delivery, Limit { messages: 3, bytes: 0 }, is_fanout));
+    assert_eq!(push(broadcast(3)), [2]);
+    assert_eq!(push(message(4, AtLeastOnce)), [1]);
+    assert_eq!(push(message(5, AtLeastOnce)), [3]);
+    assert_eq!(push(broadcast(6)), [6]);
+    assert_eq!(push(message(7, AtLeastOnce)), [0]);
+    assert_eq!(numbers(queue.drain()), [4, 5, 7]);
 }

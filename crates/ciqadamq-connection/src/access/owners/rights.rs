@@ -1,0 +1,63 @@
+//! Applies a user's current rights to what it has left in the log: subscriptions, and delayed messages.
+
+use ciqadamq_core::Identity;
+use ciqadamq_session_state::{Operation, Owner, Refusal, Request};
+
+use super::{Owners, Standing};
+use crate::access::kept;
+use crate::replica::Flush;
+use crate::replica::failure::Failure;
+
+impl Owners {
+    /// Removes the subscriptions that an offline session may no longer have.
+    ///
+    /// A user without topic permissions may be between two changes. Its session keeps them, and causes no events.
+    pub(super) async fn apply_rights(&self, client_id: &str) -> Result<(), Failure> {
+        let replica = self.sessions.replica();
+        let found = replica.read(|state| {
+            let session = state.session(client_id).filter(|session| session.connection().is_none())?;
+            let id = (session.handle(), session.identity());
+            Some((id, session.owner.clone(), session.subscriptions.clone(), session.is_suspended()))
+        });
+        let Some(((handle, identity), owner, subscriptions, is_suspended)) = found else { return Ok(()) };
+        let (who, must_suspend) = match self.judge(client_id, &owner) {
+            (who, Standing::Valid) => (who, false),
+            (who, Standing::Kept) => {
+                let lacks_row = kept::lacks_topic_row(&who);
+                // Without a principal, the user's record decides.
+                (Identity { principal: None, ..who }, lacks_row)
+            }
+            (_, Standing::Revoked | Standing::Unknown) => return Ok(()),
+        };
+        let mut last_commit = None;
+        for subscription in subscriptions {
+            if !must_suspend && !self.may_keep(&who, &subscription) {
+                let request = Request::Unsubscribe(subscription.key);
+                last_commit = Some(replica.change_session((handle, identity), request, Flush::Later).await?);
+            }
+        }
+        if must_suspend != is_suspended && replica.version() >= 4 {
+            let operation = Operation::Suspend(handle, must_suspend);
+            last_commit = Some(replica.propose_operation(operation, Some(identity)).await?);
+        }
+        let Some(commit) = last_commit else { return Ok(()) };
+        match commit.done().await {
+            // The client has connected meanwhile, which checks its subscriptions too.
+            Ok(_) | Err(Failure::Refused(Refusal::Stale)) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Whether the owner of a delayed message may still publish it. A changed password does not cancel it.
+    pub(crate) fn may_publish(&self, owner: &Owner, client_id: &str, topic: &str) -> Result<bool, Failure> {
+        let Some((admission, directory)) = self.admission().zip(self.directory.as_ref()) else { return Ok(true) };
+        if owner.login.is_external() {
+            return Ok(self.judge(client_id, owner).1 != Standing::Revoked);
+        }
+        if directory.revision() < owner.login {
+            return Err(Failure::other("the user directory is behind"));
+        }
+        let user = directory.get(&owner.username).map_err(Failure::other)?;
+        Ok(user.is_some_and(|user| !user.disabled && admission.may_publish(&user, client_id, topic)))
+    }
+}

@@ -1,0 +1,104 @@
+//! The use of the store, its largest and oldest queues, and its delayed messages.
+
+use ciqadamq_core::{DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreStatus, StoredQueue};
+use ciqadamq_session_state::{Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State};
+
+use crate::connections::Connections;
+use crate::replica::Replica;
+use crate::replica::content::Stored;
+
+pub(super) async fn status(connections: &Connections, limit: usize) -> Result<StoreStatus, OperationError> {
+    let replica = connections.started()?.replica();
+    connections.calls().refresh().await;
+    let limits = replica.log.config().limits;
+    let mut status = StoreStatus::default();
+    status.messages_max = limits.store_messages;
+    status.bytes_max = limits.store_bytes;
+    let (largest, oldest) = replica.read(|state| {
+        status.messages = state.charged().messages;
+        status.bytes = state.charged().bytes;
+        status.drops_oldest = state.policy().overflow == Overflow::DropOldest;
+        status.evicted = state.evicted();
+        status.delayed = state.delayed_count() as u64;
+        let largest: Vec<_> = state.largest_queues().take(limit).map(|queue| describe(replica, queue)).collect();
+        let oldest: Vec<_> = state.oldest_queues(limit).map(|queue| describe(replica, queue)).collect();
+        (largest, oldest)
+    });
+    status.largest = with_dates(largest).await;
+    status.oldest = with_dates(oldest).await;
+    Ok(status)
+}
+
+pub(super) async fn list_delayed(
+    connections: &Connections,
+    query: &DelayedQuery,
+) -> Result<Page<DelayedMessage>, OperationError> {
+    let replica = connections.started()?.replica();
+    connections.calls().refresh().await;
+    let after = query.after.map(key_of);
+    // One more than the limit shows that there is a further page.
+    let wanted = query.limit.saturating_add(1);
+    let mut items: Vec<_> = replica.read(|state| {
+        let describe = |(delayed, topic)| describe_delayed(state, delayed, topic);
+        match &query.username {
+            Some(username) => state.delayed_of(username, after).take(wanted).map(describe).collect(),
+            None => state.delayed_after(after).take(wanted).map(describe).collect(),
+        }
+    });
+    let has_more = items.len() > query.limit;
+    items.truncate(query.limit);
+    let next = items.last().filter(|_| has_more).map(|last| last.id.to_string());
+    Ok(Page::new(items, next))
+}
+
+pub(super) async fn cancel_delayed(connections: &Connections, id: DelayedId) -> Result<bool, OperationError> {
+    let replica = connections.started()?.replica();
+    let commit = replica.propose_operation(Operation::PublishDelayed(key_of(id), None), None).await?;
+    Ok(commit.done().await?.durable()?.reply != Reply::Duplicate)
+}
+
+/// Also returns the queue's first message. The caller holds the state's lock.
+fn describe(replica: &Replica, summary: QueueSummary<'_>) -> (StoredQueue, Stored) {
+    let mut queue = StoredQueue::default();
+    (queue.kind, queue.name) = match summary.holder {
+        QueueHolder::Session(session) => {
+            queue.username = Some(session.owner.username.to_string());
+            ("session", session.client_id.to_string())
+        }
+        QueueHolder::Group(key) => ("group", format!("{}/{}", key.share.as_deref().unwrap_or_default(), key.filter)),
+        QueueHolder::Queue(name) => ("queue", name.into()),
+        QueueHolder::Stream(filter) => ("stream", filter.into()),
+        _ => ("other", String::new()),
+    };
+    queue.messages = summary.load.messages;
+    queue.bytes = summary.load.bytes;
+    queue.is_online = summary.is_online;
+    queue.is_backend = summary.is_backend;
+    (queue, Stored::new(&replica.log, summary.oldest.clone()))
+}
+
+/// Only a message's content has its date.
+async fn with_dates(all: Vec<(StoredQueue, Stored)>) -> Vec<StoredQueue> {
+    let mut queues = Vec::with_capacity(all.len());
+    for (mut queue, first) in all {
+        queue.oldest_at = match first.delivery.event() {
+            Some(event) => Some(event.at),
+            None => first.read().await.and_then(|message| message.publish.create_time),
+        };
+        queues.push(queue);
+    }
+    queues
+}
+
+fn describe_delayed(state: &State, delayed: Delayed, topic: &str) -> DelayedMessage {
+    let mut message = DelayedMessage::default();
+    message.id = DelayedId { due_at: delayed.due_at, number: delayed.payload.0 };
+    message.topic = topic.into();
+    message.bytes = state.delayed_size(delayed).unwrap_or_default().into();
+    message.owner = state.delayed_owner(delayed).map(|owner| owner.username.to_string());
+    message
+}
+
+fn key_of(id: DelayedId) -> Delayed {
+    Delayed { due_at: id.due_at, payload: PayloadId(id.number) }
+}

@@ -1,0 +1,96 @@
+//! The session store as an operator sees it: how full it is, its queues, and its delayed messages.
+
+/// The use of the store, and the queues that matter most.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StoreStatus {
+    /// Stored messages, each counted once.
+    pub messages: u64,
+    /// The limit on those. 0 means none.
+    pub messages_max: u64,
+    /// Their bytes, as the limit counts them.
+    pub bytes: u64,
+    /// The limit on those. 0 means none.
+    pub bytes_max: u64,
+    /// Whether a full store drops messages instead of refusing new ones.
+    pub drops_oldest: bool,
+    /// The messages that it has dropped for that reason.
+    pub evicted: u64,
+    /// Delayed messages.
+    pub delayed: u64,
+    /// The largest queues, largest first.
+    pub largest: Vec<StoredQueue>,
+    /// The queues that have waited longest, oldest first.
+    pub oldest: Vec<StoredQueue>,
+}
+
+/// A queue that holds messages.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StoredQueue {
+    /// `session`, `group`, `queue` or `stream`.
+    pub kind: &'static str,
+    /// The Client Identifier, `NAME/FILTER`, the queue's name or the stream's filter.
+    pub name: String,
+    /// The user name of a session.
+    pub username: Option<String>,
+    /// Its messages.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// When the first of them was published. `None` if that is not known.
+    pub oldest_at: Option<i64>,
+    /// Whether a client reads it now.
+    pub is_online: bool,
+    /// Whether it holds the backend's input, which a full store drops last.
+    pub is_backend: bool,
+}
+
+/// Selects delayed messages, in the order in which they are due.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct DelayedQuery {
+    /// Only those that count against this user name.
+    pub username: Option<String>,
+    /// Only those after this one.
+    pub after: Option<DelayedId>,
+    /// The most to return.
+    pub limit: usize,
+}
+
+/// Names a delayed message. Its text is the two numbers with a hyphen between them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DelayedId {
+    /// When it is due, as Unix time in milliseconds.
+    pub due_at: i64,
+    /// Tells apart the messages that are due at once.
+    pub number: u64,
+}
+
+/// A delayed message without its payload.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct DelayedMessage {
+    /// Its name.
+    pub id: DelayedId,
+    /// The Topic Name that it will be published to.
+    pub topic: String,
+    /// The bytes that it takes in the store.
+    pub bytes: u64,
+    /// The user against whose limit it counts.
+    pub owner: Option<String>,
+}
+
+impl DelayedId {
+    /// Reads the text of an id.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (due_at, number) = text.split_once('-')?;
+        Some(Self { due_at: due_at.parse().ok()?, number: number.parse().ok()? })
+    }
+}
+
+impl std::fmt::Display for DelayedId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.due_at, self.number)
+    }
+}

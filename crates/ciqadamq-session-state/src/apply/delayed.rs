@@ -1,0 +1,97 @@
+//! Stores delayed messages, and publishes or removes them.
+
+use ciqadamq_core::{Revision, topic_name_fault};
+
+use super::admission::Demand;
+use super::{Apply, Outcome, Quota};
+use crate::delayed::DelayedMessage;
+use crate::types::after;
+use crate::{Delay, Delayed, Message, Owner, Refusal, Reply, Retain, Usage};
+
+impl Apply<'_> {
+    pub(super) fn delay(&mut self, Delay { message, secs, publisher }: &Delay) -> Outcome {
+        if topic_name_fault(&message.topic).is_some() {
+            return Err(Refusal::Invalid);
+        }
+        let session = publisher.and_then(|(handle, _)| self.current(handle));
+        let inbound = publisher.and_then(|(_, inbound)| inbound);
+        if session.zip(inbound).is_some_and(|(from, inbound)| from.has_unreleased(inbound)) {
+            return Ok(Reply::Duplicate);
+        }
+        let user = session.filter(|session| self.data.has_version_4() && session.limited_user().is_some());
+        let owner = user.map(|session| Box::new(session.owner.clone()));
+        if owner.as_ref().is_some_and(|owner| self.has_too_many_delayed(owner)) {
+            return Err(Refusal::StoreFull);
+        }
+        let size = message.size.get();
+        self.admit(&Demand::new(Usage::of(size), Quota::Client))?;
+        let payload = self.store(&message.content, size);
+        let delayed = Delayed { due_at: after(self.now, *secs), payload };
+        self.add_delayed(delayed, DelayedMessage { topic: message.topic.clone(), size, owner });
+        self.out.unused.push(payload);
+        if let Some((handle, Some(inbound))) = publisher
+            && let Some(session) = self.data.sessions.get_mut(&handle.session)
+        {
+            session.inbound.insert(inbound.packet_id, inbound.fingerprint);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// From version 4 on, a message that cannot be published now stays for a later attempt.
+    pub(super) fn publish_delayed(&mut self, delayed: Delayed, message: Option<&Message>) -> Outcome {
+        let Some(size) = self.data.delayed.get(&delayed).map(|stored| stored.size) else { return Ok(Reply::Duplicate) };
+        let Some(message) = message else {
+            self.remove_delayed(delayed);
+            return Ok(Reply::Done);
+        };
+        if self.data.has_version_4() && self.data.is_restoring() {
+            // Its recipients may not be restored yet.
+            return Err(Refusal::Restoring);
+        }
+        let quota = Quota::Delayed { size };
+        // The message reaches its subscribers even if its user may retain no more.
+        let is_unretained = self.check_retained(message, quota).is_err();
+        let message = if is_unretained { &Message { retain: Retain::FlagOnly, ..message.clone() } } else { message };
+        let wills = self.out.effects.wills.len();
+        let outcome = self.publish(message, quota);
+        if outcome != Err(Refusal::StoreFull) {
+            self.remove_delayed(delayed);
+            self.out.effects.wills.insert(wills, message.clone());
+        }
+        outcome
+    }
+
+    pub(super) fn add_delayed(&mut self, delayed: Delayed, message: DelayedMessage) {
+        self.index.add_delayed(delayed, &message);
+        self.data.delayed.insert(delayed, message);
+    }
+
+    pub(super) fn remove_delayed(&mut self, delayed: Delayed) {
+        let Some(DelayedMessage { size, owner, .. }) = self.data.delayed.remove(&delayed) else { return };
+        self.out.unused.push(delayed.payload);
+        let Some(owner) = owner else { return };
+        self.index.disown(&owner.username, size);
+        if let Some(owned) = self.index.delayed_by_user.get_mut(&owner.username)
+            && owned.remove(&delayed)
+            && owned.is_empty()
+        {
+            self.index.delayed_by_user.remove(&owner.username);
+        }
+    }
+
+    /// Removes the messages of a deleted user's logins.
+    pub(super) fn remove_delayed_of(&mut self, username: &str, before: Revision) {
+        for delayed in self.index.delayed_by_user.get(username).cloned().unwrap_or_default() {
+            let owner = self.data.delayed.get(&delayed).and_then(|message| message.owner.as_ref());
+            if owner.is_some_and(|owner| owner.is_revoked_by(username, before)) {
+                self.remove_delayed(delayed);
+            }
+        }
+    }
+
+    fn has_too_many_delayed(&self, owner: &Owner) -> bool {
+        let count_max = self.data.delivery_policy.delayed_per_user as usize;
+        let count = self.index.delayed_by_user.get(&owner.username).map_or(0, |owned| owned.len());
+        count_max > 0 && count >= count_max || self.owns_too_much(&owner.username)
+    }
+}

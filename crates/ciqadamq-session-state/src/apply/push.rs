@@ -1,0 +1,203 @@
+//! Push events and delivery receipts, which follow the acknowledgements of persistent sessions.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::Included;
+
+use super::Apply;
+use crate::event::{EventTopic, Watch, WatchKey};
+use crate::state::Timer;
+use crate::types::after;
+use crate::{
+    Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, Recipient, Session,
+    SessionId,
+};
+
+/// The devices of one user that get a message.
+#[derive(Default)]
+struct Devices<'a> {
+    userid: &'a str,
+    /// Each with whether it is connected.
+    sessions: BTreeMap<SessionId, (&'a str, bool)>,
+    /// One of them gets it at QoS 1 or 2.
+    can_acknowledge: bool,
+}
+
+impl Apply<'_> {
+    pub(super) fn awaits_acknowledgements(&self) -> bool {
+        !self.data.reports.watches.is_empty() || !self.data.reports.receipts.0.is_empty()
+    }
+
+    /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
+    pub(super) fn await_acknowledgements(&mut self, message: &Message, delivery: &Delivery, matches: &Matches) {
+        if !self.data.has_version_4() || !self.is_reported(message) {
+            return;
+        }
+        let has_pushes = self.index.has_takers_of(EventTopic::Offline);
+        let has_receipts = self.index.has_takers_of(EventTopic::Delivered);
+        if !has_pushes && !has_receipts {
+            return;
+        }
+        let mut receipts = Vec::new();
+        let mut watches = Vec::new();
+        for (user, devices) in self.devices_of(message, matches) {
+            if has_receipts
+                && devices.can_acknowledge
+                && self.index.has_match(&EventTopic::Delivered.of(devices.userid))
+            {
+                receipts.push((delivery.payload, user));
+            }
+            if has_pushes && self.index.has_match(&EventTopic::Offline.of(devices.userid)) {
+                watches.extend(self.watches_for(message, delivery, user, &devices));
+            }
+        }
+        self.data.reports.receipts.0.extend(receipts);
+        for (key, watch) in watches {
+            if watch.connected.is_empty() {
+                self.push(watch, PushReason::Offline);
+            } else {
+                self.index.add_watch(key, &watch);
+                self.data.reports.watches.insert(key, watch);
+            }
+        }
+    }
+
+    /// Call it before the slot changes.
+    pub(super) fn note_acknowledgement(&mut self, id: SessionId, position: u64) {
+        let Some(session) = self.data.sessions.get(&id) else { return };
+        let Some(delivery) = session.window.get(position).map(|slot| &slot.delivery) else { return };
+        let Some(userid) = session.owner.userid.as_ref() else { return };
+        if delivery.qos == QoS::AtMostOnce || delivery.is_shared() || delivery.event().is_some() {
+            return;
+        }
+        let of_user = (delivery.payload, session.user_key);
+        let of_device = (delivery.payload, id.0);
+        if self.data.reports.receipts.0.remove(&of_user).is_some() {
+            let event =
+                self.event(MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
+            let message =
+                Delivery { expires_at: after(self.now, self.data.policy.message_expiry_secs), ..delivery.clone() };
+            self.report(&message, event, false);
+        }
+        self.take_watch(of_user);
+        self.take_watch(of_device);
+    }
+
+    /// Publishes the push events that waited only for a connection that has ended.
+    pub(super) fn push_unacknowledged(&mut self, id: SessionId) {
+        // A login that has taken the session over gets the messages at once.
+        if self.data.sessions.get(&id).is_none_or(|session| session.link.is_none()) {
+            for watch in self.leave_watches(id) {
+                self.push(watch, PushReason::Disconnected);
+            }
+        }
+    }
+
+    pub(super) fn push_overdue(&mut self, key: WatchKey) {
+        if let Some(watch) = self.take_watch(key) {
+            self.push(watch, PushReason::Timeout);
+        }
+    }
+
+    /// Takes a session out of its watches, and returns those that have no other connection.
+    pub(super) fn leave_watches(&mut self, id: SessionId) -> Vec<Watch> {
+        let all = (id, (PayloadId(0), 0))..=(id, (PayloadId(u64::MAX), u64::MAX));
+        let keys: Vec<WatchKey> = self.index.watched.extract_if(all, |_| true).map(|(_, key)| key).collect();
+        let mut ended = Vec::new();
+        for key in keys {
+            let Some(watch) = self.data.reports.watches.get_mut(&key) else { continue };
+            watch.connected.retain(|session| *session != id);
+            if watch.connected.is_empty() {
+                ended.extend(self.take_watch(key));
+            }
+        }
+        ended
+    }
+
+    /// No queue has this message any more, so nobody can acknowledge it or would get it after a push.
+    pub(super) fn forget_acknowledgements(&mut self, payload: PayloadId) {
+        let first = (payload, 0);
+        let watches = self.data.reports.watches.range_from(Included(&first)).map(|(key, _)| *key);
+        for key in watches.take_while(|key| key.0 == payload).collect::<Vec<_>>() {
+            self.take_watch(key);
+        }
+        let receipts = &mut self.data.reports.receipts.0;
+        for key in receipts.range(first..=(payload, u64::MAX)).copied().collect::<Vec<_>>() {
+            receipts.remove(&key);
+        }
+    }
+
+    /// By user key. A connection that gets the message at QoS 0 is left out, because it acknowledges nothing.
+    fn devices_of(&self, message: &Message, matches: &Matches) -> BTreeMap<u64, Devices<'_>> {
+        let readers = self.readers_of(&matches.streams);
+        let copies: Vec<_> =
+            readers.flat_map(|session| session.recipients(&message.topic, &message.publisher)).collect();
+        let mut users = BTreeMap::<u64, Devices<'_>>::new();
+        for Recipient { session, qos, .. } in matches.route.recipients.iter().chain(&copies) {
+            let is_counted = |session: &&Session| session.is_persistent && !session.standing.is_suspended;
+            let Some(session) = self.data.sessions.get(session).filter(is_counted) else { continue };
+            let can_acknowledge = *qos != QoS::AtMostOnce;
+            let is_connected = session.link.is_some();
+            if let Some(userid) = session.owner.userid.as_deref().filter(|_| can_acknowledge || !is_connected) {
+                let devices = users.entry(session.user_key).or_insert_with(|| Devices { userid, ..Devices::default() });
+                devices.sessions.insert(session.id, (&session.client_id, is_connected));
+                devices.can_acknowledge |= can_acknowledge;
+            }
+        }
+        users
+    }
+
+    /// One for the user, or one for each device.
+    fn watches_for(
+        &self,
+        message: &Message,
+        delivery: &Delivery,
+        user: u64,
+        devices: &Devices<'_>,
+    ) -> Vec<(WatchKey, Watch)> {
+        let policy = &self.data.delivery_policy;
+        let watch = |client_id: Option<&str>, connected: Vec<SessionId>| Watch {
+            delivery: delivery.clone(),
+            has_own_expiry: self.has_own_expiry(message),
+            userid: devices.userid.into(),
+            client_id: client_id.map(Into::into),
+            connected,
+            due_at: if policy.push_wait_secs == 0 { Millis::MAX } else { after(self.now, policy.push_wait_secs) },
+        };
+        let sessions = devices.sessions.iter();
+        if policy.push_per_device {
+            let of_device = |(id, (client_id, is_connected)): (&SessionId, &(&str, bool))| {
+                ((delivery.payload, id.0), watch(Some(client_id), is_connected.then_some(*id).into_iter().collect()))
+            };
+            return sessions.map(of_device).collect();
+        }
+        let connected = sessions.filter(|(_, (_, is_connected))| *is_connected).map(|(id, _)| *id);
+        vec![((delivery.payload, user), watch(None, connected.collect()))]
+    }
+
+    fn push(&mut self, watch: Watch, reason: PushReason) {
+        if watch.delivery.expires_at > self.now && !self.index.are_events_muted {
+            let event = self.event(MessageEventKind::Push(reason), &watch.delivery, watch.userid, watch.client_id);
+            self.report(&watch.delivery, event, watch.has_own_expiry);
+        }
+    }
+
+    fn event(
+        &self,
+        kind: MessageEventKind,
+        message: &Delivery,
+        userid: Box<str>,
+        client_id: Option<Box<str>>,
+    ) -> MessageEvent {
+        let bytes_max = self.data.delivery_policy.event_bytes;
+        MessageEvent { kind, userid, client_id, at: self.now, expires_at: message.expires_at, bytes_max }
+    }
+
+    fn take_watch(&mut self, key: WatchKey) -> Option<Watch> {
+        let watch = self.data.reports.watches.remove(&key)?;
+        self.index.timers.remove(&(watch.due_at, Timer::Watch(key)));
+        for session in &watch.connected {
+            self.index.watched.remove(&(*session, key));
+        }
+        Some(watch)
+    }
+}

@@ -1,0 +1,109 @@
+//! How entries before version 4 fill the store and publish offline events. Their results must not change.
+
+use std::collections::BTreeSet;
+
+use super::Apply;
+use super::admission::{Demand, Quota};
+use super::eviction::DROPS_MAX;
+use crate::event::EventTopic;
+use crate::state::Timer;
+use crate::{DropReason, LossReason, Matches, Message, Overflow, Refusal, SessionId, ShareId, UserEvent};
+
+/// A queue that no connected client waits for.
+enum Victim {
+    Session(SessionId),
+    Share(ShareId),
+    Lane(Box<str>, usize),
+}
+
+impl Apply<'_> {
+    pub(super) fn admit_before_version_4(&mut self, demand: &Demand) -> Result<(), Refusal> {
+        if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
+            return Ok(());
+        }
+        if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
+            self.drop_from_largest(demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
+        }
+        if self.fits(demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }
+    }
+
+    /// The users without a device online who get this message, and whose event has a subscriber.
+    pub(super) fn absent_users(&self, message: &Message, matches: &Matches) -> BTreeSet<Box<str>> {
+        if self.data.version() != 3 || !self.is_reported(message) {
+            return BTreeSet::new();
+        }
+        let readers = matches.streams.iter().filter_map(|filter| self.index.readers.get(filter));
+        let readers = readers.flat_map(|readers| &readers.offline).filter(|id| self.gets_copy(**id, message));
+        let ids = matches.route.recipients.iter().map(|recipient| &recipient.session).chain(readers);
+        let userids = ids.filter_map(|id| self.data.sessions.get(id)?.owner.userid.as_deref());
+        let absent: BTreeSet<&str> = userids.filter(|userid| !self.index.presence.has_device(userid)).collect();
+        let wanted = absent.into_iter().filter(|userid| self.index.has_match(&EventTopic::Offline.of(userid)));
+        wanted.map(Into::into).collect()
+    }
+
+    /// Each event has a copy of the message.
+    pub(super) fn publish_offline_events(&mut self, userids: BTreeSet<Box<str>>, message: &Message) {
+        for userid in userids {
+            let event = UserEvent::Offline { userid, at: self.now, content: message.content.clone() };
+            self.publish_user_event(&event, message.expiry_secs);
+        }
+    }
+
+    fn gets_copy(&self, id: SessionId, message: &Message) -> bool {
+        let session = self.data.sessions.get(&id);
+        session.is_some_and(|session| !session.recipients(&message.topic, &message.publisher).is_empty())
+    }
+
+    fn drop_from_largest(&mut self, demand: &Demand, reserve_tenths: u64) {
+        let mut shared = None;
+        for _ in 0..DROPS_MAX {
+            if self.fits(demand, reserve_tenths) {
+                return;
+            }
+            let own = self.index.counts.ranking.offline_queues.last().copied();
+            let largest_shared = shared.get_or_insert_with(|| self.largest_shared_queue());
+            let is_larger = |(weight, _): &mut (u64, Victim)| own.is_none_or(|(own, _)| own < *weight);
+            if let Some((_, victim)) = largest_shared.take_if(is_larger) {
+                shared = None;
+                self.drop_from(victim);
+            } else if let Some((_, id)) = own {
+                self.drop_from(Victim::Session(id));
+            } else {
+                return;
+            }
+            self.settle();
+        }
+    }
+
+    fn largest_shared_queue(&self) -> Option<(u64, Victim)> {
+        let shares = self.data.shares.iter().filter(|(_, share)| share.online.is_empty());
+        let share =
+            shares.map(|(id, share)| (share.backlog.load().weight(), *id)).max().filter(|(weight, _)| *weight > 0);
+        let lanes = self.data.streams.by_filter.iter().flat_map(|(filter, stream)| {
+            let unprotected = stream.lanes.iter().enumerate().filter(|(_, lane)| lane.is_front_unprotected());
+            unprotected.map(move |(at, lane)| (lane.load().weight(), filter, at))
+        });
+        let lane = lanes.max().map(|(weight, filter, at)| (weight, Victim::Lane(filter.clone(), at)));
+        share.map(|(weight, id)| (weight, Victim::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
+    }
+
+    fn drop_from(&mut self, victim: Victim) {
+        match victim {
+            Victim::Session(id) => {
+                let Some(session) = self.data.sessions.get_mut(&id) else { return };
+                self.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
+                self.index.schedule(session);
+            }
+            Victim::Share(id) => {
+                let Some(share) = self.data.shares.get_mut(&id) else { return };
+                self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
+                self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+            }
+            Victim::Lane(filter, at) => {
+                let Some(stream) = self.data.streams.by_filter.get_mut(&filter) else { return };
+                self.out.remove(&filter, stream.lanes[at].pop(), LossReason::StoreFull);
+                self.change_stream(&filter, |_| {});
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The body of a snapshot. Each version appends a part to those of the earlier ones.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use serde::de::DeserializeOwned;
+use serde::ser::{SerializeSeq as _, SerializeTuple as _};
+use serde::{Serialize, Serializer};
+
+use super::EncodingError;
+use crate::named_queue::NamedQueue;
+use crate::session::Standing;
+use crate::state::{Data, Version};
+use crate::stream::StreamLoss;
+use crate::{Delayed, Owner, PayloadId, Session, SessionId, ShareId};
+
+const DISAGREEMENT: EncodingError = EncodingError::Damaged("the parts of a snapshot disagree");
+
+/// The fields that version 3 adds to a session: its cursor, whether it keeps its backlog, and its Receive Maximum.
+type SessionFields = (PayloadId, bool, Option<NonZeroU16>);
+type Pins = BTreeMap<u32, (SessionId, PayloadId)>;
+
+pub(super) struct Body<'a>(pub(super) &'a Data);
+
+/// One value for each session, in their order.
+struct EachSession<'a, T>(&'a Data, fn(&Session) -> T);
+
+struct Reader<'a>(&'a [u8]);
+
+impl Serialize for Body<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let data = self.0;
+        let mut parts = serializer.serialize_tuple(data.version().into())?;
+        parts.serialize_element(data)?;
+        if let Some(history) = &data.history {
+            parts.serialize_element(history)?;
+        }
+        if data.has_version_3() {
+            parts.serialize_element(&version_3(data))?;
+        }
+        if data.has_version_4() {
+            parts.serialize_element(&version_4(data))?;
+        }
+        parts.end()
+    }
+}
+
+pub(super) fn decode(version: u16, body: &[u8]) -> Result<Data, EncodingError> {
+    let mut reader = Reader(body);
+    let mut data: Data = reader.next()?;
+    data.version = Version(version);
+    if version >= 2 {
+        data.history = Some(reader.next()?);
+    }
+    if version >= 3 {
+        read_version_3(&mut reader, &mut data)?;
+    }
+    if version >= 4 {
+        read_version_4(&mut reader, &mut data)?;
+    }
+    if reader.0.is_empty() { Ok(data) } else { Err(EncodingError::Damaged("trailing bytes")) }
+}
+
+/// It begins with a flag that is always set.
+fn version_3(data: &Data) -> impl Serialize {
+    let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
+    let sessions = EachSession(data, |session| -> SessionFields {
+        (session.cursor, session.keeps_backlog, session.link.as_ref().and_then(|link| link.receive_max))
+    });
+    let queues: Vec<_> = data.queues().collect();
+    (true, policy, queue_messages, streams, departures, delayed, absences, sessions, queues)
+}
+
+fn read_version_3(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    if !reader.next::<bool>()? {
+        return Err(DISAGREEMENT);
+    }
+    data.policy = reader.next()?;
+    data.queue_messages = reader.next()?;
+    data.streams = reader.next()?;
+    data.departures = reader.next()?;
+    data.delayed = reader.next()?;
+    data.absences = reader.next()?;
+    reader.each_session(data, |session, (cursor, keeps_backlog, receive_max): SessionFields| {
+        session.cursor = cursor;
+        session.keeps_backlog = keeps_backlog;
+        if let Some(link) = &mut session.link {
+            link.receive_max = receive_max;
+        }
+    })?;
+    for (id, queue) in reader.next::<Vec<(ShareId, NamedQueue)>>()? {
+        let share = data.shares.uncounted().get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
+        share.queue = Some(Box::new(queue));
+    }
+    Ok(())
+}
+
+fn version_4(data: &Data) -> impl Serialize {
+    let Data { delivery_policy, limits, evicted, reports, .. } = data;
+    let standings = EachSession(data, |session| session.standing);
+    let owners: Vec<_> =
+        data.delayed.iter().filter_map(|(key, message)| Some((key, message.owner.as_ref()?))).collect();
+    let pinned = data.shares.iter().filter(|(_, share)| !share.pins.is_empty());
+    let pins: Vec<_> = pinned.map(|(id, share)| (id, &share.pins)).collect();
+    let streams = data.streams.by_filter.iter();
+    let losses: Vec<_> = streams.filter_map(|(filter, stream)| Some((filter, stream.loss?))).collect();
+    (delivery_policy, limits, evicted, reports, standings, owners, pins, losses)
+}
+
+fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    data.delivery_policy = reader.next()?;
+    data.limits = reader.next()?;
+    data.evicted = reader.next()?;
+    data.reports = reader.next()?;
+    reader.each_session(data, |session, standing: Standing| session.standing = standing)?;
+    for (key, owner) in reader.next::<Vec<(Delayed, Box<Owner>)>>()? {
+        data.delayed.get_mut(&key).ok_or(DISAGREEMENT)?.owner = Some(owner);
+    }
+    for (id, pins) in reader.next::<Vec<(ShareId, Pins)>>()? {
+        data.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.pins = pins;
+    }
+    for (filter, loss) in reader.next::<Vec<(Box<str>, StreamLoss)>>()? {
+        data.streams.by_filter.uncounted().get_mut(&filter).ok_or(DISAGREEMENT)?.loss = Some(loss);
+    }
+    Ok(())
+}
+
+impl<T: Serialize> Serialize for EachSession<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(data, value) = self;
+        let mut all = serializer.serialize_seq(Some(data.sessions.len()))?;
+        data.sessions.values().try_for_each(|session| all.serialize_element(&value(session)))?;
+        all.end()
+    }
+}
+
+impl Reader<'_> {
+    fn next<T: DeserializeOwned>(&mut self) -> Result<T, EncodingError> {
+        let (value, rest) = postcard::take_from_bytes(self.0)?;
+        self.0 = rest;
+        Ok(value)
+    }
+
+    fn each_session<T: DeserializeOwned + Default>(
+        &mut self,
+        data: &mut Data,
+        set: impl Fn(&mut Session, T),
+    ) -> Result<(), EncodingError> {
+        let mut all = self.next::<Vec<T>>()?.into_iter();
+        if all.len() != data.sessions.len() {
+            return Err(DISAGREEMENT);
+        }
+        data.sessions.uncounted().for_each_mut(|_, session| set(session, all.next().unwrap_or_default()));
+        Ok(())
+    }
+}

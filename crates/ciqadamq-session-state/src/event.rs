@@ -1,0 +1,145 @@
+//! The events of version 4: what became of a user's messages. The order of fields and variants is part of the format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Delivery, EVENT_PREFIX, Millis, PayloadId, SessionId};
+
+/// An event about one message. It refers to the message's content, and has none of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MessageEvent {
+    /// What has happened.
+    pub kind: MessageEventKind,
+    /// The message's recipient.
+    pub userid: Box<str>,
+    /// The device. `None` for a push event that stands for all devices of the user.
+    pub client_id: Option<Box<str>>,
+    /// When it happened.
+    pub at: Millis,
+    /// When the message expires in its session.
+    pub expires_at: Millis,
+    /// [`crate::DeliveryPolicy::event_bytes`].
+    pub bytes_max: u32,
+}
+
+/// The kind of a [`MessageEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MessageEventKind {
+    /// No device has acknowledged the message.
+    Push(PushReason),
+    /// The first device has.
+    Delivered,
+}
+
+/// Why a push event is published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PushReason {
+    /// No connected device got the message.
+    Offline,
+    /// The last connection that got it has ended.
+    Disconnected,
+    /// [`crate::DeliveryPolicy::push_wait_secs`] have passed.
+    Timeout,
+}
+
+/// Why a session has lost a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LossReason {
+    /// Its queue was full.
+    QueueFull,
+    /// The store was full.
+    StoreFull,
+    /// The message expired.
+    Expired,
+    /// The session expired.
+    SessionExpired,
+    /// The message was over the client's Maximum Packet Size.
+    TooLarge,
+}
+
+/// The second level of an event's topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EventTopic {
+    Presence,
+    Offline,
+    Delivered,
+    Dropped,
+}
+
+/// A loss whose event is not published yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Loss {
+    pub(crate) userid: Box<str>,
+    pub(crate) client_id: Box<str>,
+    pub(crate) reason: LossReason,
+    pub(crate) at: Millis,
+}
+
+/// A message, and a user key or the number of a session.
+pub(crate) type WatchKey = (PayloadId, u64);
+
+/// A message that causes a push event unless one of some connections acknowledges it. It holds no reference.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Watch {
+    pub(crate) delivery: Delivery,
+    /// The publisher chose its expiry, which therefore applies in named queues too.
+    pub(crate) has_own_expiry: bool,
+    pub(crate) userid: Box<str>,
+    pub(crate) client_id: Option<Box<str>>,
+    pub(crate) connected: Vec<SessionId>,
+    pub(crate) due_at: Millis,
+}
+
+impl MessageEvent {
+    /// Its Topic Name.
+    pub fn topic(&self) -> String {
+        match self.kind {
+            MessageEventKind::Push(_) => EventTopic::Offline.of(&self.userid),
+            MessageEventKind::Delivered => EventTopic::Delivered.of(&self.userid),
+        }
+    }
+}
+
+impl PushReason {
+    /// Its name in an event.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Offline => "offline",
+            Self::Disconnected => "disconnected",
+            Self::Timeout => "timeout",
+        }
+    }
+}
+
+impl LossReason {
+    /// Its name in an event.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::QueueFull => "queue_full",
+            Self::StoreFull => "store_full",
+            Self::Expired => "expired",
+            Self::SessionExpired => "session_expired",
+            Self::TooLarge => "too_large",
+        }
+    }
+}
+
+impl EventTopic {
+    pub(crate) const ALL: [Self; 4] = [Self::Presence, Self::Offline, Self::Delivered, Self::Dropped];
+
+    pub(crate) fn level(self) -> &'static str {
+        match self {
+            Self::Presence => "presence",
+            Self::Offline => "offline",
+            Self::Delivered => "delivered",
+            Self::Dropped => "dropped",
+        }
+    }
+
+    pub(crate) fn of(self, userid: &str) -> String {
+        [EVENT_PREFIX, self.level(), "/", userid].concat()
+    }
+}

@@ -1,0 +1,121 @@
+//! Checks what must hold after every entry. Tests call it, and applying an entry does not.
+
+use thiserror::Error;
+
+use crate::payloads::{COPY_BYTES, WHOLE};
+use crate::queue::{Backlog, MESSAGE_OVERHEAD};
+use crate::room::window_max;
+use crate::session::Share;
+use crate::{Delivery, Limits, PayloadId, RaftGroupId, Session, State, Usage};
+
+/// A broken invariant. Each variant names the queue or the value.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Violation {
+    #[error("the counts of {0} differ from a recount")]
+    Miscounted(String),
+    #[error("the store holds {0:?}, which is over its limits and reserves")]
+    StoreOverLimit(Usage),
+    #[error("{0} holds {1:?}, which is over its limits")]
+    QueueOverLimit(String, Usage),
+    #[error("an event waits for {0:?}, which no queue holds")]
+    Dangling(PayloadId),
+}
+
+impl State {
+    /// Checks the counters against a recount, and the store and its queues against limits that have never been higher.
+    ///
+    /// The recount takes each payload's references from the queues, so it also finds a payload without an owner.
+    /// It visits the whole state.
+    pub fn check_invariants(&self, limits: &Limits) -> Result<(), Violation> {
+        self.check_counts()?;
+        self.check_store(limits)?;
+        self.sessions().try_for_each(|session| check_session(session, limits))?;
+        self.data.shares.values().try_for_each(|share| check_share(share, limits))?;
+        for (filter, stream) in self.data.streams.by_filter.iter() {
+            for lane in &stream.lanes {
+                let name = || format!("the stream of {filter}");
+                let load = recount(lane.after(PayloadId(0)).map(|broadcast| &broadcast.delivery), lane.load(), name)?;
+                ensure_within(load.messages <= length_max(limits), name, load)?;
+            }
+        }
+        let reports = &self.data.reports;
+        let mut awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| *payload);
+        awaited
+            .find(|payload| !self.index.payloads.contains(*payload))
+            .map_or(Ok(()), |id| Err(Violation::Dangling(id)))
+    }
+
+    /// Decoding a snapshot derives every index and counter from the queues.
+    fn check_counts(&self) -> Result<(), Violation> {
+        let group = RaftGroupId::default();
+        let decoded = self.encode(group).and_then(|bytes| Self::decode(group, &bytes));
+        let part = match &decoded {
+            Err(_) => "the snapshot",
+            Ok(decoded) if decoded.index.payloads != self.index.payloads => "the payloads' references",
+            Ok(decoded) if decoded.index.counts != self.index.counts => "the queues' ranking or the nodes' totals",
+            Ok(decoded) if decoded.index.readers != self.index.readers => "the streams' readers",
+            Ok(decoded) if decoded.index != self.index => "an index",
+            Ok(decoded) if decoded.data != self.data => "a session, group or stream",
+            Ok(_) => return Ok(()),
+        };
+        Err(Violation::Miscounted(part.into()))
+    }
+
+    fn check_store(&self, limits: &Limits) -> Result<(), Violation> {
+        let mut usage = self.charged();
+        // A restore holds one more reference to each payload until its end.
+        let held = self.data.restore.as_ref().map_or(0, |restore| restore.payloads.len() as u64);
+        usage.bytes = usage.bytes.saturating_sub(held * COPY_BYTES);
+        if usage.share(limits) > WHOLE + WHOLE / 5 { Err(Violation::StoreOverLimit(usage)) } else { Ok(()) }
+    }
+}
+
+fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
+    let name = || format!("the session {}", session.client_id);
+    let sent = recount(session.in_flight().map(|(_, delivery)| delivery), session.window.load(), name)?;
+    recount(session.backlog.items(), session.backlog.load(), name)?;
+    // A subscription gets all its Retained Messages, and a lost connection returns what it had not sent.
+    let waiting = sum(session.backlog.items().iter().filter(|delivery| !delivery.retain));
+    let window = window_max(limits).messages.min(u16::MAX.into());
+    ensure_within(waiting.messages <= length_max(limits) + window, name, waiting)?;
+    let is_fair = session.standing.role != crate::session::Role::User || leaves_room(&session.backlog, limits);
+    ensure_within(is_fair, name, waiting + sent)
+}
+
+fn check_share(share: &Share, limits: &Limits) -> Result<(), Violation> {
+    let name = || format!("the group or queue {:?}", share.key);
+    let load = recount(share.backlog.items(), share.backlog.load(), name)?;
+    let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
+    ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;
+    ensure_within(share.queue.is_none() || share.kind().is_backend || leaves_room(&share.backlog, limits), name, load)
+}
+
+/// The most messages of a queue that has reached both its length and its byte limit.
+fn length_max(limits: &Limits) -> u64 {
+    u64::from(limits.queue_messages.max(1)).max(limits.queue_bytes / MESSAGE_OVERHEAD + 1)
+}
+
+/// Whether a backlog has stopped within the budget, apart from its last message and a returned window.
+fn leaves_room(backlog: &Backlog, limits: &Limits) -> bool {
+    let own = || backlog.items().iter().filter(|delivery| !delivery.retain);
+    let largest = own().map(|delivery| Usage::of(delivery.size).share(limits)).max().unwrap_or(0);
+    sum(own()).share(limits) <= WHOLE / 4 * 3 + WHOLE / 16 + 2 * largest
+}
+
+fn recount<'a>(
+    all: impl IntoIterator<Item = &'a Delivery>,
+    counted: Usage,
+    name: impl Fn() -> String,
+) -> Result<Usage, Violation> {
+    if sum(all) == counted { Ok(counted) } else { Err(Violation::Miscounted(name())) }
+}
+
+fn sum<'a>(all: impl IntoIterator<Item = &'a Delivery>) -> Usage {
+    all.into_iter().fold(Usage::default(), |sum, delivery| sum + Usage::of(delivery.size))
+}
+
+fn ensure_within(is_within: bool, name: impl Fn() -> String, load: Usage) -> Result<(), Violation> {
+    if is_within { Ok(()) } else { Err(Violation::QueueOverLimit(name(), load)) }
+}

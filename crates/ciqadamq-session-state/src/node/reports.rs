@@ -1,0 +1,32 @@
+//! What a connection tells the log for the sake of events. Before version 4 these calls do nothing.
+
+use super::Node;
+use crate::event::EventTopic;
+use crate::{ConnectionId, LossReason, Operation, State};
+
+impl Node {
+    /// Says how long ago the client sent its last packet. Call it just before [`Node::detach`].
+    pub fn note_idle(&mut self, state: &State, id: ConnectionId, millis: u32) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| state.data.has_version_4()) {
+            connection.idle_millis = millis;
+        }
+    }
+
+    /// Says that the connection's login is revoked, so that its end causes no push events. Call it before [`Node::detach`].
+    pub fn suspend(&mut self, state: &State, id: ConnectionId) {
+        if let Some(connection) = self.connections.get(&id).filter(|_| state.data.has_version_4()) {
+            self.proposer.push_for(connection.session(), |handle| Operation::Suspend(handle, true));
+        }
+    }
+
+    /// Says that the driver has dropped a QoS 1 or 2 message for the connection. Only the first report is proposed.
+    pub fn report_loss(&mut self, state: &State, id: ConnectionId, reason: LossReason) {
+        let Some(connection) = self.connections.get_mut(&id).filter(|connection| !connection.has_reported_loss) else {
+            return;
+        };
+        if state.data.has_version_4() && state.index.has_takers_of(EventTopic::Dropped) {
+            connection.has_reported_loss = true;
+            self.proposer.push_for(connection.session(), |handle| Operation::ReportLoss(handle, reason));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! When a queue is full, and what it then drops.
+
+use crate::payloads::WHOLE;
+use crate::queue::{Backlog, MESSAGE_OVERHEAD};
+use crate::{Delivery, Limits, QoS, Usage};
+
+/// The part of the store that one queue, one window or one user may have without being greedy.
+pub(crate) const FAIR_SHARE: u64 = WHOLE / 16;
+
+/// The limits of all queues, while one message enters them.
+#[derive(Clone, Copy)]
+pub(crate) enum Room {
+    Unlimited,
+    /// [`Limits::queue_bytes`] is lowered to what is left of the budget.
+    BeforeVersion4(Limits),
+    Limited {
+        limits: Limits,
+        budget: Budget,
+        /// The backend's large queues take no more messages.
+        is_backend_full: bool,
+    },
+}
+
+/// What is left of three quarters of the store.
+///
+/// A backlog grows only while it is smaller than this. The largest ones therefore stop first, and leave room for others.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget(Usage);
+
+/// What the limits of a queue depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueKind {
+    /// Its length limit, in units of [`Limits::queue_messages`]. `None` if it has only limits of its own.
+    pub(crate) lengths: Option<u32>,
+    /// It may grow beyond that length, up to [`Limits::queue_bytes`].
+    pub(crate) is_online: bool,
+    /// It holds the backend's input, which does not share the budget.
+    pub(crate) is_backend: bool,
+}
+
+impl Budget {
+    pub(crate) fn left(limits: &Limits, used: Usage) -> Self {
+        let left = |limit: u64, used: u64| if limit == 0 { u64::MAX } else { (limit / 4 * 3).saturating_sub(used) };
+        Self(Usage {
+            messages: left(limits.store_messages, used.messages),
+            bytes: left(limits.store_bytes, used.bytes),
+        })
+    }
+
+    pub(crate) fn is_exceeded_by(self, load: Usage) -> bool {
+        load.messages >= self.0.messages || load.bytes >= self.0.bytes
+    }
+}
+
+impl Room {
+    pub(crate) fn before_version_4(limits: Limits, Budget(left): Budget) -> Self {
+        let queue_bytes = limits.queue_bytes.min(left.messages.saturating_mul(MESSAGE_OVERHEAD)).min(left.bytes);
+        Self::BeforeVersion4(Limits { queue_bytes, ..limits })
+    }
+
+    /// Whether a queue with this load must drop a message to take another.
+    ///
+    /// A queue can pass its length limit only online. It then keeps the byte limit, also if the connection breaks.
+    pub(crate) fn is_full(&self, load: Usage, kind: QueueKind) -> bool {
+        let (Self::BeforeVersion4(limits) | Self::Limited { limits, .. }) = self else { return false };
+        let length = kind.lengths.map_or(u64::MAX, |count| limits.queue_messages.saturating_mul(count).max(1).into());
+        let is_long = load.messages >= length;
+        let is_heavy = load.weight() >= limits.queue_bytes;
+        let may_grow = kind.is_online || load.messages > length;
+        let Self::Limited { budget, .. } = self else { return is_long && (is_heavy || !may_grow) };
+        if kind.is_backend {
+            return is_long && is_heavy;
+        }
+        let is_backlog = || is_long || is_heavy || load.share(limits) >= FAIR_SHARE;
+        is_long && (is_heavy || !may_grow) || load.messages > 0 && budget.is_exceeded_by(load) && is_backlog()
+    }
+
+    /// Whether a group or a named queue refuses new messages, so that it does not take the rest of the store.
+    pub(crate) fn is_closed(&self, load: Usage, kind: QueueKind) -> bool {
+        let Self::Limited { limits, is_backend_full: true, .. } = self else { return false };
+        kind.is_backend && load.share(limits) >= FAIR_SHARE
+    }
+
+    /// Appends a message, and returns what was dropped, which may include that message.
+    ///
+    /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
+    pub(crate) fn push(&self, backlog: &mut Backlog, delivery: Delivery, kind: QueueKind) -> Vec<Delivery> {
+        let mut dropped = Vec::new();
+        let before = backlog.bytes();
+        while before - backlog.bytes() < delivery.size.into() && self.is_full(backlog.load(), kind) {
+            let older = match self {
+                _ if delivery.qos == QoS::AtMostOnce => None,
+                Self::BeforeVersion4(_) => backlog.pop(),
+                _ => backlog.drop_one(delivery.class()),
+            };
+            let Some(older) = older else {
+                dropped.push(delivery);
+                return dropped;
+            };
+            dropped.push(older);
+        }
+        backlog.insert(backlog.items().len(), delivery);
+        dropped
+    }
+
+    /// Applies the limit to a queue that had the load `before`, and has taken messages at their places. Needs version 4.
+    pub(crate) fn trim(&self, backlog: &mut Backlog, before: Usage, kind: QueueKind) -> Vec<Delivery> {
+        if !matches!(self, Self::Limited { .. }) {
+            return Vec::new();
+        }
+        backlog.drop_while(|load| {
+            let has_grown = load.messages > before.messages || load.bytes > before.bytes;
+            // As in `push`, the last message may take it over the limit.
+            let average = load.bytes.checked_div(load.messages).unwrap_or(0);
+            let without_one = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - average };
+            has_grown && self.is_full(without_one, kind)
+        })
+    }
+}
+
+/// The most messages and bytes that a window may hold. Nothing can be dropped from a connection's window.
+pub(crate) fn window_max(limits: &Limits) -> Usage {
+    let part = |limit: u64| if limit == 0 { u64::MAX } else { (limit / (WHOLE / FAIR_SHARE)).max(1) };
+    Usage { messages: part(limits.store_messages), bytes: part(limits.store_bytes) }
+}

@@ -1,0 +1,64 @@
+//! The owners and limits of delayed messages.
+
+use ciqadamq_core::Revision;
+
+use super::*;
+
+fn delay(rig: &mut Rig, client_id: &str, topic: &str) -> Result<Reply, Refusal> {
+    rig.node.delay(rig.connections[client_id], message(topic, Q1, "later"), 60, None).unwrap();
+    rig.reply()
+}
+
+fn publish_first(rig: &mut Rig) -> Result<Reply, Refusal> {
+    let (delayed, topic) = rig.state().delayed_after(None).next().unwrap();
+    rig.operate(Operation::PublishDelayed(delayed, Some(Box::new(message(topic, Q1, "later")))))
+}
+
+#[test]
+fn a_user_has_a_quota_that_ends_with_it_and_survives_a_restore() {
+    let mut rig = rig(Overflow::DropOldest, ROOMY);
+    rig.configure(|policy| policy.delayed_per_user = 2);
+    rig.connect(device("phone", "ann"), 1);
+    rig.connect(worker("backend"), 1);
+    let outcomes =
+        ["phone", "phone", "phone", "backend", "backend", "backend"].map(|from| delay(&mut rig, from, "t").is_ok());
+    assert_eq!(outcomes, [true, true, false, true, true, true]);
+    let mut rig = rig.restored();
+    for (clear_retained, left) in [(false, 2), (true, 0)] {
+        rig.node.propose(Command::Revoke { username: "ann".into(), before: Revision(2), clear_retained }).unwrap();
+        rig.reply().unwrap();
+        assert_eq!((rig.state().delayed_count_of("ann"), rig.state().delayed_count()), (left, left + 3));
+    }
+}
+
+#[test]
+fn without_a_quota_one_user_still_cannot_fill_the_store() {
+    let mut rig = rig(Overflow::DropOldest, Limits { store_messages: 100, ..ROOMY });
+    rig.offline("other");
+    rig.publish_numbers("other", Q1, 0..5);
+    rig.connect(device("phone", "ann"), 1);
+    assert_eq!((0..200).take_while(|_| delay(&mut rig, "phone", "t").is_ok()).count(), 35);
+    assert_eq!(rig.fetch("other"), numbers(0..5));
+}
+
+#[test]
+fn a_due_message_waits_for_the_end_of_a_restore() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.durable_queue("jobs", "t");
+    rig.connect(worker("backend"), 1);
+    delay(&mut rig, "backend", "t").unwrap();
+    let mut rig = rig.restored_with(|rig| assert_eq!(publish_first(rig), Err(Refusal::Restoring)));
+    assert_eq!(publish_first(&mut rig), Ok(Reply::Published(1)));
+}
+
+#[test]
+fn a_due_message_waits_while_its_copies_do_not_fit() {
+    let mut rig = rig(Overflow::Refuse, Limits { store_bytes: 400, ..ROOMY });
+    (0..20).for_each(|number| rig.offline(&format!("phone{number}")));
+    rig.connect(worker("backend"), 1);
+    delay(&mut rig, "backend", "fanout/x").unwrap();
+    assert_eq!((publish_first(&mut rig), rig.state().delayed_count()), (Err(Refusal::StoreFull), 1));
+    assert_eq!(rig.direct, [""; 0]);
+    rig.limits.store_bytes = 1000;
+    assert_eq!((publish_first(&mut rig), rig.state().delayed_count()), (Ok(Reply::Published(20)), 0));
+}
