@@ -1,7 +1,8 @@
-// The chat backend: it creates users, routes messages, forwards presence and sends push notifications.
+// The chat backend: it creates users, routes messages, and turns the broker's events into messages for devices.
 
 const { randomBytes } = require("node:crypto");
 const mqtt = require("mqtt");
+const { push } = require("./push.js");
 
 /** A real backend keeps contacts in its database. */
 const CONTACTS = new Map([
@@ -10,6 +11,8 @@ const CONTACTS = new Map([
 ]);
 const DEVICES = ["phone", "laptop"];
 const SESSION_SECS = 30 * 24 * 3600;
+/** A receipt must have room for the id within `events.max_bytes`. */
+const ID_LENGTH_MAX = 64;
 /** Old presence is useless, so it must not wait in the queues of offline devices. */
 const PRESENCE_SECS = 10;
 
@@ -28,7 +31,9 @@ async function startBackend(broker) {
   const sender = await mqtt.connectAsync(broker.mqttUrl, connection(account, "sender-1"));
   sender.on("error", (error) => console.error(`sender: ${error.message}`));
   await consume(broker, account, "router-1", "$share/routers/chatsync/+", (topic, body) => route(sender, topic, body));
-  await consume(broker, account, "push-1", "$share/push/$events/offline/+", async (_, event) => push(event));
+  await consume(broker, account, "push-1", "$share/push/$events/offline/+", (_, event) => push(event));
+  await consume(broker, account, "ticks-1", "$share/ticks/$events/delivered/+", (_, event) => tick(sender, event));
+  await consume(broker, account, "gaps-1", "$share/gaps/$events/dropped/+", (_, event) => reportGap(sender, event));
   // Not shared: two workers could handle a user's events out of order.
   await consume(broker, account, "presence-1", "$events/presence/+", (_, event) => forwardPresence(sender, event));
 
@@ -47,25 +52,43 @@ async function startBackend(broker) {
 async function route(sender, topic, { id, to, text }) {
   const from = topic.split("/")[1];
   const isValid = typeof id === "string" && typeof to === "string" && typeof text === "string";
-  if (!isValid || !CONTACTS.get(from)?.includes(to)) {
+  if (!isValid || id.length > ID_LENGTH_MAX || !CONTACTS.get(from)?.includes(to)) {
     console.error(`ignored an invalid message from ${from}`);
     return;
   }
   const message = JSON.stringify({ id, from, to, text });
+  // A receipt has no payload, but it repeats these properties.
+  const properties = { correlationData: Buffer.from(id), userProperties: { from } };
   await Promise.all([
-    sender.publishAsync(`chat/${to}/inbox`, message, { qos: 1 }),
+    sender.publishAsync(`chat/${to}/inbox`, message, { qos: 1, properties }),
     sender.publishAsync(`chat/${from}/sent`, message, { qos: 1 }),
   ]);
 }
 
 /**
- * Stands in for a call to Firebase Cloud Messaging or the Apple Push Notification service.
- * @param {{ userid: string, topic: string, payload: string }} event
+ * Tells the devices of a message's sender that a device of the recipient has acknowledged it.
+ * @param {mqtt.MqttClient} sender
+ * @param {{ userid: string, topic: string, correlation_data?: string, user_properties?: [string, string][] }} receipt
  */
-function push({ userid, topic, payload }) {
-  if (topic !== `chat/${userid}/inbox`) return;
-  const { from, text } = JSON.parse(payload);
-  console.log(`push to ${userid}: ${from} wrote ${JSON.stringify(text)}`);
+async function tick(sender, { userid, topic, correlation_data: id, user_properties }) {
+  const from = new Map(user_properties).get("from");
+  // The senders' copies and the ticks themselves have receipts too.
+  if (topic !== `chat/${userid}/inbox` || !from) return;
+  await sender.publishAsync(`chat/${from}/delivered`, JSON.stringify({ id }), { qos: 1 });
+}
+
+/**
+ * Tells a device that it has lost messages. The notice is retained, because the device's full queue could drop it too,
+ * and the broker reports no further loss until the device has connected. At QoS 0 it displaces no queued message.
+ * @param {mqtt.MqttClient} sender
+ * @param {{ userid: string, clientid: string, reason: string, at: number }} event
+ */
+async function reportGap(sender, { userid, clientid, reason, at }) {
+  if (!CONTACTS.has(userid)) return;
+  // The device chose its client id, which may contain wildcards.
+  const topic = `chat/${userid}/gap/${encodeURIComponent(clientid)}`;
+  const properties = { messageExpiryInterval: SESSION_SECS };
+  await sender.publishAsync(topic, JSON.stringify({ reason, at }), { qos: 0, retain: true, properties });
 }
 
 /**

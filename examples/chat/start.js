@@ -12,6 +12,8 @@ const { startBackend } = require("./backend.js");
 const { startSite } = require("./site.js");
 
 const START_MS = 60_000;
+/** So short that a visitor can overflow a queue by hand. */
+const QUEUE_LENGTH = 10;
 
 /** @param {number} count */
 async function freeAddresses(count) {
@@ -58,12 +60,24 @@ function fail(reason) {
   process.exit(1);
 }
 
+/**
+ * Returns configs/chat.toml with these listeners and the example's limits.
+ * @param {{ tcp: string, ws: string, api: string }} addresses
+ */
+function configure({ tcp, ws, api }) {
+  const listeners = `[api]\naddr = "${api}"\n\n[mqtt]\ntcp_addr = "${tcp}"\nws_addr = "${ws}"`;
+  const config = fs
+    .readFileSync(path.join(__dirname, "../../configs/chat.toml"), "utf8")
+    .replace("[mqtt]", listeners)
+    .replace(/^max_mqueue_len = .*/m, `max_mqueue_len = ${QUEUE_LENGTH}`);
+  const wait = process.env.PUSH_WAIT_SECS;
+  return wait ? config.replace(/^push_wait_secs = .*/m, `push_wait_secs = ${wait}`) : config;
+}
+
 async function main() {
   const [tcp, ws, api] = await freeAddresses(3);
   const token = randomBytes(16).toString("hex");
-  const sample = fs.readFileSync(path.join(__dirname, "../../configs/chat.toml"), "utf8");
-  const listeners = `[api]\naddr = "${api}"\n\n[mqtt]\ntcp_addr = "${tcp}"\nws_addr = "${ws}"`;
-  startBroker(sample.replace("[mqtt]", listeners), token);
+  startBroker(configure({ tcp, ws, api }), token);
   await waitUntilReady(`http://${api}`);
 
   const backend = await startBackend({ apiUrl: `http://${api}`, mqttUrl: `mqtt://${tcp}`, token });

@@ -11,26 +11,38 @@ const { chromium } = require('playwright-core')
 const MARKUP = '<img src=x onerror=alert(1)>'
 const WAIT_MS = 30000
 const TOTAL_MS = 180000
+// As in examples/chat/start.js.
+const QUEUE_LENGTH = 10
 const DESKTOP = { width: 1280, height: 560 }
 const PHONE = { width: 390, height: 640 }
 
 const example = spawn(process.execPath, [path.join(__dirname, '../../examples/chat/start.js')], {
-  env: { ...process.env, PORT: '0' },
+  env: { ...process.env, PORT: '0', PUSH_WAIT_SECS: '1' },
   stdio: ['ignore', 'pipe', 'inherit']
 })
 const exited = once(example, 'exit')
 const lines = on(readline.createInterface(example.stdout), 'line', { signal: AbortSignal.timeout(TOTAL_MS), close: ['close'] })
 
+/** @type {string[]} The lines that `printed` has read. */
+const output = []
+/** @param {string} line */
+const isRefusal = (line) => line.startsWith('push refused')
+
 let page
 const device = (name) => page.getByRole('region', { name })
 const see = (name, text) => device(name).getByText(text, { exact: true }).waitFor()
 const press = (name, button) => device(name).getByRole('button', { name: button, exact: true }).click()
+/** @type {(name: string, text: string) => import('playwright-core').Locator} */
+const tick = (name, text) => device(name).getByText(text, { exact: true }).getByRole('img', { name: 'delivered' })
+/** @type {(name: string) => Promise<string[]>} */
+const texts = (name) => device(name).getByRole('listitem').allTextContents()
 
 /** The next line of the example's output that starts with `prefix`, without it. */
 async function printed (prefix) {
   for (;;) {
     const { value, done } = await lines.next()
     assert.ok(!done, `the example ended before it printed "${prefix}"`)
+    output.push(value[0])
     if (value[0].startsWith(prefix)) return value[0].slice(prefix.length)
   }
 }
@@ -50,12 +62,49 @@ async function shoot (name) {
   await page.setViewportSize(DESKTOP)
 }
 
+/** Needs u2's laptop to be disconnected. */
+async function freezeAndThaw () {
+  await press('u2-phone', 'Freeze')
+  await send('u1-phone', 'Still awake?')
+  // A slow machine can let earlier messages time out too.
+  await printed('push to u2 (timeout): u1 wrote "Still awake?"')
+  await see('u1-phone', 'u2 is online')
+  assert.ok(!(await texts('u2-phone')).includes('Still awake?'), 'a frozen device has read a message')
+  assert.equal(await tick('u1-phone', 'Still awake?').count(), 0)
+  await shoot('frozen')
+  await press('u2-phone', 'Thaw')
+  await see('u2-phone', 'Still awake?')
+  await tick('u1-phone', 'Still awake?').waitFor()
+}
+
+/** The queue of u2's disconnected laptop overflows, and goes on dropping after the backend has reported the gap. */
+async function overflowQueue () {
+  const gap = 'Some earlier messages are missing (queue_full).'
+  const kept = Array.from({ length: QUEUE_LENGTH }, (_, n) => `Number ${n + 1}`)
+  for (const text of kept) await send('u1-phone', text)
+  await press('u2-laptop', 'Connect')
+  await see('u2-laptop', gap)
+  await see('u2-laptop', kept.at(-1))
+  const shown = (await texts('u2-laptop')).filter((text) => text !== gap)
+  assert.deepEqual(shown, ['Lunch at noon?', 'Gladly.', 'One device is enough.', ...kept])
+  await shoot('gap')
+
+  await press('u2-laptop', 'Disconnect')
+  await press('u2-laptop', 'Connect')
+  await see('u2-laptop', 'u1 is online')
+  await send('u2-laptop', 'Back again.')
+  await see('u2-phone', 'Back again.')
+  assert.equal(await device('u2-laptop').getByText(gap).count(), 1)
+  assert.equal(await page.getByText(gap).count(), 1, 'a device without a gap shows one')
+}
+
 async function story () {
   await page.goto(await printed('chat: '))
   await see('u1-phone', 'u2 is online')
   await see('u2-phone', 'u1 is online')
   await send('u1-phone', 'Lunch at noon?')
   for (const name of ['u1-laptop', 'u2-phone', 'u2-laptop']) await see(name, 'Lunch at noon?')
+  for (const name of ['u1-phone', 'u1-laptop']) await tick(name, 'Lunch at noon?').waitFor()
   await send('u2-laptop', 'Gladly.')
   await see('u1-phone', 'Gladly.')
   assert.deepEqual(await device('u1-phone').locator('.own').allTextContents(), ['Lunch at noon?'])
@@ -66,18 +115,25 @@ async function story () {
   await press('u2-laptop', 'Disconnect')
   await see('u1-phone', 'u2 is offline')
   await send('u1-phone', 'Are you there?')
-  assert.equal(await printed('push to '), 'u2: u1 wrote "Are you there?"')
+  assert.equal(await printed('push to u2 (offline): '), 'u1 wrote "Are you there?"')
+  assert.deepEqual(output.filter(isRefusal), ['push refused for u2-old-phone: status 410'])
+  await tick('u1-phone', 'One device is enough.').waitFor()
+  assert.equal(await tick('u1-phone', 'Are you there?').count(), 0)
   await shoot('offline')
 
   await press('u2-phone', 'Connect')
   await see('u2-phone', 'Are you there?')
-  const texts = await device('u2-phone').getByRole('listitem').allTextContents()
-  assert.deepEqual(texts, ['Lunch at noon?', 'Gladly.', 'One device is enough.', 'Are you there?'])
+  await tick('u1-phone', 'Are you there?').waitFor()
+  assert.deepEqual(await texts('u2-phone'), ['Lunch at noon?', 'Gladly.', 'One device is enough.', 'Are you there?'])
   await see('u1-laptop', 'u2 is online')
   await see('u2-phone', 'u1 is online')
   await send('u2-phone', MARKUP)
   await see('u1-phone', MARKUP)
   await shoot('returned')
+
+  await freezeAndThaw()
+  await overflowQueue()
+  assert.equal(output.filter(isRefusal).length, 1, 'the push worker has repeated a refused call')
 }
 
 async function main () {

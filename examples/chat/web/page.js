@@ -2,6 +2,7 @@
 
 /** @typedef {{ username: string, userid: string, password: string, contacts: string[] }} Login */
 /** @typedef {{ id: string, from: string, text: string }} Message */
+/** @typedef {{ reason: string, at: number }} Gap */
 
 /** @type {typeof import("mqtt")} */
 const mqtt = Reflect.get(globalThis, "mqtt");
@@ -12,8 +13,11 @@ class Device {
   client;
   /** @type {boolean | undefined} Unknown until the query or an event says so. */
   isContactOnline;
-  /** @type {Set<string>} QoS 1 can repeat a message. */
-  seen = new Set();
+  isFrozen = false;
+  /** @type {Map<string, HTMLElement>} By message id. QoS 1 can repeat a message. */
+  items = new Map();
+  /** The time of the last gap. Its notice is retained, so each subscription repeats it. */
+  gapAt = 0;
 
   /**
    * @param {string} brokerUrl
@@ -28,6 +32,8 @@ class Device {
     find(this.card, "h2").textContent = login.username;
     find(this.card, "input").placeholder = `Message to ${this.contact}`;
     find(this.card, "button").onclick = () => (this.client ? this.disconnect() : this.connect());
+    this.freezeButton = /** @type {HTMLButtonElement} */ (this.card.querySelector(".freeze"));
+    this.freezeButton.onclick = () => this.toggleFreeze();
     find(this.card, "form").onsubmit = (event) => {
       event.preventDefault();
       this.send();
@@ -50,6 +56,8 @@ class Device {
     client.on("message", (topic, payload) => this.receive(topic, JSON.parse(payload.toString())));
     client.on("offline", () => this.render());
     client.on("error", (error) => this.render(error.message));
+    // A long freeze outlasts the Keep Alive, and a suspended app cannot reconnect.
+    client.on("close", () => this.client === client && this.isFrozen && this.disconnect("timed out"));
     // After "Session taken over", reconnecting would make two tabs push each other out forever.
     client.on("disconnect", ({ reasonCode }) => reasonCode === 0x8e && this.disconnect("connected in another tab"));
     this.client = client;
@@ -58,9 +66,21 @@ class Device {
 
   /** @param {string} [reason] */
   disconnect(reason) {
-    this.client?.end();
+    const { client, isFrozen } = this;
     this.client = undefined;
+    this.isFrozen = false;
+    // A frozen device sends no DISCONNECT.
+    client?.end(isFrozen);
     this.render(reason);
+  }
+
+  /** Acts like an app that the system has suspended: its socket stays open, but it reads and acknowledges nothing. */
+  toggleFreeze() {
+    const stream = /** @type {import("node:stream").Duplex} */ (this.client?.stream);
+    this.isFrozen = !this.isFrozen;
+    if (this.isFrozen) stream.pause();
+    else stream.resume();
+    this.render();
   }
 
   /**
@@ -86,33 +106,66 @@ class Device {
 
   /**
    * @param {string} topic
-   * @param {Message & { online: boolean }} body
+   * @param {Message & Gap & { online: boolean }} body
    */
   receive(topic, body) {
-    if (topic.startsWith("presence/")) {
+    const [root, , kind, clientId] = topic.split("/");
+    if (root === "presence") {
       this.isContactOnline = body.online;
       this.render();
-    } else if (!this.seen.has(body.id)) {
-      this.seen.add(body.id);
-      const item = document.createElement("li");
-      item.className = body.from === this.login.userid ? "own" : "";
-      item.textContent = body.text;
-      const list = find(this.card, "ol");
-      list.append(item);
-      list.scrollTop = list.scrollHeight;
+    } else if (kind === "delivered") {
+      this.showTick(body.id);
+    } else if (kind === "gap") {
+      if (clientId === encodeURIComponent(this.login.username)) this.showGap(body);
+    } else if (!this.items.has(body.id)) {
+      this.items.set(body.id, this.append(body.text, body.from === this.login.userid ? "own" : ""));
     }
+  }
+
+  /** @param {string} id */
+  showTick(id) {
+    const item = this.items.get(id);
+    if (!item || item.querySelector(".tick")) return;
+    const tick = document.createElement("span");
+    item.append(Object.assign(tick, { className: "tick", role: "img", ariaLabel: "delivered", title: "delivered" }));
+  }
+
+  /**
+   * A real app reloads its history from the backend here.
+   * @param {Gap} gap
+   */
+  showGap({ reason, at }) {
+    if (at === this.gapAt) return;
+    this.gapAt = at;
+    this.append(`Some earlier messages are missing (${reason}).`, "gap");
+  }
+
+  /**
+   * @param {string} text
+   * @param {string} className
+   */
+  append(text, className) {
+    const item = Object.assign(document.createElement("li"), { className, textContent: text });
+    const list = find(this.card, "ol");
+    list.append(item);
+    list.scrollTop = list.scrollHeight;
+    return item;
   }
 
   /** @param {string} [problem] */
   render(problem) {
     const isReady = Boolean(this.client?.connected) && this.isContactOnline !== undefined;
     const presence = `${this.contact} is ${this.isContactOnline ? "online" : "offline"}`;
+    const connection = isReady ? presence : this.client ? "connecting…" : "disconnected";
     const status = find(this.card, "p");
-    status.textContent = problem ?? (isReady ? presence : this.client ? "connecting…" : "disconnected");
-    status.classList.toggle("online", isReady && this.isContactOnline);
+    status.textContent = problem ?? (this.isFrozen ? "frozen" : connection);
+    status.classList.toggle("online", isReady && !this.isFrozen && this.isContactOnline);
     find(this.card, "button").textContent = this.client ? "Disconnect" : "Connect";
+    this.freezeButton.textContent = this.isFrozen ? "Thaw" : "Freeze";
+    this.freezeButton.disabled = !isReady;
     this.card.classList.toggle("disconnected", !this.client);
-    find(this.card, "form").inert = !this.client;
+    this.card.classList.toggle("frozen", this.isFrozen);
+    find(this.card, "form").inert = !this.client || this.isFrozen;
   }
 }
 

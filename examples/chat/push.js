@@ -1,0 +1,67 @@
+// The push worker, and a stand-in for the push service.
+
+const { setTimeout: sleep } = require("node:timers/promises");
+
+/** A real backend keeps the tokens in its database. The app is no longer installed on u2's old phone. */
+const TOKENS = new Map([
+  ["u1", new Set(["u1-phone"])],
+  ["u2", new Set(["u2-old-phone", "u2-phone"])],
+]);
+/** Their sum is below the Keep Alive, because the worker's connection reads nothing meanwhile. */
+const RETRY_PAUSES_MS = [1000, 4000, 16_000];
+const OK = 200;
+const GONE = 410;
+
+/**
+ * @typedef {object} PushEvent
+ * @property {string} userid
+ * @property {string} topic
+ * @property {"offline" | "disconnected" | "timeout"} reason
+ * @property {string} payload
+ * @property {boolean} [truncated] The payload is cut off, so it is no valid JSON.
+ */
+
+/**
+ * Notifies a user of a message that no device has acknowledged.
+ * It also returns after a permanent refusal: an unacknowledged event would come back forever.
+ * @param {PushEvent} event
+ */
+async function push({ userid, topic, reason, payload, truncated }) {
+  const tokens = TOKENS.get(userid);
+  if (!tokens || topic !== `chat/${userid}/inbox`) return;
+  const message = truncated ? undefined : JSON.parse(payload);
+  const text = message ? `${message.from} wrote ${JSON.stringify(message.text)}` : "a long message";
+  for (const token of tokens) {
+    const status = await callWithRetries(token, text);
+    if (status === GONE) tokens.delete(token);
+    if (status === OK) console.log(`push to ${userid} (${reason}): ${text}`);
+    else console.log(`push refused for ${token}: status ${status}`);
+  }
+}
+
+/**
+ * Repeats the call only while the service is overloaded or down. Returns the last HTTP status.
+ * @param {string} token
+ * @param {string} text
+ */
+async function callWithRetries(token, text) {
+  for (const pause of RETRY_PAUSES_MS) {
+    const status = await callPushService(token, text);
+    const isTemporary = status === 429 || status >= 500;
+    if (!isTemporary) return status;
+    await sleep(pause);
+  }
+  return callPushService(token, text);
+}
+
+/**
+ * Stands in for Firebase Cloud Messaging or the Apple Push Notification service.
+ * @param {string} token
+ * @param {string} _text
+ * @returns {Promise<number>} The HTTP status.
+ */
+async function callPushService(token, _text) {
+  return token === "u2-old-phone" ? GONE : OK;
+}
+
+module.exports = { push };
