@@ -153,7 +153,7 @@ async function findBacklog () {
   await worker.endAsync()
   await follow('Shared groups')
   await see('0 of 1 online')
-  await publish(Array.from({ length: 7 }, () => ({ topic: 'jobs/u1/resize', payload: 'x', qos: 1 })))
+  await publish(Array.from({ length: 7 }, (_, n) => ({ topic: 'jobs/u1/resize', payload: `job ${n}`, qos: 1 })))
   await region('Groups').getByText('7', { exact: true }).waitFor()
   await shoot('groups')
   await follow('Sessions')
@@ -161,6 +161,58 @@ async function findBacklog () {
   await press('Delete session')
   await shoot('confirm-session')
   await press('Cancel')
+}
+
+/** Needs the phone's three messages, and the group's seven later ones. */
+async function rankQueues () {
+  /** @param {string} list */
+  const names = (list) => region(list).getByRole('link').allTextContents()
+  await follow('Store')
+  await see('refuses new messages', region('Use'))
+  assert.deepEqual(await names('Largest queues'), ['workers/jobs/u1/#', 'u1-phone'])
+  assert.deepEqual(await names('Oldest queues'), ['u1-phone', 'workers/jobs/u1/#'])
+  await shoot('store')
+  await follow('u1-phone', region('Oldest queues'))
+  await see('1 to 3 of 3', region('Queued messages'))
+}
+
+/** @param {import('mqtt').MqttClient} device */
+async function discardDelayed (device) {
+  /** @param {string} username */
+  const search = async (username) => {
+    await page.getByLabel('Username').fill(username)
+    await press('Search')
+  }
+  await device.publishAsync('$delayed/7200/chatsync', 'x'.repeat(2048), { qos: 1 })
+  await device.publishAsync('$delayed/3600/chatsync', 'sooner', { qos: 1 })
+  await follow('Store')
+  await follow('2', region('Use'))
+  await search('nobody')
+  await see('No delayed messages found.')
+  await search('u1-token')
+  await see('chatsync', region('Results'))
+  await shoot('delayed')
+  // The message that is due first comes first.
+  const buttons = region('Results').getByRole('button', { name: 'Discard' })
+  await buttons.first().click()
+  await shoot('confirm-delayed')
+  await press('Discard', page.getByRole('dialog'))
+  await buttons.nth(1).waitFor({ state: 'detached' })
+  await see('KiB', region('Results'))
+}
+
+async function readAndPurgeBacklog () {
+  await follow('Shared groups')
+  await follow('workers')
+  await see('1 to 7 of 7', region('Queued messages'))
+  await shoot('group')
+  await page.getByRole('button', { name: 'View' }).last().click()
+  await see('job 6', page.getByRole('dialog'))
+  await press('Close')
+  await confirm('Purge queue', 'group-purge')
+  await see('Nothing is queued.')
+  await follow('Shared groups')
+  await region('Groups').getByText('0', { exact: true }).waitFor()
 }
 
 async function purgeAndDeleteAmqpQueue () {
@@ -322,12 +374,15 @@ async function story () {
   await publishAndKick(phone)
   await readAndPurgeQueue()
   await findBacklog()
+  await rankQueues()
   await purgeAndDeleteAmqpQueue()
   await kickAmqpConnection()
   await pageAndDeleteRetained()
   await editUser()
   await browseReadOnly()
   await watchTrafficAndKillNode(hostile)
+  await readAndPurgeBacklog()
+  await discardDelayed(hostile)
   await changePasswordAndKeepQueue()
   await disableAndDeleteUser()
   await showImportedUser()

@@ -1,8 +1,9 @@
-// The groups of shared subscriptions.
+// The groups of shared subscriptions, and the backlog of one.
 
 import { call } from "./api.js";
-import { badge, card, code, heading, hint, number, table } from "./dom.js";
+import { badge, card, code, heading, hint, link, number, table } from "./dom.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
+import { GROUP, loadQueue, queue } from "./queue.js";
 
 /** @type {Page} */
 export const groups = (params, signal) => [
@@ -16,12 +17,22 @@ export const groups = (params, signal) => [
       ({ groups, next }) => [
         table(groups, "No client has a $share subscription.", {
           Filter: ({ filter }) => code(filter),
-          Group: ({ name }) => name,
+          Group: ({ name, filter }) => link(name, "groups/show", { group: `${name}/${filter}` }),
           Members: ({ online, members }) => badge(`${online} of ${members} online`, online ? "good" : "bad"),
           Backlog: ({ backlog }) => number(backlog),
         }),
         pager("groups", params, next),
       ],
     ),
+  ),
+];
+
+/** @type {Page} */
+export const group = ({ group = "", after }, signal) => [
+  heading(group),
+  live(
+    signal,
+    () => loadQueue(group, after, GROUP),
+    (page) => [queue(group, after, page, GROUP)],
   ),
 ];

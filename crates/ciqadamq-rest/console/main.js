@@ -4,13 +4,15 @@ import { acl } from "./acl.js";
 import { amqpQueue, amqpQueues } from "./amqp.js";
 import { canWrite, isSignedIn, signIn, signOut } from "./api.js";
 import { cluster } from "./cluster.js";
+import { delayed } from "./delayed.js";
 import { badge, box, button, card, fill, h, heading, hint, href, notice } from "./dom.js";
 import { form, input } from "./forms.js";
-import { groups } from "./groups.js";
+import { group, groups } from "./groups.js";
 import { overview } from "./overview.js";
 import { publish } from "./publish.js";
 import { retained, retainedMessage } from "./retained.js";
 import { session, sessions } from "./sessions.js";
+import { store } from "./store.js";
 import { user, users } from "./users.js";
 
 /** @type {[path: string, page: Page, menuLabel?: string][]} */
@@ -21,12 +23,15 @@ const PAGES = [
   ["sessions", sessions, "Sessions"],
   ["sessions/show", session],
   ["groups", groups, "Shared groups"],
+  ["groups/show", group],
   ["queues", amqpQueues, "AMQP queues"],
   ["queues/show", amqpQueue],
+  ["store", store, "Store"],
   ["acl", acl, "ACL check"],
   ["publish", publish, "Publish"],
   ["retained", retained, "Retained"],
   ["retained/show", retainedMessage],
+  ["delayed", delayed, "Delayed"],
   ["cluster", cluster, "Cluster"],
 ];
 

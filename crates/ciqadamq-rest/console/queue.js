@@ -1,4 +1,4 @@
-// The messages that wait for one session.
+// The messages that wait for one session or group.
 
 import { call, canWrite } from "./api.js";
 import { box, button, bytes, card, code, facts, failure, fill, h, hint, number, table, time } from "./dom.js";
@@ -7,53 +7,65 @@ import { pager } from "./live.js";
 
 const PAGE_SIZE = "10";
 
-/**
- * Returns a failure as text, because the rest of the session's page is useful without the queue.
- * @param {string} name The client id.
- * @param {string} [after]
- */
-export const loadQueue = (name, after) =>
-  call("GET sessions/{}/messages", { name, query: { after, limit: PAGE_SIZE } }).catch((error) =>
-    String(error.message),
-  );
+/** @type {QueueOwner} */
+const SESSION = {
+  route: "sessions/{}/messages",
+  page: "sessions/show",
+  parameter: "clientid",
+  afterPurge: "The client will never get them. Its session and subscriptions stay.",
+};
+
+/** @type {QueueOwner} */
+export const GROUP = {
+  route: "groups/{}/messages",
+  page: "groups/show",
+  parameter: "group",
+  afterPurge: "No member will get them. The messages that members have taken stay.",
+};
 
 /**
- * @param {string} clientid
+ * Returns a failure as text, because the rest of the session's page is useful without the queue.
+ * @param {string} name The client id, or the group.
+ * @param {string} [after]
+ */
+export const loadQueue = (name, after, owner = SESSION) =>
+  call(`GET ${owner.route}`, { name, query: { after, limit: PAGE_SIZE } }).catch((error) => String(error.message));
+
+/**
+ * @param {string} name
  * @param {string | undefined} after
  * @param {Queue | string} page
  */
-export function queue(clientid, after, page) {
+export function queue(name, after, page, owner = SESSION) {
   if (typeof page === "string") return card("Queued messages", failure(page));
   const skipped = Number(after || 0);
   const rows = page.messages.map((message, index) => ({ ...message, position: skipped + index }));
-  const purge = confirmed(
-    "Purge queue",
-    `Discard the queued messages of ${clientid}?`,
-    "The client will never get them. Its session and subscriptions stay.",
-    () => call("DELETE sessions/{}/messages", { name: clientid }),
+  const purge = confirmed("Purge queue", `Discard the queued messages of ${name}?`, owner.afterPurge, () =>
+    call(`DELETE ${owner.route}`, { name }),
   );
   return card(
     "Queued messages",
     rows.length > 0 && hint(`${number(skipped + 1)} to ${number(skipped + rows.length)} of ${number(page.total)}`),
     table(rows, page.total ? "The queue ends before this page." : "Nothing is queued.", {
       Topic: ({ topic }) => code(topic),
-      QoS: ({ qos }) => String(qos),
+      QoS: ({ qos, in_flight }) => (in_flight ? `${qos}, unacknowledged` : String(qos)),
       Size: (message) => bytes(message.bytes),
       Published: ({ published_at }) => (published_at ? time(published_at) : "–"),
       Expires: ({ expires_at }) => (expires_at ? time(expires_at) : "never"),
-      ...(canWrite() && { Payload: ({ position }) => button("View", () => showPayload(clientid, position)) }),
+      ...(canWrite() && { Payload: ({ position }) => button("View", () => showPayload(owner, name, position)) }),
     }),
-    pager("sessions/show", { clientid, after }, page.next),
+    pager(owner.page, { [owner.parameter]: name, after }, page.next),
     canWrite() && page.total > 0 && box("actions", purge),
   );
 }
 
 /**
  * Each read is audited, so payloads are loaded only on request.
- * @param {string} name The client id.
+ * @param {QueueOwner} owner
+ * @param {string} name The client id, or the group.
  * @param {number} position
  */
-async function showPayload(name, position) {
+async function showPayload(owner, name, position) {
   const content = box("stack", hint("Loading…"));
   const close = button("Close", () => dialog.close());
   const dialog = h("dialog", { ariaLabel: "Payload" }, h("h2", {}, "Payload"), box("stack", content, box("", close)));
@@ -62,7 +74,7 @@ async function showPayload(name, position) {
   dialog.showModal();
   try {
     const query = { payloads: "true", after: String(position), limit: "1" };
-    const [message] = (await call("GET sessions/{}/messages", { name, query })).messages;
+    const [message] = (await call(`GET ${owner.route}`, { name, query })).messages;
     if (!message) throw new Error("The message has left the queue.");
     fill(content, [
       facts({ Topic: code(message.topic), Encoding: message.encoding }),

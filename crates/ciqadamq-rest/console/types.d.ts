@@ -62,6 +62,7 @@ interface QueuedMessage {
   bytes: number;
   published_at: number | null;
   expires_at: number | null;
+  in_flight: boolean;
   payload?: string;
   encoding?: string;
 }
@@ -70,6 +71,44 @@ interface Queue {
   messages: QueuedMessage[];
   total: number;
   next?: string;
+}
+
+interface QueueOwner {
+  route: "sessions/{}/messages" | "groups/{}/messages";
+  page: string;
+  parameter: string;
+  afterPurge: string;
+}
+
+interface StoredQueue {
+  kind: string;
+  name: string;
+  username: string | null;
+  messages: number;
+  bytes: number;
+  oldest_at: number | null;
+  online: boolean;
+  backend: boolean;
+}
+
+interface Store {
+  messages: number;
+  messages_max: number;
+  bytes: number;
+  bytes_max: number;
+  overflow: string;
+  evicted: number;
+  delayed: number;
+  largest: StoredQueue[];
+  oldest: StoredQueue[];
+}
+
+interface DelayedMessage {
+  id: string;
+  topic: string;
+  due_at: number;
+  bytes: number;
+  owner: string | null;
 }
 
 interface Group {
@@ -188,6 +227,11 @@ interface Responses {
   "GET sessions/{}/messages": Queue;
   "DELETE sessions/{}/messages": { purged: number };
   "GET groups": { groups: Group[]; next?: string };
+  "GET groups/{}/messages": Queue;
+  "DELETE groups/{}/messages": { purged: number };
+  "GET store": Store;
+  "GET delayed": { delayed: DelayedMessage[]; next?: string };
+  "DELETE delayed/{}": undefined;
   "GET queues": { queues: AmqpQueue[]; next?: string };
   "GET queues/{}": { queue: AmqpQueue; binding_keys: string[] };
   "DELETE queues/{}": { purged: number };

@@ -28,7 +28,7 @@ fn chromium_operates_three_nodes() {
     let read_token = random_token();
     let amqp = free_addresses::<3>();
     let cluster = Cluster::start(3, |n| {
-        let options = BrokerOptions::new().env("API_READ_TOKEN", &read_token);
+        let options = BrokerOptions::new().env("API_READ_TOKEN", &read_token).set("plugins.enable", ["rmqtt-delayed"]);
         options.set("rabbitmq.amqp_addr", amqp[usize::from(n) - 1].to_string())
     });
     cluster.wait_session_voters(&[1, 2, 3]);

@@ -1,0 +1,65 @@
+// How full the session store is, and its largest and oldest queues.
+
+import { call } from "./api.js";
+import { badge, bytes, card, code, facts, heading, hint, link, notice, number, table, time } from "./dom.js";
+import { live } from "./live.js";
+
+/** From this part of the store on, no backlog grows. */
+const BUDGET = 0.75;
+
+/** @type {Page} */
+export const store = (_params, signal) => [
+  heading("Store"),
+  live(
+    signal,
+    () => call("GET store"),
+    (status) => [
+      usage(status),
+      card("Largest queues", queues(status.largest)),
+      card(
+        "Oldest queues",
+        status.overflow === "drop_oldest" &&
+          hint("A full store drops from backlogs first, and then from the oldest device queues."),
+        queues(status.oldest),
+      ),
+    ],
+  ),
+];
+
+/** @param {Store} status */
+function usage({ messages, messages_max, bytes: used, bytes_max, overflow, evicted, delayed }) {
+  /** @type {(value: number, max: number, show: (value: number) => string) => string} */
+  const part = (value, max, show) => (max ? `${show(value)} of ${show(max)}` : show(value));
+  const ratio = Math.max(messages_max && messages / messages_max, bytes_max && used / bytes_max);
+  const whenFull = overflow === "drop_oldest" ? "drops the oldest messages" : "refuses new messages";
+  return card(
+    "Use",
+    ratio >= BUDGET && notice(`The store is ${Math.round(ratio * 100)} % full. A full store ${whenFull}.`, "warning"),
+    facts({
+      Messages: part(messages, messages_max, number),
+      Size: part(used, bytes_max, bytes),
+      "When full": whenFull,
+      "Dropped to make room": number(evicted),
+      Delayed: link(number(delayed), "delayed"),
+    }),
+  );
+}
+
+/** @param {StoredQueue[]} rows */
+const queues = (rows) =>
+  table(rows, "No queue holds a message.", {
+    Queue: name,
+    Kind: ({ kind, backend }) => (backend ? `${kind} of the backend` : kind),
+    User: ({ username }) => username ?? "–",
+    State: ({ online }) => badge(online ? "online" : "offline", online ? "good" : ""),
+    Messages: ({ messages }) => number(messages),
+    Size: (queue) => bytes(queue.bytes),
+    Oldest: ({ oldest_at }) => (oldest_at ? time(oldest_at) : "–"),
+  });
+
+/** @param {StoredQueue} queue */
+function name({ kind, name }) {
+  if (kind === "session") return link(name, "sessions/show", { clientid: name });
+  if (kind === "group") return link(name, "groups/show", { group: name });
+  return kind === "queue" ? link(name, "queues/show", { name }) : code(name);
+}
