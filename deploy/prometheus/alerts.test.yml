@@ -180,6 +180,42 @@ tests:
           - {labels: '{alertname="CiqadamqSessionsDiskSlow"}', value: 1}
           - {labels: '{alertname="CiqadamqClockWrong"}', value: 1}
 
+  - name: the store fills, and alerts once for all nodes
+    interval: 1m
+    input_series:
+      - series: ciqadamq_session_store_usage_ratio{job="ciqadamq",instance="a"}
+        values: 0.7+0x4 0.71+0x4 0.3+0x4
+      - series: ciqadamq_session_store_usage_ratio{job="ciqadamq",instance="b"}
+        values: 0.7+0x4 0.71+0x4 0.3+0x4
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqSessionStoreFilling"}', value: 1}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples: []
+
+  - name: a queue has a short burst, and later stays near its share
+    interval: 1m
+    input_series:
+      - series: ciqadamq_session_store_largest_queue_ratio{job="ciqadamq",instance="a"}
+        values: 0.1+0x3 0.04+0x6 0.055+0x9
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqQueueLarge"}', value: 1}
+
   - name: an upgrade that was never finished
     interval: 5m
     input_series:

@@ -110,11 +110,25 @@ groups:
         for: 30s
         annotations:
           summary: "{{ $labels.instance }} cannot write messages to disk; /ready has the reason"
+      # Every node reports the same two ratios.
+      - alert: CiqadamqSessionStoreFilling
+        # Backlogs stop growing at 0.75 at the latest.
+        expr: max by (job) (ciqadamq_session_store_usage_ratio) > 0.7
+        for: 1m
+        annotations:
+          summary: "the session store is {{ $value | humanizePercentage }} full; the console's Store page lists the largest queues"
+      - alert: CiqadamqQueueLarge
+        # A queue's share of the store is a sixteenth, or 0.0625.
+        expr: max by (job) (ciqadamq_session_store_largest_queue_ratio) > 0.05
+        for: 5m
+        annotations:
+          summary: "one queue holds {{ $value | humanizePercentage }} of the session store; the console's Store page names it"
       - alert: CiqadamqMessagesRefused
         expr: increase(ciqadamq_session_store_refused_total[5m]) > 0
         annotations:
           summary: "{{ $labels.instance }} refuses messages that it cannot store"
       - alert: CiqadamqQueuesOverflow
+        # This includes the messages that a full store drops.
         # increase() misses the first sample of a series. The second operand covers it.
         expr: |
           sum by (instance) (
