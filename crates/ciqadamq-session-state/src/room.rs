@@ -81,6 +81,12 @@ impl Room {
         kind.is_backend && load.share(limits) >= FAIR_SHARE
     }
 
+    /// The limits for a message that no queue has refused.
+    pub(crate) fn without_refusals(self) -> Self {
+        let Self::Limited { limits, budget, .. } = self else { return self };
+        Self::Limited { limits, budget, is_backend_full: false }
+    }
+
     /// Appends a message, and returns what was dropped, which may include that message.
     ///
     /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.

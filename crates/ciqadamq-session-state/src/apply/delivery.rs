@@ -57,7 +57,10 @@ impl Apply<'_> {
             let window = self.data.sessions.get_mut(&id).map(|session| &mut session.window);
             match window.and_then(|window| window.settle(position)) {
                 Some(delivery) if decline == Decline::Return => self.give_back(delivery, false),
-                Some(delivery) => self.out.unused.push(delivery.payload),
+                Some(delivery) => {
+                    self.push_discarded(id, delivery.payload);
+                    self.out.unused.push(delivery.payload);
+                }
                 None => {}
             }
         }

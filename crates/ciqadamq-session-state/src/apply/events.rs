@@ -52,7 +52,7 @@ impl Apply<'_> {
     /// `None` if nobody subscribes to the event.
     pub(super) fn event_message(&self, event: &UserEvent, expiry_secs: u32) -> Option<Message> {
         let topic = event.topic();
-        let content = self.index.has_match(&topic).then(|| event.encode())??;
+        let content = (!self.index.are_events_muted && self.index.has_match(&topic)).then(|| event.encode())??;
         Some(Message {
             topic: topic.into(),
             qos: QoS::AtLeastOnce,

@@ -72,11 +72,14 @@ impl Apply<'_> {
         self.check_retained(message, quota)?;
         let absent_users = self.absent_users(message, &matches);
         self.admit(&self.demand(message, &matches, quota, absent_users.len()))?;
+        // The queues must decide as the checks above did, or an accepted message would be dropped.
+        let admitted = self.data.has_version_4().then(|| self.room(quota));
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
         delivery.is_fanout = self.data.has_version_4() && self.data.policy.is_fanout(&message.topic);
         self.retain(message, &delivery, self.now);
         self.await_acknowledgements(message, &delivery, &matches);
-        let room = self.room(quota);
+        let room = admitted.unwrap_or_else(|| self.room(quota));
+        let room = if entering.is_refusable { room.without_refusals() } else { room };
         let Matches { mut route, streams, queues, .. } = matches;
         let for_groups = (!route.shares.is_empty()).then(|| self.with_affinity(&delivery, message));
         if let Some(shared) = &for_groups {

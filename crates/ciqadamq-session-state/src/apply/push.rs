@@ -92,6 +92,16 @@ impl Apply<'_> {
         }
     }
 
+    /// A connection will not get this message after all, so it no longer holds back the push event.
+    pub(super) fn push_discarded(&mut self, id: SessionId, payload: PayloadId) {
+        let Some(user) = self.data.sessions.get(&id).map(|session| session.user_key) else { return };
+        for key in [(payload, user), (payload, id.0)] {
+            if let Some(watch) = self.leave_watch(id, key) {
+                self.push(watch, PushReason::Offline);
+            }
+        }
+    }
+
     pub(super) fn push_overdue(&mut self, key: WatchKey) {
         if let Some(watch) = self.take_watch(key) {
             self.push(watch, PushReason::Timeout);
@@ -101,16 +111,15 @@ impl Apply<'_> {
     /// Takes a session out of its watches, and returns those that have no other connection.
     pub(super) fn leave_watches(&mut self, id: SessionId) -> Vec<Watch> {
         let all = (id, (PayloadId(0), 0))..=(id, (PayloadId(u64::MAX), u64::MAX));
-        let keys: Vec<WatchKey> = self.index.watched.extract_if(all, |_| true).map(|(_, key)| key).collect();
-        let mut ended = Vec::new();
-        for key in keys {
-            let Some(watch) = self.data.reports.watches.get_mut(&key) else { continue };
-            watch.connected.retain(|session| *session != id);
-            if watch.connected.is_empty() {
-                ended.extend(self.take_watch(key));
-            }
-        }
-        ended
+        let keys: Vec<WatchKey> = self.index.watched.range(all).map(|(_, key)| *key).collect();
+        keys.into_iter().filter_map(|key| self.leave_watch(id, key)).collect()
+    }
+
+    fn leave_watch(&mut self, id: SessionId, key: WatchKey) -> Option<Watch> {
+        self.index.watched.take(&(id, key))?;
+        let watch = self.data.reports.watches.get_mut(&key)?;
+        watch.connected.retain(|session| *session != id);
+        if watch.connected.is_empty() { self.take_watch(key) } else { None }
     }
 
     /// No queue has this message any more, so nobody can acknowledge it or would get it after a push.

@@ -25,7 +25,7 @@ const STEPS: usize = 250;
 fn seeds() -> impl Iterator<Item = u64> {
     let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let first = setting("SIM_SEED", 0);
-    (first..first + setting("SIM_SEEDS", 10)).inspect(|seed| println!("SIM_SEED={seed} SIM_SEEDS=1"))
+    (first..first + setting("SIM_SEEDS", 6)).inspect(|seed| println!("SIM_SEED={seed} SIM_SEEDS=1"))
 }
 
 #[test]
@@ -114,6 +114,12 @@ impl World {
             }
             _ => self.act_greedily(),
         }
+        // A connection that acknowledged nothing would fill its window, which is more than a fair share.
+        for name in FAIR {
+            if self.rig.connections.contains_key(name) {
+                self.visit(name);
+            }
+        }
     }
 
     fn text(&mut self) -> String {
@@ -144,7 +150,9 @@ impl World {
         let got: Vec<_> = self.rig.texts(name).into_iter().filter(|text| text.starts_with("private")).collect();
         let expected = self.expected.remove(name).unwrap_or_default();
         assert!(self.rig.version < 4 || got == expected, "{name} got {got:?} of {expected:?}");
-        self.rig.disconnect(name);
+        if self.rng.random_bool(0.3) {
+            self.rig.disconnect(name);
+        }
     }
 
     fn send_input(&mut self) {

@@ -212,7 +212,14 @@ impl Rig {
         loop {
             let state = &self.store.state;
             while let Some(packet) = self.node.poll_send(state, id, true) {
-                let Outbound::Publish { delivery, packet_id, .. } = packet else { panic!("{packet:?}") };
+                let (delivery, packet_id) = match packet {
+                    Outbound::Publish { delivery, packet_id, .. } => (delivery, packet_id),
+                    // An exchange whose message the store has dropped still has to end.
+                    Outbound::Release(packet_id) => {
+                        assert!(self.node.settled(state, id, packet_id, QoS::ExactlyOnce).is_some());
+                        continue;
+                    }
+                };
                 let mut ids = delivery.subscription_ids().to_vec();
                 ids.sort_unstable();
                 // The driver discards a message that has expired in the window.

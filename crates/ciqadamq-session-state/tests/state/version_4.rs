@@ -108,5 +108,5 @@ fn the_formats_of_version_4_do_not_change() {
     rig.reply().unwrap();
     let snapshot = rig.state().encode(GROUP).unwrap();
     let checksums = [&rig.log, &rig.restored().log, &snapshot].map(|bytes| crc32fast::hash(bytes));
-    assert_eq!(checksums, [0, 0, 0]);
+    assert_eq!(checksums, [3_709_012_617, 1_316_024_903, 714_304_768]);
 }

@@ -87,15 +87,14 @@ fn each_device_can_have_its_own_events() {
 }
 
 #[test]
-fn a_discarded_message_has_no_receipt() {
+fn a_discarded_message_has_a_push_event_and_no_receipt() {
     let mut rig = watched(256, |_| {});
-    rig.disconnect("desktop");
+    rig.request("desktop", Request::End { publish_will: false }).unwrap();
     send(&mut rig, "A");
     let id = rig.connections["phone"];
     let Some(Outbound::Publish { packet_id, .. }) = rig.node.poll_send(&rig.store.state, id, true) else { panic!() };
     rig.node.declined(&rig.store.state, id, packet_id.unwrap(), Q1, Decline::Discard).unwrap();
-    rig.disconnect("phone");
-    assert_eq!(rig.texts("backend"), ["push A to ann: disconnected"]);
+    assert_eq!(rig.texts("backend"), ["push A to ann: offline"]);
 }
 
 #[test]
