@@ -18,8 +18,6 @@ pub(crate) struct Staged {
     pub(super) result: Option<Result<Committed, Failure>>,
     /// See [`Origin::is_best_effort`]. A Retained Message never is, because its subscribers must see the stored one.
     pub(super) is_best_effort: bool,
-    /// Whether MessageNonsubscribed fires if it has no recipients.
-    reports_unrouted: bool,
 }
 
 /// Keeps the direct messages of one sender in order with its logged ones.
@@ -49,7 +47,6 @@ impl Staged {
     pub(super) fn new(routed: Routed, origin: &Origin<'_>) -> Self {
         Self {
             is_best_effort: origin.is_best_effort(routed.message.publish.qos) && !routed.is_retained,
-            reports_unrouted: !matches!(origin, Origin::Plugin(_)),
             routed,
             commit: None,
             result: None,
@@ -58,7 +55,7 @@ impl Staged {
 
     /// A message that has no recipients now, because it is delayed or repeated.
     pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Self {
-        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false, reports_unrouted: false }
+        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false }
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -69,7 +66,7 @@ impl Staged {
 impl Publisher {
     /// Call it in the order of the sender's messages. It waits for the commit, if that is not done.
     pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort, reports_unrouted } = staged;
+        let Staged { mut routed, commit, mut result, is_best_effort } = staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }
@@ -90,7 +87,6 @@ impl Publisher {
             };
         }
         match outcome {
-            Outcome::Published(0) if reports_unrouted => self.report_unrouted(&routed.message).await,
             Outcome::Published(_) | Outcome::Unstored(_) => {}
             Outcome::Duplicate | Outcome::Refused(_) | Outcome::Unknown(_) => return outcome,
         }
@@ -104,10 +100,6 @@ impl Publisher {
         if std::mem::take(&mut order.has_forwarded) {
             self.dispatcher.flush_forwarded().await;
         }
-    }
-
-    pub(super) async fn report_unrouted(&self, message: &Message) {
-        self.env.scx().extends.hook_mgr().message_nonsubscribed(message.from.clone()).await;
     }
 
     async fn after_commit(

@@ -76,6 +76,9 @@ impl Publisher {
             }
             _ => self.routing.route(message.clone(), msg_id, logging).await,
         };
+        if routed.count == 0 && self.is_reported_as_unrouted(&origin) {
+            self.report_unrouted(message).await;
+        }
         let mut staged = Staged::new(routed, &origin);
         if let Some(plan) = plan {
             match Box::pin(self.propose(message, origin, retain, plan)).await {
@@ -100,6 +103,22 @@ impl Publisher {
             _ if follows_commit && self.replica.store_refusal().is_none() => Logging::InOrder,
             _ => Logging::IfNeeded,
         }
+    }
+
+    /// For a message without MQTT recipients. As in rmqtt, a plugin's own message fires no hook.
+    fn is_reported_as_unrouted(&self, origin: &Origin<'_>) -> bool {
+        match origin {
+            Origin::Plugin(_) => false,
+            Origin::Amqp { envelope, .. } if envelope.is_direct => {
+                self.replica.read(|state| state.queue(&envelope.key).is_none())
+            }
+            Origin::Amqp { envelope, .. } => !self.has_queues(envelope),
+            Origin::Mqtt { .. } | Origin::Api(_) => true,
+        }
+    }
+
+    async fn report_unrouted(&self, message: &Message) {
+        self.env.scx().extends.hook_mgr().message_nonsubscribed(message.from.clone()).await;
     }
 
     fn has_queues(&self, envelope: &Envelope) -> bool {
