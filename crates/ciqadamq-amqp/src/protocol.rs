@@ -10,6 +10,8 @@ mod frames;
 mod handshake;
 mod publishing;
 mod requests;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
