@@ -1,5 +1,6 @@
 //! The brokers that can be measured: how each is started, alone or as several nodes, on free ports, in a directory that is gone afterwards.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -123,6 +124,8 @@ impl Kind {
 pub struct Setup {
     /// the binary of this repository's broker
     pub own: Option<PathBuf>,
+    /// a program and its arguments, under which the broker runs; empty for none
+    pub wrapper: Vec<OsString>,
     /// cores of brokers, and of the load; `None` = the system decides
     pub cores: Option<(Vec<usize>, Vec<usize>)>,
     /// devices of each user
@@ -146,6 +149,7 @@ impl Setup {
     pub fn of(users: usize) -> Self {
         Self {
             own: None,
+            wrapper: Vec::new(),
             cores: None,
             devices_per_user: 1,
             users,
@@ -211,13 +215,15 @@ impl Broker {
             let dir = broker.node_dir(node);
             fs::create_dir(&dir)?;
             let log = File::create(dir.join("log"))?;
-            let mut command = Command::new(&program);
+            let line: Vec<_> = setup.wrapper.iter().map(Path::new).chain([program.as_path()]).collect();
+            let mut command = Command::new(line[0]);
+            command.args(&line[1..]);
             command.current_dir(&dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             configure(kind, &dir, &places, node, setup, &token, &mut command)?;
             if kind.is_own() {
                 command.envs(setup.env.iter().map(|(name, value)| (name, value)));
             }
-            broker.launch(&mut command, setup, &program)?;
+            broker.launch(&mut command, setup, line[0])?;
             broker.commands.push(command);
             if kind == Kind::Rmqttd {
                 // Its nodes join the first, or end.

@@ -122,6 +122,7 @@ impl Common {
         let devices_per_user = usize::from(self.devices_per_user);
         Setup {
             own: self.binary.clone(),
+            wrapper: Vec::new(),
             cores: self.cores(),
             devices_per_user,
             users: clients.div_ceil(devices_per_user),

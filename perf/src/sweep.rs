@@ -1,5 +1,6 @@
 //! `cargo xtask perf`: messages to growing numbers of subscribers, as fast as they are taken and at a fixed rate.
 
+mod instructions;
 mod report;
 mod summary;
 
@@ -54,6 +55,9 @@ pub struct Args {
     /// Also measure this other binary of our broker, as `baseline`
     #[arg(long, value_name = "FILE", conflicts_with = "only_peers")]
     baseline: Option<std::path::PathBuf>,
+    /// Count the instructions and allocations of a delivery to one of 200 subscribers, with callgrind
+    #[arg(long, conflicts_with_all = ["peers", "subs", "qos", "rate", "persistent"])]
+    instructions: bool,
     #[command(flatten)]
     external: ExternalArgs,
 }
@@ -96,6 +100,9 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     anyhow::ensure!(args.payload >= PAYLOAD_MIN, "--payload: at least {PAYLOAD_MIN} bytes");
     anyhow::ensure!(args.publishers > 0 && args.rounds > 0 && args.msgs > 0 && args.rate > 0, "0 is not enough");
     anyhow::ensure!(args.subs.iter().all(|n| *n > 0), "--subs: 0 subscribers receive nothing");
+    if args.instructions {
+        return instructions::run(args).await;
+    }
     let runs: usize = args.qos.iter().map(|qos| targets.iter().filter(|target| target.grants(*qos)).count()).sum();
     anyhow::ensure!(runs > 0, "--qos: none of the brokers to measure grants it");
     for qos in &args.qos {

@@ -28,7 +28,9 @@ pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
         measure.env("PATH", std::env::join_paths(inferno.into_iter().chain(std::env::split_paths(&path)))?);
     }
     if needs_broker(&args.rest) && std::env::var_os("CIQADAMQ_BIN").is_none() {
-        measure.env("CIQADAMQ_BIN", build(task == "flamegraph")?);
+        let counts_instructions = args.rest.iter().any(|arg| arg == "--instructions");
+        measure
+            .env("CIQADAMQ_BIN", if counts_instructions { build_with_symbols() } else { build(task == "flamegraph") }?);
     }
     execute(&mut measure)
 }
@@ -45,6 +47,13 @@ fn needs_broker(args: &[OsString]) -> bool {
     // This peer is our own broker with another setting.
     let own_peer = words().zip(words().skip(1)).any(|pair| pair == ("--peer", "own-nodelay"));
     (own_peer || !given("--only-peers")) && !["--binary", "--help", "-h"].into_iter().any(given)
+}
+
+/// The code of the optimised build, with the names that callgrind needs.
+fn build_with_symbols() -> anyhow::Result<PathBuf> {
+    eprintln!("building ciqadamq with names, which takes many minutes the first time");
+    execute(&mut cargo(&["build", "--profile", "profiling", "--package", "ciqadamq"])?)?;
+    Ok(target_directory()?.join("profiling/ciqadamq"))
 }
 
 /// The optimised build; for a profile with names and frame pointers, in a directory of its own.
