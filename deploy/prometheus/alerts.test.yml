@@ -220,7 +220,7 @@ tests:
     interval: 5m
     input_series:
       - series: ciqadamq_sessions_cluster_version
-        values: 1+0x300
+        values: 3+0x300
     promql_expr_test:
       - expr: *firing
         eval_time: 24h10m

@@ -72,10 +72,10 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
-        expr: ciqadamq_sessions_cluster_version < 2
+        expr: ciqadamq_sessions_cluster_version < 4
         for: 1d
         annotations:
-          summary: "the session log is still at cluster version 1; `ciqadamq cluster status` names the nodes that it waits for"
+          summary: "the session log is still at cluster version {{ $value }}; `ciqadamq cluster status` names the nodes that it waits for"
       - alert: CiqadamqUsersDiverged
         expr: increase(ciqadamq_users_divergences_total[1h]) > 0
         annotations:
