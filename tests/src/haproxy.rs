@@ -55,7 +55,7 @@ impl Haproxy {
         eventually("HAProxy is up", || {
             let ended = haproxy.child.try_wait().unwrap();
             assert!(ended.is_none(), "HAProxy ended: {}", haproxy.log());
-            socket.exists().then_some(())
+            listens(&socket).then_some(())
         });
         haproxy
     }
@@ -76,6 +76,17 @@ impl Haproxy {
     fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
+}
+
+/// The file of a socket exists before the socket listens.
+#[cfg(unix)]
+fn listens(socket: &Path) -> bool {
+    std::os::unix::net::UnixStream::connect(socket).is_ok()
+}
+
+#[cfg(not(unix))]
+fn listens(socket: &Path) -> bool {
+    socket.exists()
 }
 
 impl Front {
