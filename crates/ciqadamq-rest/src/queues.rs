@@ -117,14 +117,14 @@ where
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
 {
     let call = Call::of(depot)?.clone();
-    let busy = |_| ApiError::unavailable("too many changes are in progress; nothing was purged");
+    let busy = |_| ApiError::unavailable("too many changes are in progress; nothing was changed");
     let permit = call.app.changes.clone().try_acquire_owned().map_err(busy)?;
     let changing = change(call);
     let task = tokio::spawn(async move {
         let _permit = permit;
         changing.await
     });
-    task.await.map_err(|_| ApiError::internal("a purge was interrupted"))?
+    task.await.map_err(|_| ApiError::internal("a change was interrupted"))?
 }
 
 pub(crate) fn read_query(call: &Call, req: &Request) -> Result<QueueQuery, ApiError> {

@@ -27,7 +27,7 @@ mod frames;
 mod libraries;
 #[cfg(unix)]
 mod listener;
-mod native;
+pub mod native;
 mod native_users;
 mod permissions;
 mod properties;

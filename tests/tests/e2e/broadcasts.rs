@@ -6,6 +6,7 @@ use ciqadamq_tests::mqtt::{Outcome, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Connect, Traffic, Version, eventually};
 
 use crate::backup::run;
+use crate::chat::{leave_session, resume};
 
 const DEVICES: usize = 6;
 
@@ -120,20 +121,19 @@ fn a_full_store_serves_online_devices_and_can_drop_the_oldest() {
         let broker =
             Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 20).set("mqtt.store_overflow", overflow));
         let user = broker.user("ua");
-        let [away, mut online] = ["away", "online"].map(|name| {
-            let (mut client, _) = broker.connect(&user.connect(Version::V5, name).persistent(600)).accepted();
-            client.subscribe(&[&format!("chat/ua/{name}")]);
-            client
-        });
-        away.disconnect();
-        broker.rest.wait_offline("away");
+        let mut online = resume(&broker, &user, "online");
+        online.subscribe(&["chat/ua/online"]);
         let mut backend = backend(&broker);
-        backend.publish_burst((0..20).map(|n| Publish::new("chat/ua/away", n.to_string(), 1)));
-        let outcome = backend.publish(&Publish::new("chat/ua/away", "20", 1));
-        assert_eq!(outcome, Outcome::Acked(if overflow == "refuse" { 0x97 } else { 0 }));
+        // One queue cannot fill the store, so each device has one message.
+        for n in 0..=20 {
+            let topic = format!("chat/ua/{n}");
+            leave_session(&broker, &user, &format!("away{n}"), &[&topic]);
+            let outcome = backend.publish(&Publish::new(&topic, "kept", 1));
+            assert_eq!(outcome, Outcome::Acked(if n == 20 && overflow == "refuse" { 0x97 } else { 0 }));
+        }
         backend.publish_ok("chat/ua/online", "hello", 1);
         online.expect("chat/ua/online", "hello");
-        let (mut away, _) = broker.connect(&user.connect(Version::V5, "away").persistent(600)).accepted();
-        away.expect("chat/ua/away", if overflow == "refuse" { "0" } else { "1" });
+        let is_empty = |n: &u32| broker.rest.session(&format!("away{n}")).unwrap()["queued"] == 0;
+        assert_eq!((0..=20).filter(is_empty).collect::<Vec<_>>(), [if overflow == "refuse" { 20 } else { 0 }]);
     }
 }

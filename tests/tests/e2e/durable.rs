@@ -7,6 +7,8 @@ use ciqadamq_tests::mqtt::{Event, Outcome, Packet, Properties, Publish, id, kind
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Version, WAIT, eventually};
 use serde_json::Value;
 
+use crate::chat::fill_store;
+
 /// The two ways in which a broker ends.
 #[derive(Debug, Clone, Copy)]
 enum End {
@@ -583,9 +585,8 @@ fn a_full_store_refuses_what_it_would_have_to_keep_and_nothing_else() {
     phone.subscribe(&["chat/ua/x"]);
     phone.disconnect();
     let mut publisher = broker.client(&root, Version::V5, "publisher");
-    for n in 0..10 {
-        publisher.publish_ok("chat/ua/x", &n.to_string(), 1);
-    }
+    publisher.publish_ok("chat/ua/x", "kept", 1);
+    fill_store(&broker, &mut publisher, 9);
     for qos in 1..=2 {
         assert_eq!(publisher.publish(&Publish::new("chat/ua/x", "too many", qos)), Outcome::Acked(0x97));
     }
@@ -604,9 +605,7 @@ fn a_full_store_refuses_what_it_would_have_to_keep_and_nothing_else() {
     });
     assert!(broker.rest.metric("ciqadamq_session_store_refused_total", &[]) >= 3.0);
     let (mut phone, _) = broker.connect(&connect).accepted();
-    for n in 0..10 {
-        phone.expect("chat/ua/x", &n.to_string());
-    }
+    phone.expect("chat/ua/x", "kept");
     assert!(phone.ping());
     eventually("there is room again", || {
         matches!(publisher.publish(&Publish::new("chat/ua/x", "again", 1)), Outcome::Acked(0)).then_some(())

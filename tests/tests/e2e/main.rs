@@ -12,7 +12,8 @@
 //! | `durable`, `resumed`, `crash`, `disk`, `size` | what survives the end of the process, and what that costs |
 //! | `rest`, `rest_misuse`, `metrics`, `plugins` | what operators and backends use |
 //! | `operations` | diagnosis, traces, publishing over REST, the read-only token and the console |
-//! | `chat` | presence, push events, long retention and the chat example |
+//! | `store` | what a full store drops, delayed messages, groups and lost rights |
+//! | `chat` | presence, push events, receipts, long retention and the chat example |
 //! | `amqp` | AMQP 0-9-1 backends beside MQTT devices |
 //! | `official_plugins` | rmqtt's plugins with real clients |
 //! | `compatibility` | the interface and the data directories of the released version |
@@ -108,6 +109,8 @@ mod shares;
 mod size;
 #[cfg(unix)]
 mod slow_links;
+#[cfg(unix)]
+mod store;
 mod storms;
 mod throttling;
 mod tls_files;

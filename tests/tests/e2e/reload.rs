@@ -13,7 +13,7 @@ pub fn logged(broker: &Broker, text: &str, cause: impl FnOnce()) {
 }
 
 #[track_caller]
-fn reload(broker: &Broker, edits: &[(&str, &str)], expected: &str) {
+pub fn reload(broker: &Broker, edits: &[(&str, &str)], expected: &str) {
     let config =
         edits.iter().fold(fs::read_to_string(broker.config()).unwrap(), |text, (old, new)| text.replace(old, new));
     fs::write(broker.config(), config).unwrap();

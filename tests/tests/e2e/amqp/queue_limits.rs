@@ -95,11 +95,11 @@ fn the_limits_of_mqtt_sessions_do_not_apply_to_a_queue() {
 }
 
 #[test]
-fn a_full_store_refuses_both_protocols_until_the_queue_is_consumed() {
-    let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 5));
+fn a_queue_with_three_quarters_of_the_store_refuses_both_protocols_until_it_is_consumed() {
+    let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 8));
     let mut backend = node.backend();
     let queue = backend.declare_bound(&Queue::durable("inbox"), &["chatsync"]);
-    let stored = ["1", "2", "3", "4", "5"];
+    let stored = ["1", "2", "3", "4", "5", "6"];
     backend.fill(&queue, &stored);
     assert_eq!(backend.publish(&Message::new("chatsync", "refused")), Ok(Confirm::Refused));
     let mut device = node.broker.client(&node.root, Version::V5, "phone");
@@ -107,7 +107,7 @@ fn a_full_store_refuses_both_protocols_until_the_queue_is_consumed() {
     assert_eq!(backend.drain(&queue), stored);
 
     backend.fill(&queue, &stored);
-    assert_eq!(backend.delete(&queue), Ok(5));
+    assert_eq!(backend.delete(&queue), Ok(6));
     backend.declare(&Queue::durable(&queue)).unwrap();
     backend.fill(&queue, &stored);
 }

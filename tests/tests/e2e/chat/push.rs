@@ -83,14 +83,15 @@ fn a_worker_gets_one_event_for_each_acknowledged_message_across_a_leaders_crash(
 }
 
 #[test]
-fn only_a_stored_message_for_a_user_without_a_connection_is_an_event() {
+fn only_a_stored_message_that_no_connected_device_gets_is_an_event() {
     let broker = Broker::start_default();
     let root = broker.superuser("root");
     let absent = broker.user("ua");
     let present = broker.user("ub");
     leave_session(&broker, &absent, "ua-phone", &["chat/ua/#", "fanout/#"]);
     leave_session(&broker, &present, "ub-phone", &["chat/ub/#"]);
-    let _tablet = broker.client(&present, Version::V5, "ub-tablet");
+    let mut tablet = resume(&broker, &present, "ub-tablet");
+    tablet.subscribe(&["chat/ub/#"]);
     leave_session(&broker, &root, "worker", &[WORKERS]);
 
     let mut backend = broker.client(&root, Version::V5, "backend");
@@ -105,6 +106,7 @@ fn only_a_stored_message_for_a_user_without_a_connection_is_an_event() {
     let event = event("offline", &resume(&broker, &root, "worker").message());
     let expected = json!({
         "userid": "ua", "topic": "chat/ua/m", "qos": 2, "at": event["at"], "payload": "/wA=", "payload_encoding": "base64",
+        "payload_bytes": 2, "truncated": false, "reason": "offline", "expires_at": event["expires_at"],
     });
     assert_eq!(event, expected);
 }

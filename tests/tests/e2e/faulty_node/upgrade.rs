@@ -8,12 +8,14 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, damage, ev
 use super::site::PATIENCE;
 use crate::replication::devices::Devices;
 
+const LATEST: i64 = 4;
+
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);
 
 #[test]
 fn rolling_upgrade_of_nodes_that_are_held_at_version_1() {
-    rolling_upgrade(&|node| node.set("cluster.version_max", 1), &|node| node.set("cluster.version_max", 3));
+    rolling_upgrade(&|node| node.set("cluster.version_max", 1), &|node| node.set("cluster.version_max", LATEST));
 }
 
 #[test]
@@ -22,17 +24,16 @@ fn single_node_starts_the_latest_version_unless_it_is_held() {
     let mut devices = Devices::create(&broker);
     devices.publish(&broker, 4);
     assert_eq!(version(&broker), 1);
-    broker.set("cluster.version_max", 2);
-    broker.restart();
-    eventually("the node starts version 2", || (version(&broker) == 2).then_some(()));
-    devices.publish(&broker, 4);
-    broker.set("cluster.version_max", 3);
-    broker.restart();
-    eventually("the node starts version 3", || (version(&broker) == 3).then_some(()));
+    for next in 2..=LATEST {
+        broker.set("cluster.version_max", next);
+        broker.restart();
+        eventually("the node starts the next version", || (version(&broker) == next).then_some(()));
+        devices.publish(&broker, 4);
+    }
     devices.check(&broker);
 
     let fresh = Broker::start_default();
-    eventually("a new node starts version 3", || (version(&fresh) == 3).then_some(()));
+    eventually("a new node starts the latest version", || (version(&fresh) == LATEST).then_some(()));
 }
 
 #[test]
@@ -63,6 +64,9 @@ fn binary_of_2_2_is_upgraded_node_by_node_and_rolled_back() {
     for (node, is_old) in [(1, false), (2, false), (2, true), (3, false), (2, false)] {
         upgrade.replace(node, &|node| node.binary = is_old.then(|| old.clone()));
     }
+    wait_for_status(&upgrade.cluster, &[&format!("cluster version {LATEST}")]);
+    // This node replays entries of both versions.
+    upgrade.replace(1, &|_| ());
     upgrade.finish();
 }
 
@@ -116,16 +120,18 @@ fn rolling_upgrade(old: Install, new: Install) -> (Cluster, Devices) {
     upgrade.replace(2, old);
     upgrade.replace(2, new);
     upgrade.replace(3, new);
-    wait_for_status(&upgrade.cluster, &["cluster version 3"]);
+    wait_for_status(&upgrade.cluster, &[&format!("cluster version {LATEST}")]);
     let nodes = upgrade.cluster.nodes();
-    eventually("every node is at version 3", || nodes.iter().all(|node| version(node) == 3).then_some(()));
+    eventually("every node is at the latest version", || {
+        nodes.iter().all(|node| version(node) == LATEST).then_some(())
+    });
     // This node replays entries of both versions.
     upgrade.replace(1, new);
     upgrade.finish()
 }
 
-fn version(node: &Broker) -> u32 {
-    node.rest.metric("ciqadamq_sessions_cluster_version", &[]) as u32
+fn version(node: &Broker) -> i64 {
+    node.rest.metric("ciqadamq_sessions_cluster_version", &[]) as i64
 }
 
 /// Waits until one line of `cluster status` has all these parts.

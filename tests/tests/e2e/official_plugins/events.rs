@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_tests::amqp::{Confirm, Login, Message};
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Rest, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Rest, Version, eventually, free_addresses};
 use serde_json::{Value, json};
 
 use super::web_service::WebService;
 use super::{backend, start};
+use crate::chat::leave_session;
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -97,5 +99,29 @@ fn counter_counts_each_event_once() {
     ] {
         let count = || api.get("/api/v1/metrics/sum").json()[name].as_u64().filter(|count| *count >= expected);
         assert_eq!(eventually(&format!("{name} reaches {expected}"), count), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_full_store_fires_message_dropped_for_every_kind_of_sender() {
+    let service = WebService::start(|_| json!({}));
+    let settings = format!("urls = ['http://{}/']\nrule.message_dropped = [{{ action = 'dropped' }}]", service.addr);
+    let [amqp] = free_addresses();
+    let options = BrokerOptions::new().set("mqtt.msg_max_msgs", 1).set("rabbitmq.amqp_addr", amqp.to_string());
+    let broker = start(options, "rmqtt-web-hook", &settings);
+    let root = broker.superuser("root");
+    leave_session(&broker, &broker.user("ua"), "phone", &["chat/ua/#"]);
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    backend.publish_ok("chat/ua/first", "stored", 1);
+
+    assert_eq!(backend.publish(&Publish::new("chat/ua/mqtt", "refused", 1)), Outcome::Acked(0x97));
+    let response =
+        broker.rest.post("/api/v1/publish", &json!({"topic": "chat/ua/rest", "payload": "refused", "qos": 1}));
+    assert!(response.status >= 400, "{}", response.text());
+    let mut producer = Login::from(&root).connect(amqp).unwrap();
+    let message = Message::new("chat.ua.amqp", "refused");
+    assert_eq!(producer.publish(&message), Ok(Confirm::Refused));
+    for sender in ["mqtt", "rest", "amqp"] {
+        service.expect(&json!({"action": "dropped", "topic": format!("chat/ua/{sender}")}));
     }
 }
