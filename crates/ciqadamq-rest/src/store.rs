@@ -7,7 +7,6 @@ use salvo::oapi::{ToSchema, endpoint};
 use serde::Serialize;
 
 use crate::app::Call;
-use crate::error::ApiError;
 use crate::query::Query;
 use crate::reply::{Answer, Reply};
 
@@ -64,10 +63,7 @@ struct StoreView {
 )]
 pub(crate) async fn show_store(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let limit = Query::of(req)?.limit()?.unwrap_or(LIMIT_DEFAULT);
-    if limit > LIMIT_MAX {
-        return Err(ApiError::invalid("limit".into(), "must be at most 100"));
-    }
+    let limit = Query::of(req)?.number("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
     let StoreStatus {
         messages, messages_max, bytes, bytes_max, drops_oldest, evicted, delayed, largest, oldest, ..
     } = call.operations()?.store_status(limit).await?;

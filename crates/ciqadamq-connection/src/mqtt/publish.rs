@@ -133,7 +133,8 @@ impl Client {
         if let Some(user) = user.filter(|_| !self.is_superuser)
             && let Err(refused) = delays.check_user(&user.username, publish)
         {
-            return Ok(Err(refused));
+            // Without a Reason Code the client would take the message for stored.
+            return Ok(Err(Refused { disconnect: !self.is_v5, ..refused }));
         }
         if !delays.logs(publish) || delays.verdict(self.pipeline.len()).await == Verdict::Delay {
             return Ok(Ok(()));

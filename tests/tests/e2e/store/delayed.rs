@@ -29,6 +29,8 @@ fn a_users_delayed_messages_have_limits_and_end_with_it() {
     assert_eq!(delay(3_153_600_000), QUOTA_EXCEEDED);
     assert_eq!(delay(999_999_999), QUOTA_EXCEEDED);
     assert_eq!([delay(3600), delay(7200), delay(60)], [Outcome::Acked(0), Outcome::Acked(0), QUOTA_EXCEEDED]);
+    let mut old = broker.client(&ua, Version::V311, "old");
+    assert!(matches!(old.publish(&Publish::new("$delayed/60/chatsync", "private", 1)), Outcome::Closed(_)));
     backend(&broker).publish_burst((0..3).map(|_| Publish::new("$delayed/999999999/chat/ua/m", "later", 1)));
     assert_eq!(broker.rest.metric("ciqadamq_session_store_delayed", &[]), 5.0);
 
