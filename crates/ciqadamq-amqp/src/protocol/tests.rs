@@ -140,7 +140,7 @@ fn found() -> Result<QueueReply, QueueError> {
 fn another_protocol_is_told_the_header_and_a_channel_needs_a_login() {
     let mut peer = Peer::new();
     peer.bytes(b"GET / HTTP/1.1\r\n");
-    assert_eq!((peer.0.output(), peer.0.is_closed()), (&frames::PROTOCOL_HEADER[..], true));
+    assert_eq!((peer.0.output(), peer.0.is_closed()), (frames::PROTOCOL_HEADER, true));
 
     let mut peer = Peer::new();
     peer.bytes(frames::PROTOCOL_HEADER);
