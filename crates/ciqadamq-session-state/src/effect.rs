@@ -98,6 +98,8 @@ pub enum CloseReason {
     /// An administrator or a revocation ended the session.
     Administrative,
     /// A snapshot has a higher epoch, or hides a result that the client waits for.
+    ///
+    /// A full store also gives this reason when it closes a connection to free its window.
     Snapshot,
 }
 

@@ -61,7 +61,7 @@ impl QueueClient {
             let mut message = stored.decode(&blob).ok_or_else(|| unavailable("a stored message is malformed"))?;
             // An event has no date.
             message.publish.create_time.get_or_insert(now);
-            // The log takes an expiry that equals the limit for sessions for that limit, and does not enforce it here.
+            // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
             if message.expires_at(Duration::ZERO) <= now {
                 replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
                 let hooks = self.broker.scx().extends.hook_mgr();

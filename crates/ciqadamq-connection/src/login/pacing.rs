@@ -19,7 +19,7 @@ pub(crate) struct LoginKey(u64);
 
 pub(crate) struct Pacing {
     hasher: RandomState,
-    /// Each login with the time at which it would have had no refusal to spare.
+    /// A token bucket for each login, kept as the time at which it is full again.
     slots: Mutex<Vec<Option<(LoginKey, Instant)>>>,
 }
 

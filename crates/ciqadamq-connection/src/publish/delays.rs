@@ -76,7 +76,8 @@ impl Delays {
 
     /// Applies the limits of a user who is not a superuser. The log checks the number again.
     pub(crate) fn check_user(&self, username: &str, publish: &Publish) -> Result<(), Refused> {
-        if (1..self.delay_secs(publish)).contains(&self.env.options().delay_secs_max) {
+        let secs_max = self.env.options().delay_secs_max;
+        if secs_max > 0 && self.delay_secs(publish) > secs_max {
             return Err(Refused::new(code::QUOTA_EXCEEDED, "the delay is over limits.max_delay_secs"));
         }
         let has_too_many = |state: &State| {

@@ -80,7 +80,7 @@ impl Apply<'_> {
 
     pub(super) fn fits_beside(&self, used: Usage, added: Usage, reserve_tenths: u64) -> bool {
         let fits = |used: u64, added: u64, limit: u64| {
-            limit == 0 || added == 0 || used + added <= limit.saturating_add(limit / 10 * reserve_tenths)
+            limit == 0 || added == 0 || used + added <= with_reserve(limit, reserve_tenths)
         };
         fits(used.messages, added.messages, self.limits.store_messages)
             && fits(used.bytes, added.bytes, self.limits.store_bytes)
@@ -130,4 +130,8 @@ impl Apply<'_> {
         let owned = self.index.owned.get(username).filter(|_| self.data.has_version_4());
         owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(*owned))
     }
+}
+
+pub(super) fn with_reserve(limit: u64, tenths: u64) -> u64 {
+    limit.saturating_add(limit / 10 * tenths)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::admission::Demand;
+use super::admission::{Demand, with_reserve};
 use super::{Apply, Output, Quota};
 use crate::payloads::COPY_BYTES;
 use crate::room::{QueueKind, Room};
@@ -151,7 +151,7 @@ impl Apply<'_> {
     fn take_unread(&mut self, id: SessionId, unread: Vec<Delivery>, room: &Room) {
         let used = self.index.charged(self.data);
         let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
-        let ceiling = self.limits.store_bytes.saturating_add(self.limits.store_bytes / 10 * reserve_tenths);
+        let ceiling = with_reserve(self.limits.store_bytes, reserve_tenths);
         let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
         let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
