@@ -2,6 +2,8 @@
 use super::*;
 
 use std::collections::HashMap;
+use std::pin::pin;
+use std::task::{Context, Waker};
 
 use ciqadamq_core::{
     Applied, Command, DirectoryError, DirectoryStatus, ExecuteError, PasswordHash, Revision, User, UserId, UserPage,
@@ -97,11 +99,17 @@ struct Setting {
 }
 
 fn setting() -> Setting {
+    let setting = setting_without_task();
+    tokio::spawn(setting.keeper.clone().run(setting.store.inner.clone()));
+    setting
+}
+
+/// The caller runs the keeper's background work.
+fn setting_without_task() -> Setting {
     let (users, principals, memory) =
         (Arc::new(Users::default()), Arc::new(Principals::new()), Arc::new(Memory::default()));
     let keeper = Keeper::new(10, users.clone(), principals.clone(), &Registry::new()).unwrap();
     let inner: Inner = Arc::new(Box::new(Shelf(memory.clone())));
-    tokio::spawn(keeper.clone().run(inner.clone()));
     let store = Kept { inner, keeper: keeper.clone() };
     Setting { users, principals, memory, keeper, store }
 }
@@ -188,26 +196,26 @@ async fn a_message_that_cannot_be_cleared_is_tried_again() {
 
 #[tokio::test]
 async fn a_user_at_the_bound_does_not_hold_up_what_becomes_of_a_deleted_one() {
-    let setting = setting();
+    let setting = setting_without_task();
     setting.add("ua", false);
     setting.add("ub", false);
     for n in 0..10 {
         setting.retain(&format!("u{n}"), "ub").await;
     }
     setting.retain("t", "ua").await;
+    // The test does not yield from here on, so no timer fires and the pause after a recount never ends.
+    let mut background = pin!(setting.keeper.clone().run(setting.store.inner.clone()));
+    let mut context = Context::from_waker(Waker::noop());
+
     assert!(!setting.keeper.has_place("ub", "one more"));
-    // Its messages are being counted again, and that is not done again for a while.
-    tokio::time::timeout(Duration::from_secs(10), async {
-        while !setting.keeper.work.lock().recount.is_empty() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await
-    .expect("nobody counts");
-    let since = std::time::Instant::now();
+    assert!(background.as_mut().poll(&mut context).is_pending());
+    assert!(setting.keeper.work.lock().recount.is_empty(), "the first recount did not run");
+
+    assert!(!setting.keeper.has_place("ub", "one more"));
     setting.deletion("ua")();
-    setting.wait_until_there_are(10).await;
-    assert!(since.elapsed() < PAUSE / 2, "{:?}", since.elapsed());
+    assert!(background.as_mut().poll(&mut context).is_pending());
+    assert_eq!(setting.memory.messages.lock().len(), 10, "the deleted user's message waits for the pause");
+    assert!(setting.keeper.work.lock().recount.contains("ub"), "the second recount did not wait for the pause");
 }
 
 #[tokio::test]

@@ -1,17 +1,49 @@
 //! Connections: how many, how slow, how they end.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ciqadamq_core::UserDirectory;
 use ciqadamq_rest::{RestConfig, RestError, Server};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use crate::fakes::{FakeNode, Writes};
-use crate::support::{Parts, TOKEN, config, connect, eventually, exchange, read_one, read_to_close, start, start_with};
+use crate::support::{
+    Api, PATIENCE, Parts, TOKEN, config, connect, eventually, exchange, read_one, read_to_close, start, start_with,
+};
 
 const HEALTH: &[u8] = b"GET /health HTTP/1.1\r\nhost: x\r\n\r\n";
+
+/// A timeout that no test outlasts.
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// No timeout fires, so a test that shortens one knows which one ended its wait.
+fn without_timeouts() -> RestConfig {
+    RestConfig {
+        header_timeout: NEVER,
+        request_timeout: NEVER,
+        write_timeout: NEVER,
+        shutdown_grace: NEVER,
+        ..config()
+    }
+}
+
+async fn shut_down(server: Server) {
+    tokio::time::timeout(PATIENCE, server.shutdown()).await.expect("the shutdown hangs");
+}
+
+/// Starts a request whose body never arrives.
+async fn stuck_request(api: &Api) -> TcpStream {
+    let mut stuck = connect(api.addr).await;
+    let head = format!(
+        "POST /api/v1/users HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 10\r\n\r\n"
+    );
+    stuck.write_all(head.as_bytes()).await.unwrap();
+    eventually("it is under way", || async { api.metric("ciqadamq_rest_requests_in_flight").await == Some(2.0) }).await;
+    stuck
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_over_the_limit_waits_for_its_turn() {
@@ -29,18 +61,21 @@ async fn a_connection_over_the_limit_waits_for_its_turn() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_and_dawdling_connections_are_closed() {
-    let api = start_with(RestConfig { header_timeout: Duration::from_millis(300), ..config() }, None).await;
+    // A timeout that ignored the configuration would close this older connection first.
+    let patient = start_with(without_timeouts(), None).await;
+    let mut older = connect(patient.addr).await;
+    let api = start_with(RestConfig { header_timeout: Duration::from_millis(300), ..without_timeouts() }, None).await;
     for start in [&b""[..], b"P", b"PRI * HTTP/2.0\r\n\r\n", b"GET /health HTTP/1.1\r\nhost: x\r\n"] {
         let mut stream = connect(api.addr).await;
         stream.write_all(start).await.unwrap();
-        let begun = Instant::now();
         read_to_close(&mut stream).await;
-        assert!(begun.elapsed() < Duration::from_secs(5), "{start:?}");
     }
     let mut idle = connect(api.addr).await;
     idle.write_all(HEALTH).await.unwrap();
     read_one(&mut idle).await;
     assert!(read_to_close(&mut idle).await.is_empty(), "an idle connection is closed, too");
+    older.write_all(HEALTH).await.unwrap();
+    assert_eq!(read_one(&mut older).await.status, 200);
     eventually("all places are free again", || async { api.metric("ciqadamq_rest_connections").await == Some(1.0) })
         .await;
 }
@@ -66,16 +101,15 @@ async fn a_head_is_bounded_to_the_byte_and_in_the_number_of_its_headers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_head_that_drips_is_cut_without_an_answer() {
-    let api = start_with(RestConfig { header_timeout: Duration::from_millis(300), ..config() }, None).await;
+    let api = start_with(RestConfig { header_timeout: Duration::from_millis(300), ..without_timeouts() }, None).await;
     let (mut reader, mut writer) = connect(api.addr).await.into_split();
-    let begun = Instant::now();
+    // The bytes never stop, so a timeout that each byte restarted would never fire.
     let dripping = tokio::spawn(async move {
         while writer.write_all(b"y").await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
     assert_eq!(read_to_close(&mut reader).await, b"");
-    assert!(begun.elapsed() < Duration::from_secs(5), "each byte gave it more time");
     dripping.await.unwrap();
 }
 
@@ -107,22 +141,20 @@ async fn an_answer_that_does_not_come_is_a_503() {
     *api.directory.writes.lock().unwrap() = Writes::Stuck;
     let (status, said) = api.post("/api/v1/users", &json!({"username": "t", "userid": "u", "password": "p"})).await;
     assert!(status == 503 && said["error"].is_string());
-    let begun = Instant::now();
-    api.server.shutdown().await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "a stuck change does not hold the shutdown for ever");
+    // The change never completes, so the shutdown must give up on it.
+    shut_down(api.server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_ends_idle_connections_at_once_and_frees_the_address() {
-    let api = start().await;
+    let api = start_with(without_timeouts(), None).await;
     let mut idle = connect(api.addr).await;
     idle.write_all(HEALTH).await.unwrap();
     read_one(&mut idle).await;
     let mut silent = connect(api.addr).await;
     eventually("both are served", || async { api.metric("ciqadamq_rest_connections").await >= Some(3.0) }).await;
-    let (addr, begun) = (api.addr, Instant::now());
-    api.server.shutdown().await;
-    assert!(begun.elapsed() < Duration::from_secs(2), "nothing was under way");
+    let addr = api.addr;
+    shut_down(api.server).await;
     assert!(read_to_close(&mut idle).await.is_empty() && read_to_close(&mut silent).await.is_empty());
     let again =
         Server::start(RestConfig { addr, ..config() }, Parts::new(None).deps(), Arc::new(FakeNode(7))).await.unwrap();
@@ -150,16 +182,17 @@ async fn a_shutdown_waits_for_the_request_under_way() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_is_bounded_whatever_a_client_does() {
-    let api = start_with(RestConfig { shutdown_grace: Duration::from_millis(200), ..config() }, None).await;
-    let mut stuck = connect(api.addr).await;
-    let head = format!(
-        "POST /api/v1/users HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 10\r\n\r\n"
-    );
-    stuck.write_all(head.as_bytes()).await.unwrap();
-    eventually("it is under way", || async { api.metric("ciqadamq_rest_requests_in_flight").await == Some(2.0) }).await;
-    let begun = Instant::now();
-    api.server.shutdown().await;
-    assert!(begun.elapsed() < Duration::from_secs(3));
+    let patient = start_with(without_timeouts(), None).await;
+    let api = start_with(RestConfig { shutdown_grace: Duration::from_millis(200), ..without_timeouts() }, None).await;
+    let held = stuck_request(&patient).await;
+    let mut stuck = stuck_request(&api).await;
+
+    // A grace period that ignored the configuration would end this earlier shutdown first.
+    let earlier = tokio::spawn(patient.server.shutdown());
+    shut_down(api.server).await;
+    assert_eq!(read_to_close(&mut stuck).await, b"");
+    assert!(!earlier.is_finished(), "the longer grace period ended too");
+    drop(held);
 }
 
 #[tokio::test(flavor = "multi_thread")]
