@@ -1,4 +1,4 @@
-//! One connection: its PROXY header, its TLS handshake and its requests.
+//! One connection: its PROXY header, its TLS handshake, its requests and an upgrade.
 
 use std::error::Error;
 use std::future::pending;
@@ -16,8 +16,9 @@ use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::server::conn::http1;
 use hyper::service::Service;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -25,6 +26,7 @@ use tracing::debug;
 
 use crate::config::{ListenerConfig, ProxyHeader};
 use crate::slots::Slot;
+use crate::takeover::Takeover;
 use crate::wire::Wire;
 
 /// Longest request head, and the read buffer of a connection. The buffer alone bounds a head only at twice as much: a head
@@ -75,23 +77,34 @@ pub(crate) async fn serve<F, S, B>(
         Ok(opened) => opened,
         Err(error) => return debug!(listener = config.name, %error, "HTTP connection closed before its first request"),
     };
+    let takeover = Arc::new(Mutex::new(None));
+    let service = Watched { handler: service_for(peer), linger, takeover: takeover.clone() };
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(config.header_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_header_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), Watched { handler: service_for(peer), linger });
-    let mut connection = pin!(connection);
-    tokio::select! {
-        outcome = connection.as_mut() => return report(&config, outcome),
-        () = stopped(&mut stopping) => {}
-        () = elapsed(config.age_max) => {}
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+    'requests: {
+        let mut connection = pin!(connection);
+        tokio::select! {
+            outcome = connection.as_mut() => break 'requests report(&config, outcome),
+            () = stopped(&mut stopping) => {}
+            () = elapsed(config.age_max) => {}
+        }
+        // The request in progress gets its response, and an idle connection ends at once.
+        connection.as_mut().graceful_shutdown();
+        tokio::select! {
+            outcome = connection => report(&config, outcome),
+            () = elapsed(config.age_max) => debug!(listener = config.name, "HTTP connection closed at its age limit"),
+        }
     }
-    // The request in progress gets its response, and an idle connection ends at once.
-    connection.as_mut().graceful_shutdown();
-    tokio::select! {
-        outcome = connection => report(&config, outcome),
-        () = elapsed(config.age_max) => debug!(listener = config.name, "HTTP connection closed at its age limit"),
+    // hyper's connection is dropped by now, so an upgrade that it did not complete fails at once.
+    let takeover = takeover.lock().take();
+    if let Some(takeover) = takeover {
+        let stop = async move { stopped(&mut stopping).await };
+        report(&config, takeover.run(stop.boxed()).await);
     }
 }
 
@@ -140,10 +153,11 @@ fn report(config: &ListenerConfig, outcome: hyper::Result<()>) {
     }
 }
 
-/// Notices answers that end their connection while the client may still be sending.
+/// Notices responses that upgrade their connection, or end it while the client may still be sending.
 struct Watched<H> {
     handler: H,
     linger: Arc<AtomicBool>,
+    takeover: Arc<Mutex<Option<Takeover>>>,
 }
 
 impl<H, B> Service<Request<Incoming>> for Watched<H>
@@ -158,9 +172,12 @@ where
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let answer = self.handler.call(request);
         let linger = self.linger.clone();
+        let takeover = self.takeover.clone();
         async move {
-            let response = answer.await?;
-            if response.headers().contains_key(CONNECTION) {
+            let mut response = answer.await?;
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                *takeover.lock() = response.extensions_mut().remove();
+            } else if response.headers().contains_key(CONNECTION) {
                 linger.store(true, Ordering::Relaxed);
             }
             Ok(response)

@@ -11,8 +11,10 @@ mod config;
 mod connection;
 mod listener;
 mod slots;
+mod takeover;
 mod wire;
 
 pub use config::{ListenerConfig, ProxyHeader};
 pub use connection::Peer;
 pub use listener::Listener;
+pub use takeover::{Takeover, Upgraded};
