@@ -8,6 +8,8 @@ use ciqadamq_core::{Lane, NodeId, Reachability};
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
+use crate::pool::Pool;
+
 /// Calls to one node at once, in each lane. A further one waits, within its own timeout.
 const VITAL_AT_ONCE: usize = 32;
 const COMMON_AT_ONCE: usize = 64;
@@ -17,11 +19,21 @@ const COMMON_AT_ONCE: usize = 64;
 pub(crate) struct Book(RwLock<BTreeMap<NodeId, Entry>>);
 
 struct Entry {
-    url: String,
+    way: Arc<Way>,
     configured: bool,
-    vital: Arc<Semaphore>,
-    common: Arc<Semaphore>,
     state: State,
+}
+
+/// What a call to one node needs. Replacing it closes its connections, once the calls that hold it have ended.
+pub(crate) struct Way {
+    pub(crate) url: String,
+    pub(crate) pool: Pool,
+    lanes: Arc<Lanes>,
+}
+
+struct Lanes {
+    vital: Semaphore,
+    common: Semaphore,
 }
 
 enum State {
@@ -41,25 +53,25 @@ impl Book {
     }
 
     pub(crate) fn url(&self, node: NodeId) -> Option<String> {
-        self.0.read().get(&node).map(|entry| entry.url.clone())
+        self.0.read().get(&node).map(|entry| entry.way.url.clone())
     }
 
-    /// Where to call, and the places among the calls.
-    pub(crate) fn way(&self, node: NodeId, lane: Lane) -> Option<(String, Arc<Semaphore>)> {
-        let book = self.0.read();
-        let entry = book.get(&node)?;
-        let slots = match lane {
-            Lane::Vital => &entry.vital,
-            Lane::Common => &entry.common,
-        };
-        Some((entry.url.clone(), slots.clone()))
+    pub(crate) fn way(&self, node: NodeId) -> Option<Arc<Way>> {
+        self.0.read().get(&node).map(|entry| entry.way.clone())
+    }
+
+    /// The following calls use none of the present standing connections.
+    pub(crate) fn reconnect(&self) {
+        for entry in self.0.write().values_mut() {
+            entry.way = entry.way.renewed(&entry.way.url);
+        }
     }
 
     pub(crate) fn learn(&self, node: NodeId, url: &str) {
         let mut book = self.0.write();
         match book.get_mut(&node) {
-            Some(entry) if entry.configured || entry.url == url => {}
-            Some(entry) => entry.url = url.to_owned(),
+            Some(entry) if entry.configured || entry.way.url == url => {}
+            Some(entry) => entry.way = entry.way.renewed(url),
             None => drop(book.insert(node, Entry::new(url.to_owned(), false))),
         }
     }
@@ -95,7 +107,7 @@ impl Book {
         match &mut entry.state {
             State::Unreachable { reason: last, .. } => reason.clone_into(last),
             state => {
-                tracing::warn!(node, url = entry.url, reason, "node is not reachable");
+                tracing::warn!(node, url = entry.way.url, reason, "node is not reachable");
                 *state = State::Unreachable { since: Instant::now(), reason: reason.to_owned() };
             }
         }
@@ -104,8 +116,24 @@ impl Book {
 
 impl Entry {
     fn new(url: String, configured: bool) -> Self {
-        let slots = |count| Arc::new(Semaphore::new(count));
-        Self { url, configured, vital: slots(VITAL_AT_ONCE), common: slots(COMMON_AT_ONCE), state: State::Unknown }
+        let lanes = Lanes { vital: Semaphore::new(VITAL_AT_ONCE), common: Semaphore::new(COMMON_AT_ONCE) };
+        let way = Way { url, pool: Pool::default(), lanes: Arc::new(lanes) };
+        Self { way: Arc::new(way), configured, state: State::Unknown }
+    }
+}
+
+impl Way {
+    /// The places for calls in a lane.
+    pub(crate) fn slots(&self, lane: Lane) -> &Semaphore {
+        match lane {
+            Lane::Vital => &self.lanes.vital,
+            Lane::Common => &self.lanes.common,
+        }
+    }
+
+    /// The same lanes with an empty pool.
+    fn renewed(&self, url: &str) -> Arc<Self> {
+        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), lanes: self.lanes.clone() })
     }
 }
 
@@ -122,6 +150,16 @@ mod tests {
         assert_eq!(book.url(2).as_deref(), Some("http://a:1"));
         assert_eq!(book.url(3).as_deref(), Some("http://d:1"));
         assert_eq!(book.nodes(), [2, 3]);
+    }
+
+    #[test]
+    fn a_reconnect_replaces_the_pool_and_keeps_the_lanes() {
+        let book = Book::configured([(2, "http://a:1".to_owned())]);
+        let before = book.way(2).expect("it is configured");
+        book.reconnect();
+        let after = book.way(2).expect("it is configured");
+        assert!(!Arc::ptr_eq(&before, &after) && Arc::ptr_eq(&before.lanes, &after.lanes));
+        assert_eq!(before.url, after.url);
     }
 
     #[test]

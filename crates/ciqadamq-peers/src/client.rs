@@ -1,4 +1,4 @@
-//! The HTTP behind a call.
+//! The way of a call: an idle standing connection, a new one, or an HTTP request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,16 +7,18 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError, Peers, Reachability, Secret, with_causes};
 use parking_lot::RwLock;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use reqwest::{Certificate, Client, Response, StatusCode};
+use reqwest::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
+use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode};
 use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
 
-use crate::book::Book;
+use crate::book::{Book, Way};
+use crate::frame::{self, Framed, OFFER_HEADER, PROTOCOL, UPGRADE_SERVICE};
+use crate::pool::IDLE;
+use crate::standing::{Exchange, exchange, too_large};
 
 /// Time to open a connection. On a local network a node that takes longer is as good as gone.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Idle connections are given up before the other side gives them up (10 s), so that no call meets a closing one.
-const IDLE: Duration = Duration::from_secs(8);
 /// Text of an error that is read.
 const ERROR_BYTES_MAX: usize = 4096;
 
@@ -26,7 +28,7 @@ pub struct PeersConfig {
     pub this: NodeId,
     /// base URL of each other node's API; this node's own is left out
     pub addresses: Vec<(NodeId, String)>,
-    /// the nodes' credential, asked for at each call, and behind it the one before, as long as nodes take that; without one there is no call
+    /// the nodes' credential, asked for at each HTTP request, and behind it the one before, as long as nodes take that; without one there is no call
     pub credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
     /// PEM certificates of authorities that certify the nodes, besides the public ones
     pub authorities: Option<Vec<u8>>,
@@ -41,6 +43,19 @@ pub enum PeersError {
     /// reqwest says no
     #[error("the HTTP client for other nodes cannot be set up: {0}")]
     Client(String),
+}
+
+/// Why a node that offered an upgrade has no new standing connection.
+#[derive(Debug, Error)]
+enum UpgradeError {
+    #[error(transparent)]
+    Request(#[from] PeerError),
+    #[error("the response has status {0}")]
+    Refused(StatusCode),
+    #[error("the connection was not handed over")]
+    Handover(#[from] reqwest::Error),
+    #[error("no response in time")]
+    Late,
 }
 
 /// The other nodes over HTTP.
@@ -71,6 +86,7 @@ impl HttpPeers {
     pub fn set_authorities(&self, pem: &[u8]) -> Result<(), PeersError> {
         let client = client(Some(pem))?;
         *self.client.write() = client;
+        self.book.reconnect();
         Ok(())
     }
 
@@ -92,41 +108,110 @@ impl HttpPeers {
         credentials.iter().map(authorization).collect()
     }
 
-    async fn send(
+    /// Sends a call as `start` says, and by HTTP if no standing connection takes it.
+    async fn deliver(&self, way: &Way, start: Start, service: &str, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
+        // The HTTP futures are large. Boxed, they cost a call on an idle connection nothing.
+        let connection = match start {
+            Start::Idle(connection) => Some(connection),
+            Start::Upgrade { shown, deadline } => Box::pin(self.connect(way, shown, deadline)).await?,
+            Start::Http { shown } => return Box::pin(self.request(way, service, shown, body)).await,
+        };
+        if let Some(connection) = connection
+            && let Exchange::Finished(outcome) = exchange(&way.pool, connection, service, &body).await
+        {
+            return outcome;
+        }
+        Box::pin(self.request(way, service, self.authorizations()?, body)).await
+    }
+
+    /// Fails only if there is no usable credential.
+    fn start(&self, way: &Way, service: &str, body: &[u8], deadline: Instant) -> Result<Start, PeerError> {
+        let now = Instant::now();
+        let fits = frame::fits(service, body);
+        if fits && let Some(connection) = way.pool.take(now) {
+            return Ok(Start::Idle(connection));
+        }
+        let shown = self.authorizations()?;
+        if fits && way.pool.is_upgrade_offered() {
+            // A proxy may swallow the upgrade. The call keeps half of its time for an HTTP request.
+            return Ok(Start::Upgrade { shown, deadline: now + deadline.saturating_duration_since(now) / 2 });
+        }
+        Ok(Start::Http { shown })
+    }
+
+    /// Opens a standing connection. `None` means that the node may still take an HTTP request.
+    async fn connect(
         &self,
-        url: &str,
+        way: &Way,
+        shown: Vec<HeaderValue>,
+        deadline: Instant,
+    ) -> Result<Option<Framed>, PeerError> {
+        match timeout_at(deadline, self.upgrade(&way.url, shown)).await.unwrap_or(Err(UpgradeError::Late)) {
+            Ok(connection) => Ok(Some(connection)),
+            Err(UpgradeError::Request(error @ PeerError::Unreachable(_))) => {
+                way.pool.forget_offer();
+                Err(error)
+            }
+            Err(error) => {
+                tracing::debug!(url = way.url, error = with_causes(&error), "upgrade failed; calling the node by HTTP");
+                way.pool.upgrade_failed(Instant::now());
+                Ok(None)
+            }
+        }
+    }
+
+    async fn upgrade(&self, url: &str, shown: Vec<HeaderValue>) -> Result<Framed, UpgradeError> {
+        let request = self.post(url, UPGRADE_SERVICE).header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
+        let response = self.send(request, shown).await?;
+        let is_ours = response.headers().get(UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_ours {
+            return Err(UpgradeError::Refused(response.status()));
+        }
+        Ok(Framed::new(Box::new(response.upgrade().await?)))
+    }
+
+    /// Makes a call by HTTP, and notes whether the node offers an upgrade.
+    async fn request(
+        &self,
+        way: &Way,
         service: &str,
-        mut shown: Vec<HeaderValue>,
+        shown: Vec<HeaderValue>,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, PeerError> {
+        let response = self.send(self.post(&way.url, service).body(body), shown).await?;
+        if response.headers().get_all(OFFER_HEADER).iter().any(|protocol| protocol == PROTOCOL) {
+            way.pool.upgrade_offered(Instant::now());
+        }
+        answer(response).await
+    }
+
+    /// Sends the request with one credential after the other, until the node accepts one.
+    async fn send(&self, request: RequestBuilder, mut shown: Vec<HeaderValue>) -> Result<Response, PeerError> {
         let last = shown.pop().ok_or_else(|| PeerError::Unavailable("there is no credential".into()))?;
         for authorization in shown {
-            let response = self.post(url, service, authorization, body.clone()).await?;
+            // Only a request that could not be built has no copy. Sending it reports the reason.
+            let Some(copy) = request.try_clone() else { break };
+            let response = copy.header(AUTHORIZATION, authorization).send().await.map_err(|e| classify(&e))?;
             if response.status() != StatusCode::UNAUTHORIZED {
-                return answer(response).await;
+                return Ok(response);
             }
             // One refusal is no guessing; one with every call would be.
             self.shows_newest.fetch_xor(true, Ordering::Relaxed);
         }
-        answer(self.post(url, service, last, body).await?).await
+        request.header(AUTHORIZATION, last).send().await.map_err(|e| classify(&e))
     }
 
-    async fn post(
-        &self,
-        url: &str,
-        service: &str,
-        authorization: HeaderValue,
-        body: Vec<u8>,
-    ) -> Result<Response, PeerError> {
-        let request = self
-            .client
-            .read()
-            .post(format!("{}/internal/v1/{service}", url.trim_end_matches('/')))
-            .header(AUTHORIZATION, authorization)
-            .header(CONTENT_TYPE, "application/octet-stream")
-            .body(body);
-        request.send().await.map_err(|e| classify(&e))
+    fn post(&self, url: &str, service: &str) -> RequestBuilder {
+        let url = format!("{}/internal/v1/{service}", url.trim_end_matches('/'));
+        self.client.read().post(url).header(CONTENT_TYPE, "application/octet-stream")
     }
+}
+
+/// How a call tries to reach its node first.
+enum Start {
+    Idle(Framed),
+    Upgrade { shown: Vec<HeaderValue>, deadline: Instant },
+    Http { shown: Vec<HeaderValue> },
 }
 
 fn client(authorities: Option<&[u8]>) -> Result<Client, PeersError> {
@@ -207,15 +292,15 @@ impl Peers for HttpPeers {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        let (url, slots) = self.book.way(node, lane).ok_or(PeerError::NoAddress(node))?;
-        // Fails without a word about the way there.
-        let shown = self.authorizations()?;
-        let deadline = tokio::time::Instant::now() + timeout;
-        let slot = match tokio::time::timeout_at(deadline, slots.acquire_owned()).await {
+        let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
+        let deadline = Instant::now() + timeout;
+        let slot = match timeout_at(deadline, way.slots(lane).acquire()).await {
             Ok(Ok(slot)) => slot,
             _ => return Err(PeerError::Unavailable("too many calls to this node are in progress".into())),
         };
-        let outcome = tokio::time::timeout_at(deadline, self.send(&url, service, shown, body)).await;
+        // Fails without a word about the way there.
+        let start = self.start(&way, service, &body, deadline)?;
+        let outcome = timeout_at(deadline, self.deliver(&way, start, service, body)).await;
         drop(slot);
         let outcome = outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))));
         match &outcome {
@@ -227,7 +312,8 @@ impl Peers for HttpPeers {
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {
         let shown = self.authorizations()?;
-        let outcome = tokio::time::timeout(timeout, self.send(url, service, shown, body)).await;
+        let request = self.post(url, service).body(body);
+        let outcome = tokio::time::timeout(timeout, async { answer(self.send(request, shown).await?).await }).await;
         outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))))
     }
 }
@@ -244,7 +330,7 @@ async fn read(mut response: Response, max: usize) -> Result<Vec<u8>, PeerError> 
     // The call was taken: whatever goes wrong from here on, it may have been done.
     while let Some(chunk) = response.chunk().await.map_err(|e| PeerError::NoAnswer(with_causes(&e)))? {
         if bytes.len() + chunk.len() > max {
-            return Err(PeerError::NoAnswer(format!("the response has more than {max} bytes")));
+            return Err(too_large(max));
         }
         bytes.extend_from_slice(&chunk);
     }

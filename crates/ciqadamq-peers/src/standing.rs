@@ -1,0 +1,54 @@
+//! One call on a standing connection, from the caller's own task.
+
+use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, PeerError, with_causes};
+use reqwest::StatusCode;
+
+use crate::frame::{CLOSING, FrameError, Framed};
+use crate::pool::Pool;
+
+/// The result of a call on a standing connection.
+pub(crate) enum Exchange {
+    Finished(Result<Vec<u8>, PeerError>),
+    /// The connection ended and the node did nothing, so the call can be repeated.
+    NotTaken,
+}
+
+/// Returns the connection to `pool` only after a whole response. Dropping the future closes it, which cancels the call.
+pub(crate) async fn exchange(pool: &Pool, mut connection: Framed, service: &str, body: &[u8]) -> Exchange {
+    if let Err(error) = connection.write_call(service, body).await {
+        tracing::debug!(%error, "standing connection ended before a call was sent");
+        return Exchange::NotTaken;
+    }
+    let (status, response) = match connection.read_response().await {
+        Ok(frame) => frame,
+        Err(FrameError::TooLarge) => return Exchange::Finished(Err(too_large(INTERNAL_BODY_BYTES_MAX))),
+        Err(error) => return Exchange::Finished(Err(PeerError::NoAnswer(with_causes(&error)))),
+    };
+    if status == StatusCode::OK {
+        pool.put(connection);
+        return Exchange::Finished(Ok(response));
+    }
+    if status == CLOSING {
+        // A stop or a rotated token ends the other connections too.
+        pool.close_idle();
+        return Exchange::NotTaken;
+    }
+    let text = String::from_utf8_lossy(&response).into_owned();
+    let error = match status {
+        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
+            pool.put(connection);
+            PeerError::Refused(text)
+        }
+        StatusCode::SERVICE_UNAVAILABLE => {
+            pool.put(connection);
+            PeerError::Unavailable(text)
+        }
+        StatusCode::REQUEST_TIMEOUT | StatusCode::PAYLOAD_TOO_LARGE => PeerError::Refused(text),
+        _ => PeerError::NoAnswer(text),
+    };
+    Exchange::Finished(Err(error))
+}
+
+pub(crate) fn too_large(bytes_max: usize) -> PeerError {
+    PeerError::NoAnswer(format!("the response has more than {bytes_max} bytes"))
+}
