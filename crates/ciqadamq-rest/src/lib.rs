@@ -64,6 +64,7 @@ mod store;
 mod token_file;
 mod tokens;
 mod trace;
+mod upgrade;
 mod users;
 mod waiting;
 

@@ -1,6 +1,8 @@
 //! What the API counts about itself. Labels are bounded: the route's template, a known method, a status.
 
-use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use prometheus::{
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
+};
 use salvo::http::{Method, StatusCode};
 
 /// The metrics of one API. Registered once, whatever how often the listener is started.
@@ -44,8 +46,16 @@ impl Metrics {
     }
 
     pub(crate) fn answered(&self, route: &str, method: &Method, status: StatusCode, secs: f64) {
-        self.requests.with_label_values(&[route, method_label(method), status.as_str()]).inc();
-        self.latency.with_label_values(&[route]).observe(secs);
+        self.requests(route, method, status).inc();
+        self.latency(route).observe(secs);
+    }
+
+    pub(crate) fn requests(&self, route: &str, method: &Method, status: StatusCode) -> IntCounter {
+        self.requests.with_label_values(&[route, method_label(method), status.as_str()])
+    }
+
+    pub(crate) fn latency(&self, route: &str) -> Histogram {
+        self.latency.with_label_values(&[route])
     }
 }
 

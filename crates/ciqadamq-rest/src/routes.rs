@@ -41,6 +41,7 @@ pub(crate) struct Route {
 }
 
 const SESSION: &str = "/api/v1/sessions/{clientid}";
+pub(crate) const SERVICE_CALL: &str = "/internal/v1/{service}";
 
 /// All there is.
 pub(crate) const ROUTES: &[Route] = &[
@@ -121,7 +122,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route { path: "/docs", methods: &["GET"], guard: Guard::Docs, query: &[] },
     Route { path: "/internal/users-full", methods: &["GET"], guard: Guard::Replication, query: &["as_stored"] },
     Route { path: "/internal/replicate", methods: &["POST"], guard: Guard::Replication, query: &[] },
-    Route { path: "/internal/v1/{service}", methods: &["POST"], guard: Guard::Replication, query: &[] },
+    Route { path: SERVICE_CALL, methods: &["POST"], guard: Guard::Replication, query: &[] },
 ];
 
 impl Route {

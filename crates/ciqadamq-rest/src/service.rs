@@ -239,7 +239,7 @@ impl Pipeline {
 }
 
 /// The one bearer token of a request. Two headers are none: nobody knows which one a proxy looked at.
-fn bearer(req: &Request) -> Option<&[u8]> {
+pub(crate) fn bearer(req: &Request) -> Option<&[u8]> {
     let mut headers = req.headers().get_all(AUTHORIZATION).iter();
     let (Some(header), None) = (headers.next(), headers.next()) else { return None };
     let (scheme, token) = header.as_bytes().split_at_checked(b"Bearer ".len())?;

@@ -3,32 +3,35 @@
 //! What they mean is the services' business; the token, the size and the time are checked here.
 
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, ServiceError};
+use ciqadamq_peers::{NO_SUCH_SERVICE, OFFER_HEADER, PROTOCOL};
 use salvo::Depot;
-use salvo::http::{Request, StatusCode};
+use salvo::http::{HeaderValue, Request, Response, StatusCode};
 use salvo::oapi::endpoint;
 
 use crate::app::Call;
 use crate::body::read_bytes;
 use crate::error::ApiError;
 use crate::reply::{Answer, Reply};
+use crate::upgrade;
 
 /// Call a service of this node
 ///
-/// Used by the nodes among themselves; body and answer are bytes that only they understand.
+/// Used by the nodes among themselves; body and answer are bytes that only they understand. The name `upgrade` with
+/// `Upgrade: ciqadamq-calls/1` turns the connection into a standing connection for such calls.
 #[endpoint(
     operation_id = "call_service", tags("internal"),
     parameters(("service" = String, Path, description = "the service name")),
     request_body(content = String, content_type = "application/octet-stream", description = "the call"),
     responses((status_code = 200, description = "the response", content_type = "application/octet-stream", body = String))
 )]
-pub(crate) async fn call_service(req: &mut Request, depot: &mut Depot) -> Answer {
+pub(crate) async fn call_service(req: &mut Request, depot: &mut Depot, res: &mut Response) -> Answer {
     let call = Call::of(depot)?;
-    let service = call
-        .app
-        .deps
-        .internal
-        .get(&call.parameter)
-        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "this node has no such service"))?;
+    if upgrade::is_requested(req, call) {
+        return upgrade::accept(req, call, res);
+    }
+    res.headers_mut().insert(OFFER_HEADER, HeaderValue::from_static(PROTOCOL));
+    let service = call.app.deps.internal.get(&call.parameter);
+    let service = service.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, NO_SUCH_SERVICE))?;
     let body = read_bytes(req, INTERNAL_BODY_BYTES_MAX, call.app.config.request_timeout).await?;
     match service.call_from(body, call.by, &call.peer()).await {
         Ok(answer) => Ok(Reply::bytes("application/octet-stream", answer)),

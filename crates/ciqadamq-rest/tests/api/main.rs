@@ -12,6 +12,7 @@ mod misuse;
 mod node;
 mod openapi;
 mod plugin;
+mod standing;
 mod support;
 mod tokens;
 mod users;
