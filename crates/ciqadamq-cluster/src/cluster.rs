@@ -1,11 +1,12 @@
 //! The calls that start and stop this node's part in the cluster, and its responses to other nodes.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, ServiceError, SessionQuery};
+use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, SessionQuery};
 use ciqadamq_gate::{ClientTls, ServerTls};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
@@ -16,13 +17,15 @@ use crate::config::ClusterConfig;
 use crate::formation::{self, Promise};
 use crate::forwarder::Forwarder;
 use crate::link::Links;
+use crate::loopback::{LoopbackPorts, Reservation};
 use crate::member::{CONDITION, ClusterDeps, Member};
 use crate::metrics::ClusterMetrics;
-use crate::port;
+use crate::raft_guard::RaftGuard;
 use crate::routes::{LocalFilters, Table};
 use crate::voters::RoutesRaft;
 use crate::watch::Verdict;
 use crate::wire::{Answer, Ask, Phase};
+use crate::{port, tunnel};
 
 /// The most sessions in one response.
 const LIST_MAX: usize = 10_000;
@@ -36,6 +39,8 @@ pub struct Cluster {
     filters: Arc<LocalFilters>,
     forwarder: OnceCell<Arc<Forwarder>>,
     promise: Promise,
+    /// The ports of the tunnels, until [`Self::listen`] opens them.
+    tunnels: Mutex<BTreeMap<NodeId, Reservation>>,
 }
 
 impl Cluster {
@@ -52,34 +57,60 @@ impl Cluster {
         metrics: ClusterMetrics,
         tls: Option<(ServerTls, ClientTls)>,
     ) -> Arc<Self> {
-        let member = Arc::new(Member { tls, ..Member::new(scx, config, deps, metrics) });
+        Self::build(Member { tls, ..Member::new(scx, config, deps, metrics) }, BTreeMap::new())
+    }
+
+    /// Like [`Self::with_tls`], and also authenticates rmqtt's gRPC and opens the raft's port only to the nodes' addresses.
+    ///
+    /// `scx` must have been built with [`LoopbackPorts::plugin_settings`].
+    pub fn guarded(
+        scx: ServerContext,
+        config: ClusterConfig,
+        deps: ClusterDeps,
+        metrics: ClusterMetrics,
+        tls: Option<(ServerTls, ClientTls)>,
+        ports: LoopbackPorts,
+    ) -> Arc<Self> {
+        let raft_guard = Some(Arc::new(RaftGuard::new(&config.raft, ports.raft)));
+        let member = Member { tls, raft_guard, ..Member::new(scx, config, deps, metrics) };
+        member.liveness.update(|state| state.authenticates_grpc = true);
+        Self::build(member, ports.tunnels)
+    }
+
+    fn build(member: Member, tunnels: BTreeMap<NodeId, Reservation>) -> Arc<Self> {
+        let member = Arc::new(member);
         Arc::new(Self {
             links: Arc::new(Links::new(member.clone())),
             raft: Arc::default(),
             filters: Arc::new(LocalFilters::new(member.liveness.own().boot)),
             forwarder: OnceCell::new(),
             promise: Promise::default(),
+            tunnels: Mutex::new(tunnels),
             member,
         })
     }
 
-    /// Opens the port for the other nodes, and checks that the routing plugin will be able to open `raft`.
+    /// Opens the port for the other nodes, and checks that `raft` can be opened when the routing plugin starts.
     ///
     /// # Errors
     /// If either port cannot be opened.
     pub async fn listen(self: &Arc<Self>, addr: SocketAddr, raft: SocketAddr) -> anyhow::Result<()> {
         // The plugin would end the process without naming the port.
         drop(port::bind("cluster.raft_laddr", raft)?);
+        let tunnels = std::mem::take(&mut *self.tunnels.lock());
+        for (node, reservation) in tunnels {
+            tunnel::open(self.member.clone(), node, reservation.socket)?;
+        }
         port::open(self.member.clone(), self.links.clone(), self.filters.clone(), addr).await
     }
 
     /// Starts probing the other nodes, and waits until `rmqtt-cluster-raft` may start.
     ///
     /// `admitted` resolves when this node is a member of the user directory and has caught up. The internal service must
-    /// be offered and the API open.
+    /// be offered and the API open. A [guarded](Self::guarded) cluster opens the raft's port before it returns.
     ///
     /// # Errors
-    /// After `join_max_retries` attempts.
+    /// After `join_max_retries` attempts, or if that port cannot be opened.
     pub async fn form(self: &Arc<Self>, admitted: impl Future<Output = ()>) -> anyhow::Result<()> {
         let member = &self.member;
         for node in &member.others {
@@ -87,7 +118,8 @@ impl Cluster {
         }
         tokio::spawn(member.clone().watch_reach(self.links.clone()));
         let say = |why: String| member.deps.health.set(CONDITION, Condition::Unmet(why));
-        formation::form(member, &self.promise, admitted, say).await
+        formation::form(member, &self.promise, admitted, say).await?;
+        member.raft_guard.as_ref().map_or(Ok(()), RaftGuard::open)
     }
 
     /// Takes the router of `rmqtt-cluster-raft` out of the engine, and leaves a `DefaultRouter` for local sessions.
@@ -165,7 +197,14 @@ impl Cluster {
 #[async_trait]
 impl InternalService for Cluster {
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
-        let answer = self.answer(Ask::decode(&body)?).await;
-        answer.encode().map_err(|error| ServiceError::Unavailable(error.to_string()))
+        self.call_from(body, "", "").await
+    }
+
+    async fn call_from(&self, body: Vec<u8>, _by: &str, peer: &str) -> Result<Vec<u8>, ServiceError> {
+        let ask = Ask::decode(&body)?;
+        if let (Ask::State(caller), Ok(peer)) = (&ask, peer.parse()) {
+            self.member.note_authenticated(caller.node, caller.boot, peer);
+        }
+        self.answer(ask).await.encode().map_err(|error| ServiceError::Unavailable(error.to_string()))
     }
 }

@@ -7,6 +7,7 @@
 //! - [`fallback`] keeps the node serving while the plugin does not work.
 //! - [`routes`] keeps this node's Topic Filters in the table, and announces them until they are replicated.
 //! - [`link`] carries frames in order, over the [`port`] shared with rmqtt's gRPC. [`reach`] reports blocked links.
+//! - [`tunnel`] authenticates rmqtt's gRPC, and [`raft_guard`] closes the raft's port to other hosts.
 //! - [`forwarder`] combines routes and links into [`ciqadamq_core::Forwarding`].
 
 mod cluster;
@@ -18,19 +19,23 @@ mod formation;
 mod forwarder;
 mod link;
 mod liveness;
+mod loopback;
 mod member;
 mod metrics;
 mod nodelay;
 mod part;
 mod plugin;
 mod port;
+mod raft_guard;
 mod raft_port;
 mod reach;
 mod routes;
 #[cfg(feature = "compat")]
 mod sessions;
+mod sources;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod voters;
 mod watch;
 mod wire;
@@ -40,6 +45,7 @@ pub use cluster::Cluster;
 #[allow(deprecated)]
 pub use compat::{GiveStray, in_order};
 pub use config::{ClusterConfig, RaftSettings};
+pub use loopback::LoopbackPorts;
 pub use member::ClusterDeps;
 pub use metrics::ClusterMetrics;
 pub use part::{PART, RoutesPart};

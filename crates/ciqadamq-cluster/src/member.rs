@@ -1,5 +1,6 @@
 //! The state that all tasks of this node share, and the supervision loop that keeps it current.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use crate::config::ClusterConfig;
 use crate::fallback::Fallback;
 use crate::liveness::Liveness;
 use crate::metrics::ClusterMetrics;
+use crate::raft_guard::RaftGuard;
 use crate::raft_port;
 use crate::watch::{Verdict, Watch};
 use crate::wire::{Participation, Phase};
@@ -49,6 +51,8 @@ pub(crate) struct Member {
     pub deps: ClusterDeps,
     /// With this, links in both directions must use TLS.
     pub tls: Option<(ServerTls, ClientTls)>,
+    /// Without this, the plugin listens on the raft's port itself.
+    pub raft_guard: Option<Arc<RaftGuard>>,
     pub liveness: Arc<Liveness>,
     pub metrics: ClusterMetrics,
     pub verdict: watch::Sender<Verdict>,
@@ -70,6 +74,7 @@ impl Member {
             others,
             deps,
             tls: None,
+            raft_guard: None,
             liveness,
             metrics,
             verdict,
@@ -82,6 +87,18 @@ impl Member {
     pub fn members(&self) -> Vec<NodeId> {
         let voters = self.deps.users.raft().voters;
         if voters.is_empty() { self.config.nodes.clone() } else { voters }
+    }
+
+    /// Where the plugin's raft listens.
+    pub fn plugin_raft_addr(&self) -> SocketAddr {
+        self.raft_guard.as_ref().map_or(self.config.raft.laddr, |guard| guard.plugin)
+    }
+
+    /// Opens the raft's port to the address from which a node has just authenticated.
+    pub fn note_authenticated(&self, node: NodeId, boot: u64, peer: SocketAddr) {
+        if let Some(guard) = &self.raft_guard {
+            guard.trust(node, boot, peer.ip());
+        }
     }
 
     /// Whether this node is out of the user directory, and not only waiting for its log to run again.
@@ -112,7 +129,7 @@ impl Member {
             let mut verdict = watch.look(&members, leader, &views, Instant::now());
             if self.forwards.load(Ordering::Acquire) && !self.is_removed() {
                 if let Verdict::Restart(why) = &verdict {
-                    self.detach(why);
+                    self.detach(why).await;
                 }
                 verdict = fallback.revise(verdict, &self.liveness.own(), &members, &views, Instant::now());
             }
@@ -132,13 +149,16 @@ impl Member {
     }
 
     /// Leaves the raft for the rest of this process. If that fails, the request for a restart stands.
-    fn detach(&self, reason: &str) {
+    pub async fn detach(&self, reason: &str) {
         if self.liveness.own().phase != Phase::Running {
             return;
         }
-        if let Err(error) = raft_port::close(self.config.raft.laddr) {
+        if let Err(error) = raft_port::close(self.plugin_raft_addr()) {
             warn!(error = format!("{error:#}"), "cannot leave the routing raft");
             return;
+        }
+        if let Some(guard) = &self.raft_guard {
+            guard.close().await;
         }
         warn!(reason, "left the routing raft; this node rejoins it at its next start");
         self.liveness.update(|state| {

@@ -41,7 +41,7 @@ impl Plugin for ClusterPlugin {
         // All run as long as the process: the plugin cannot be stopped.
         tokio::spawn(member.clone().supervise());
         tokio::spawn(member.clone().keep_voters(self.cluster.raft.clone()));
-        tokio::spawn(send_at_once(member.config.raft.laddr));
+        tokio::spawn(send_at_once(member.plugin_raft_addr()));
         info!(plugin = NAME, "started");
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The port for the other nodes: the engine's calls and our connections share it.
 //!
-//! The engine listens on a loopback port of its own, and gets what begins as HTTP/2 does.
+//! The engine listens on a loopback port of its own, and gets the connections from the other nodes' [`crate::tunnel`]s.
+//! It also gets plain HTTP/2 while a node cannot authenticate those calls.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use ciqadamq_core::{LogBudget, NodeId};
+use ciqadamq_gate::Duplex;
 use rmqtt::context::ServerContext;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -15,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::link::handshake::{self, Caller, FILTERS, FRAMES, GREETING, Magic};
+use crate::link::handshake::{self, Caller, FILTERS, FRAMES, GREETING, GRPC, Magic};
 use crate::link::{Links, Socket};
 use crate::member::Member;
 use crate::routes::{LocalFilters, feed};
@@ -26,7 +28,9 @@ const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n";
 /// The first byte of a TLS handshake.
 const TLS: u8 = 0x16;
 /// Connections at once: each node has a handful.
-const CONNECTIONS: usize = 1024;
+pub(crate) const CONNECTIONS: usize = 1024;
+/// Connections that wait to be accepted.
+pub(crate) const BACKLOG: u32 = 1024;
 /// How long the engine may take to listen.
 const ENGINE: Duration = Duration::from_secs(5);
 /// When no connection can be accepted, such as for too many open files.
@@ -51,9 +55,14 @@ pub(crate) async fn open(
 ) -> anyhow::Result<()> {
     let listener = bind("cluster.grpc_laddr", addr)?;
     let engine = start_engine(&member.scx).await?;
-    let refusals = LogBudget::new(REFUSALS_LOGGED, Duration::from_secs(60));
-    tokio::spawn(accept(Arc::new(Port { member, links, filters, engine, refusals }), listener));
+    let port = Arc::new(Port { member, links, filters, engine, refusals: refusals() });
+    tokio::spawn(accept(listener, CONNECTIONS, move |socket, peer| port.clone().serve(socket, peer)));
     Ok(())
+}
+
+/// The budget for logging the connections that one port refuses.
+pub(crate) fn refusals() -> LogBudget {
+    LogBudget::new(REFUSALS_LOGGED, Duration::from_secs(60))
 }
 
 /// A listener there. `key` is the setting that has the address.
@@ -62,8 +71,10 @@ pub(crate) fn bind(key: &str, addr: SocketAddr) -> anyhow::Result<TcpListener> {
         let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // A node that was killed must be able to come back at once.
         socket.set_reuseaddr(true)?;
+        // Accepted sockets inherit this, so a host that vanishes does not hold a slot for ever.
+        socket.set_keepalive(true)?;
         socket.bind(addr)?;
-        socket.listen(1024)
+        socket.listen(BACKLOG)
     };
     listen().with_context(|| format!("{key}: {addr} cannot be opened"))
 }
@@ -82,16 +93,20 @@ async fn start_engine(scx: &ServerContext) -> anyhow::Result<SocketAddr> {
     Ok(addr)
 }
 
-async fn accept(port: Arc<Port>, listener: TcpListener) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS));
+/// Serves each connection in a task of its own. Beyond `limit`, connections wait in the backlog.
+pub(crate) async fn accept<F>(listener: TcpListener, limit: usize, serve: impl Fn(TcpStream, SocketAddr) -> F)
+where
+    F: Future<Output = anyhow::Result<()>> + Send + 'static,
+{
+    let slots = Arc::new(Semaphore::new(limit));
     loop {
         // The semaphore is never closed.
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((socket, peer)) => {
-                let port = port.clone();
+                let serving = serve(socket, peer);
                 tokio::spawn(async move {
-                    if let Err(error) = port.serve(socket, peer).await {
+                    if let Err(error) = serving.await {
                         debug!(%peer, error = format!("{error:#}"), "a node's connection ended");
                     }
                     drop(slot);
@@ -105,8 +120,17 @@ async fn accept(port: Arc<Port>, listener: TcpListener) {
     }
 }
 
+/// Connects `socket` to a local server until both have finished. `consumed` has already been read from `socket`.
+pub(crate) async fn relay(socket: &mut impl Duplex, server: SocketAddr, consumed: &[u8]) -> anyhow::Result<()> {
+    let mut server = TcpStream::connect(server).await?;
+    server.set_nodelay(true)?;
+    server.write_all(consumed).await?;
+    tokio::io::copy_bidirectional(socket, &mut server).await?;
+    Ok(())
+}
+
 impl Port {
-    async fn serve(&self, socket: TcpStream, peer: SocketAddr) -> anyhow::Result<()> {
+    async fn serve(self: Arc<Self>, socket: TcpStream, peer: SocketAddr) -> anyhow::Result<()> {
         socket.set_nodelay(true)?;
         let mut first = [0];
         timeout(GREETING, socket.peek(&mut first)).await.context("the peer sent no data in time")??;
@@ -120,17 +144,13 @@ impl Port {
         let mut magic = Magic::default();
         timeout(GREETING, socket.read_exact(&mut magic)).await.context("the peer sent no data in time")??;
         if magic == *HTTP2 {
-            let mut engine = TcpStream::connect(self.engine).await?;
-            engine.set_nodelay(true)?;
-            engine.write_all(&magic).await?;
-            tokio::io::copy_bidirectional(&mut socket, &mut engine).await?;
-            return Ok(());
+            return self.serve_plain_grpc(socket, peer).await;
         }
         if is_tls != self.member.tls.is_some() {
             self.refused(peer, None, "only one side uses TLS; set api.tls_cert on all nodes or on none");
             return Ok(());
         }
-        if ![FRAMES, FILTERS].contains(&&magic) {
+        if ![FRAMES, FILTERS, GRPC].contains(&&magic) {
             let reason =
                 if magic.starts_with(b"CIQADAMQ-") { VERSION_MISMATCH } else { "the peer uses an unknown protocol" };
             self.refused(peer, None, reason);
@@ -139,10 +159,23 @@ impl Port {
         let caller = timeout(GREETING, handshake::hello(&mut socket)).await.context("no greeting in time")??;
         let authenticated = self.authenticate(&mut socket, &magic, &caller).await;
         authenticated.inspect_err(|error| self.refused(peer, Some(caller.node), &format!("{error:#}")))?;
-        if &magic == FRAMES {
-            self.links.receive(socket, &caller).await
-        } else {
-            feed::serve(&self.filters, socket, caller.node).await
+        self.member.note_authenticated(caller.node, caller.boot, peer);
+        match &magic {
+            FRAMES => self.links.receive(socket, &caller).await,
+            FILTERS => feed::serve(&self.filters, socket, caller.node).await,
+            _ => relay(&mut socket, self.engine, &[]).await,
+        }
+    }
+
+    async fn serve_plain_grpc(&self, mut socket: Socket, peer: SocketAddr) -> anyhow::Result<()> {
+        let liveness = &self.member.liveness;
+        if !liveness.needs_plain_grpc() {
+            self.refused(peer, None, "the gRPC call is not authenticated, and no live node runs an older version");
+            return Ok(());
+        }
+        tokio::select! {
+            result = relay(&mut socket, self.engine, HTTP2) => result,
+            () = liveness.plain_grpc_ended() => bail!("no live node needs plain gRPC any more"),
         }
     }
 

@@ -26,6 +26,10 @@ pub enum Ask {
 }
 
 impl Ask {
+    pub fn encode(&self) -> postcard::Result<Vec<u8>> {
+        postcard::to_extend(self, VERSION.to_vec())
+    }
+
     pub fn decode(body: &[u8]) -> Result<Self, ServiceError> {
         let body = body.strip_prefix(&VERSION).ok_or_else(|| ServiceError::BadRequest(VERSION_MISMATCH.into()))?;
         postcard::from_bytes(body).map_err(|error| ServiceError::BadRequest(format!("invalid request: {error}")))
@@ -44,7 +48,7 @@ pub enum Answer {
 impl Answer {
     pub fn encode(&self) -> postcard::Result<Vec<u8>> {
         match self {
-            Self::State(state) => postcard::to_stdvec(&(self, state.participation)),
+            Self::State(state) => postcard::to_stdvec(&(self, state.participation, state.authenticates_grpc)),
             _ => postcard::to_stdvec(self),
         }
     }
@@ -54,7 +58,9 @@ impl Answer {
         if let Self::State(state) = &mut answer
             && !rest.is_empty()
         {
-            state.participation = postcard::from_bytes(rest)?;
+            let (participation, rest) = postcard::take_from_bytes(rest)?;
+            state.participation = participation;
+            state.authenticates_grpc = !rest.is_empty() && postcard::from_bytes(rest)?;
         }
         Ok(answer)
     }
@@ -80,6 +86,10 @@ pub struct NodeState {
     /// Follows the state in a response, where version 2.1 ignores it.
     #[serde(skip)]
     pub participation: Participation,
+    /// The node makes and accepts rmqtt's gRPC calls on authenticated connections. Follows `participation` in a
+    /// response, where version 2.2 ignores it.
+    #[serde(skip)]
+    pub authenticates_grpc: bool,
 }
 
 /// Whether a node can take part in the routing raft.
@@ -106,6 +116,7 @@ impl NodeState {
             targets: Vec::new(),
             unreached: Vec::new(),
             participation: Participation::Attached,
+            authenticates_grpc: false,
         }
     }
 
@@ -132,7 +143,7 @@ pub enum Phase {
 /// Sends a request to another node.
 pub async fn call(peers: &dyn Peers, node: NodeId, ask: &Ask, timeout: Duration) -> anyhow::Result<Answer> {
     let lane = if matches!(ask, Ask::State(_) | Ask::Promise { .. }) { Lane::Vital } else { Lane::Common };
-    match peers.call(node, SERVICE, lane, postcard::to_extend(ask, VERSION.to_vec())?, timeout).await {
+    match peers.call(node, SERVICE, lane, ask.encode()?, timeout).await {
         // Version 1 words its decoding errors this way.
         Err(PeerError::Refused(reason)) if reason.contains("service routes: ") => bail!(VERSION_MISMATCH),
         answer => Ok(Answer::decode(&answer?)?),
@@ -152,5 +163,19 @@ mod tests {
         assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
         let old = NodeState { participation: Participation::OldVersion, ..state };
         assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == old));
+    }
+
+    #[test]
+    fn a_state_is_that_of_version_2_2_with_a_suffix() {
+        let state = NodeState { authenticates_grpc: true, ..NodeState::new(2, 7) };
+        let bytes = Answer::State(state.clone()).encode().unwrap();
+        assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
+
+        // Version 2.2 decodes a response in these two steps.
+        let (_, rest) = postcard::take_from_bytes::<Answer>(&bytes).unwrap();
+        assert_eq!(postcard::from_bytes(rest), Ok(Participation::Attached));
+
+        let released = [0, 2, 7, 4, 0, 0, 0, 0, 0, 1];
+        assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == NodeState::new(2, 7)));
     }
 }

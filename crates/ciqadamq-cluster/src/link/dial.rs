@@ -1,4 +1,4 @@
-//! Opens authenticated connections to another node.
+//! Opens connections to another node.
 
 use std::time::Duration;
 
@@ -19,30 +19,43 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 /// Retries until it succeeds. The caller cancels it when the node stops being a target.
 pub(crate) async fn connect(member: &Member, node: NodeId, magic: &Magic) -> Socket {
     let warnings = LogBudget::new(1, Duration::from_secs(60));
+    let report = |error: anyhow::Error| {
+        if warnings.spend().is_some() {
+            warn!(node, error = format!("{error:#}"), "cannot connect to node");
+        }
+    };
+    retry(|failures| authenticated(member, node, magic, failures), report).await
+}
+
+/// Repeats `attempt`, which is given the number of failures so far, until it succeeds.
+pub(crate) async fn retry<F>(attempt: impl Fn(usize) -> F, report: impl Fn(anyhow::Error)) -> Socket
+where
+    F: Future<Output = anyhow::Result<Socket>>,
+{
     let (mut failures, mut pause) = (0, RETRY);
     loop {
-        match timeout(GREETING, attempt(member, node, magic, failures)).await.context("no response in time").flatten() {
+        match timeout(GREETING, attempt(failures)).await.context("no response in time").flatten() {
             Ok(socket) => return socket,
-            Err(error) if warnings.spend().is_some() => {
-                warn!(node, error = format!("{error:#}"), "cannot connect to node");
-            }
-            Err(_) => {}
+            Err(error) => report(error),
         }
         sleep(pause).await;
         (failures, pause) = (failures + 1, (pause * 2).min(RETRY_MAX));
     }
 }
 
-async fn attempt(member: &Member, node: NodeId, magic: &Magic, failures: usize) -> anyhow::Result<Socket> {
-    let prefix = format!("{node}@");
-    let addr = member.config.raft.node_grpc_addrs.iter().find_map(|entry| entry.strip_prefix(&prefix));
-    let addr = addr.context("the node is missing from cluster.node_grpc_addrs")?;
+/// Connects once, with TLS if it is configured and with the handshake.
+pub(crate) async fn authenticated(
+    member: &Member,
+    node: NodeId,
+    magic: &Magic,
+    failures: usize,
+) -> anyhow::Result<Socket> {
+    let addr = address(member, node)?;
     let credentials = (member.deps.credentials)();
     // During a rotation the other node may know only one of the two.
     let credential = credentials.iter().rev().nth(failures % credentials.len().max(1));
     let credential = credential.context("the cluster credential is not available yet")?;
-    let socket = TcpStream::connect(addr).await?;
-    socket.set_nodelay(true)?;
+    let socket = plain(member, node).await?;
     let mut socket: Socket = match &member.tls {
         Some((_, tls)) => {
             let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
@@ -53,4 +66,17 @@ async fn attempt(member: &Member, node: NodeId, magic: &Magic, failures: usize) 
     let ends = Ends { caller: member.config.node, called: node };
     handshake::call(&mut socket, magic, ends, member.liveness.own().boot, credential).await?;
     Ok(socket)
+}
+
+/// Connects once, without TLS or a handshake.
+pub(crate) async fn plain(member: &Member, node: NodeId) -> anyhow::Result<TcpStream> {
+    let socket = TcpStream::connect(address(member, node)?).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+fn address(member: &Member, node: NodeId) -> anyhow::Result<&str> {
+    let prefix = format!("{node}@");
+    let addr = member.config.raft.node_grpc_addrs.iter().find_map(|entry| entry.strip_prefix(&prefix));
+    addr.context("the node is missing from cluster.node_grpc_addrs")
 }

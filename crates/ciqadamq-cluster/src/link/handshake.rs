@@ -23,6 +23,8 @@ pub(crate) type Magic = [u8; 16];
 pub(crate) const FRAMES: &Magic = b"CIQADAMQ-LINK-2\n";
 /// The caller polls for announcements of Topic Filters.
 pub(crate) const FILTERS: &Magic = b"CIQADAMQ-SUBS-2\n";
+/// The rest of the connection is rmqtt's gRPC.
+pub(crate) const GRPC: &Magic = b"CIQADAMQ-GRPC-2\n";
 /// The time limit for each stage of opening a connection.
 pub(crate) const GREETING: Duration = Duration::from_secs(5);
 

@@ -4,4 +4,5 @@ mod fakes;
 mod links;
 mod network;
 mod plugin;
+mod ports;
 mod routes;

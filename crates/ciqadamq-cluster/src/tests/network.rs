@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fakes::{Broker, Inbox, Services};
 use crate::watch::Verdict;
-use crate::{Cluster, ClusterDeps, ClusterMetrics};
+use crate::{Cluster, ClusterConfig, ClusterDeps, ClusterMetrics, LoopbackPorts};
 
 pub const OPEN: u64 = u64::MAX;
 
@@ -68,14 +68,26 @@ impl Network {
         self.ports[node as usize - 1].each_ref().map(|socket| socket.local_addr().unwrap())
     }
 
-    pub async fn cluster(&self, node: NodeId) -> Arc<Cluster> {
+    pub fn config(&self, node: NodeId) -> ClusterConfig {
         let mut config = crate::config::test_config(node);
         config.nodes = vec![1, 2];
         config.raft.laddr = self.addrs(node)[1];
         config.raft.node_grpc_addrs = self.proxies.clone();
         config.raft.raft_peer_addrs = [1, 2].map(|node| format!("{node}@{}", self.addrs(node)[1])).into();
+        config
+    }
+
+    /// A node that is not guarded. To the others it looks like version 2.2.
+    pub async fn cluster(&self, node: NodeId) -> Arc<Cluster> {
+        self.cluster_with(node, None, &["token"]).await
+    }
+
+    pub async fn cluster_with(&self, node: NodeId, ports: Option<LoopbackPorts>, credentials: &[&str]) -> Arc<Cluster> {
+        let config = self.config(node);
+        let settings = ports.as_ref().map_or(&config.raft, LoopbackPorts::plugin_settings).to_toml(node);
+        let credentials: Vec<_> = credentials.iter().map(|text| Secret::new(*text)).collect();
         let builder = ServerContext::new().node_id(node).busy_check_enable(false);
-        let scx = builder.plugins_config_map_add("rmqtt-cluster-raft", config.raft.to_toml(node)).build().await;
+        let scx = builder.plugins_config_map_add("rmqtt-cluster-raft", settings).build().await;
         let broker = Arc::new(Broker(node));
         let deps = ClusterDeps {
             peers: self.services.clone(),
@@ -83,9 +95,13 @@ impl Network {
             sessions: broker.clone(),
             users: broker.clone(),
             directory: broker,
-            credentials: Arc::new(|| vec![Secret::new("token")]),
+            credentials: Arc::new(move || credentials.clone()),
         };
-        let cluster = Cluster::new(scx, config, deps, ClusterMetrics::new(&prometheus::Registry::new()).unwrap());
+        let metrics = ClusterMetrics::new(&prometheus::Registry::new()).unwrap();
+        let cluster = match ports {
+            Some(ports) => Cluster::guarded(scx, config, deps, metrics, None, ports),
+            None => Cluster::new(scx, config, deps, metrics),
+        };
         self.services.0.lock().insert(node, cluster.clone());
         cluster
     }

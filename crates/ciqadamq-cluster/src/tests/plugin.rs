@@ -13,11 +13,16 @@ use crate::Cluster;
 async fn join(network: &Network, node: NodeId) -> Arc<Cluster> {
     let (cluster, [port, raft]) = (network.cluster(node).await, network.addrs(node));
     cluster.listen(port, raft).await.unwrap();
+    start(&cluster).await;
+    cluster
+}
+
+/// Starts the plugin on a node that listens.
+pub async fn start(cluster: &Arc<Cluster>) {
     cluster.form(async {}).await.unwrap();
     rmqtt_cluster_raft::register(&cluster.member.scx, true, true).await.unwrap();
     crate::register(&cluster.member.scx, cluster.clone()).await.unwrap();
     cluster.works().await;
-    cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
