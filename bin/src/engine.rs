@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use ciqadamq_config::{Config, official, settings};
+use ciqadamq_cluster::LoopbackPorts;
+use ciqadamq_config::{Config, official};
 use rmqtt::context::{CircuitBreakerConfig, ServerContext};
 
-/// The engine's context: plugin settings, overload check. Nothing runs yet.
-pub async fn context(config: &Config) -> anyhow::Result<ServerContext> {
+/// The engine's context: plugin settings, overload check. Nothing runs yet. `ports` is set in a cluster.
+pub async fn context(config: &Config, ports: Option<&LoopbackPorts>) -> anyhow::Result<ServerContext> {
     let mut settings = official::prepare(config, |path| Ok(ciqadamq_rest::load_or_create_token_file(path)?))?;
-    if let Some(cluster) = settings::cluster(config) {
-        settings.insert(official::CLUSTER.into(), cluster.raft.to_toml(cluster.node));
+    if let Some(ports) = ports {
+        settings.insert(official::CLUSTER.into(), ports.plugin_settings().to_toml(config.cluster.node_id.into()));
     }
     let mut builder = ServerContext::new()
         .node_id(config.cluster.node_id.into())

@@ -1,4 +1,5 @@
-# Ports 5363 and 6003 need no credential, so only the nodes may reach them. The network plugin must enforce policies.
+# Only the nodes may reach ports 5363 and 6003: 6003 is plain and checks only the source address, and 5363 accepts calls
+# without a credential while a node older than 2.3.0 is up. The network plugin must enforce policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_cluster::{Cluster, ClusterConfig, ClusterDeps, ClusterMetrics, RoutesPart};
+use ciqadamq_cluster::{Cluster, ClusterDeps, ClusterMetrics, RoutesPart};
 use ciqadamq_config::{official, settings};
 use ciqadamq_connection::Connections;
 use ciqadamq_core::FrameHandler;
@@ -13,12 +13,11 @@ use crate::lost::Lost;
 use crate::restart;
 
 impl Node<'_> {
-    /// Offers the cluster's service to the other nodes. Nothing runs yet.
-    pub(super) fn prepare_cluster(
-        &self,
-        config: ClusterConfig,
-        connections: Arc<Connections>,
-    ) -> anyhow::Result<Arc<Cluster>> {
+    /// Offers the cluster's service to the other nodes, or returns `None` outside a cluster. Nothing runs yet.
+    pub(super) fn prepare_cluster(&mut self, connections: Arc<Connections>) -> anyhow::Result<Option<Arc<Cluster>>> {
+        let Some((config, ports)) = settings::cluster(self.config).zip(self.loopback_ports.take()) else {
+            return Ok(None);
+        };
         let deps = ClusterDeps {
             peers: self.peers.clone(),
             health: self.health.clone(),
@@ -28,10 +27,11 @@ impl Node<'_> {
             credentials: settings::credentials(&self.secrets),
         };
         let tls = self.certificates.api.clone().zip(self.certificates.links.clone());
-        let cluster = Cluster::with_tls(self.scx.clone(), config, deps, ClusterMetrics::new(&self.metrics)?, tls);
+        let metrics = ClusterMetrics::new(&self.metrics)?;
+        let cluster = Cluster::guarded(self.scx.clone(), config, deps, metrics, tls, ports);
         self.internal.offer(ciqadamq_cluster::SERVICE, cluster.clone());
         self.parts.enter(ciqadamq_cluster::PART, Arc::new(RoutesPart(cluster.clone())));
-        Ok(cluster)
+        Ok(Some(cluster))
     }
 
     /// Waits for the other nodes, and starts rmqtt-cluster-raft.

@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
-use ciqadamq_config::{Config, settings};
+use ciqadamq_cluster::LoopbackPorts;
+use ciqadamq_config::Config;
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -49,16 +50,17 @@ struct Node<'a> {
     users: Arc<ReplicatedUsers>,
     log: Arc<SessionLog>,
     scx: ServerContext,
+    /// Set in a cluster, until [`Self::prepare_cluster`] takes them.
+    loopback_ports: Option<LoopbackPorts>,
 }
 
 /// Starts the broker. A node of a cluster waits for the others, for as long as it takes.
 pub async fn start(config: &Config) -> anyhow::Result<Running> {
     // What can be refused is opened before anything runs.
-    let (node, mut gate, old_store) = Node::open(config).await?;
+    let (mut node, mut gate, old_store) = Node::open(config).await?;
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;
     let connections = node.register_connections().await.context("ciqadamq-connection")?;
-    let cluster =
-        settings::cluster(config).map(|config| node.prepare_cluster(config, connections.clone())).transpose()?;
+    let cluster = node.prepare_cluster(connections.clone())?;
     node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
     let rest = node.open_api(connections.clone()).await?;

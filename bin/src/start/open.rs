@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::HashPool;
+use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
 use ciqadamq_gate::Gate;
@@ -50,7 +51,8 @@ impl<'a> Node<'a> {
         let (log, old_store) = open_sessions(config, &voters, health.clone()).await?;
         log.register_metrics(&metrics)?;
         parts.enter("sessions", log.clone());
-        let scx = engine::context(config).await?;
+        let loopback_ports = settings::cluster(config).as_ref().map(LoopbackPorts::reserve).transpose()?;
+        let scx = engine::context(config, loopback_ports.as_ref()).await?;
         let node = Self {
             config,
             metrics,
@@ -67,6 +69,7 @@ impl<'a> Node<'a> {
             users,
             log,
             scx,
+            loopback_ports,
         };
         Ok((node, gate, old_store))
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
 use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
@@ -30,6 +32,7 @@ fn messages_reach_every_node() {
         a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order,
         nothing_is_lost_while_an_online_session_moves_to_and_fro,
         retained_messages_are_on_every_node,
+        plain_grpc_is_refused_on_every_node,
     ]);
 }
 
@@ -434,6 +437,19 @@ fn retained_messages_are_on_every_node(cluster: &Cluster) {
             device.message_within(Duration::from_millis(500)).ok()
         });
         assert_eq!((got.text(), got.retain), ("here".into(), true), "node {node}");
+    }
+}
+
+fn plain_grpc_is_refused_on_every_node(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        let config = fs::read_to_string(node.config()).unwrap();
+        let addr = config.lines().find_map(|line| line.strip_prefix("grpc_laddr = ")).unwrap().trim_matches('"');
+        let mut socket = TcpStream::connect(addr).unwrap();
+        socket.set_read_timeout(Some(WAIT)).unwrap();
+        // An HTTP/2 server would respond with its SETTINGS (RFC 9113 §3.4).
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        let response = socket.read(&mut [0; 9]).map_err(|error| error.kind());
+        assert!(matches!(response, Ok(0) | Err(ErrorKind::ConnectionReset)), "{addr}: {response:?}");
     }
 }
 
