@@ -18,6 +18,7 @@ impl Node<'_> {
         let Some((config, ports)) = settings::cluster(self.config).zip(self.loopback_ports.take()) else {
             return Ok(None);
         };
+        connections.name_nodes(config.raft.node_grpc_addrs.clone());
         let deps = ClusterDeps {
             peers: self.peers.clone(),
             health: self.health.clone(),

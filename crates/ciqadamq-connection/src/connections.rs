@@ -118,6 +118,11 @@ impl Connections {
         dollar_levels::wrap_stores(self.env.scx()).await;
     }
 
+    /// Gives plugins these names of the nodes, each `ID@HOST:PORT`. rmqtt-cluster-raft may know only loopback tunnels.
+    pub fn name_nodes(&self, names: Vec<String>) {
+        self.env.set_node_names(names);
+    }
+
     /// Takes the session table back from rmqtt-cluster-raft, which has just started, and begins to use the other nodes.
     ///
     /// A node of a cluster calls this once, before [`Self::restore`].

@@ -9,7 +9,7 @@ use ciqadamq_protocol::Violation;
 use futures::FutureExt as _;
 use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
-use rmqtt::types::{Id, ListenerId};
+use rmqtt::types::{Id, ListenerId, NodeId};
 use tracing::warn;
 
 use crate::config::{ConnectionConfig, ConnectionOptions};
@@ -35,6 +35,8 @@ pub(crate) struct Env {
     connect_log_budget: LogBudget,
     is_v311_lenient: AtomicBool,
     options: RwLock<ConnectionOptions>,
+    /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
+    node_names: RwLock<Vec<String>>,
 }
 
 impl Env {
@@ -49,7 +51,17 @@ impl Env {
             connect_log_budget: LogBudget::default(),
             is_v311_lenient: AtomicBool::new(false),
             options: RwLock::default(),
+            node_names: RwLock::default(),
         }
+    }
+
+    pub(crate) fn set_node_names(&self, names: Vec<String>) {
+        *self.node_names.write() = names;
+    }
+
+    pub(crate) fn node_name(&self, node: NodeId) -> Option<String> {
+        let prefix = format!("{node}@");
+        self.node_names.read().iter().find(|name| name.starts_with(&prefix)).cloned()
     }
 
     pub(crate) fn scx(&self) -> &ServerContext {

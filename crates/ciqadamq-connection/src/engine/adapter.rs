@@ -179,7 +179,7 @@ impl Shared for Adapter {
     }
 
     fn node_name(&self, id: NodeId) -> String {
-        self.0.cluster.engine_table().node_name(id)
+        self.0.env.node_name(id).unwrap_or_else(|| self.0.cluster.engine_table().node_name(id))
     }
 
     async fn check_health(&self) -> Result<HealthInfo> {

@@ -133,6 +133,11 @@ fn every_node_of_the_sample_cluster_shows_all_nodes_clients_and_messages() {
         let metrics = api.get("/api/v1/metrics/sum").json();
         assert_eq!(metrics["messages.publish.custom"], 3, "{metrics}");
     }
+    let names = |api: &Rest| -> std::collections::BTreeSet<String> {
+        let stats = api.get("/api/v1/stats").json();
+        stats.as_array().unwrap().iter().map(|node| node["node"]["name"].as_str().unwrap().to_owned()).collect()
+    };
+    assert_eq!(names(&apis[0]), names(&apis[1]), "a node is named by its address, not by a tunnel to it");
     assert_eq!(apis[2].delete("/api/v1/clients/c3").status, 200);
     clients[2].expect_closed();
 }
