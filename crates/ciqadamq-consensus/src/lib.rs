@@ -1,8 +1,17 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod leadership;
 mod members;
 mod metrics;
+#[doc(hidden)]
+pub mod runtime;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulation;
+#[doc(hidden)]
+pub mod tasks;
 mod transport;
 mod view;
 pub mod wire;

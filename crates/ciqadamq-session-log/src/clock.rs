@@ -4,11 +4,11 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::Safeguard;
 use ciqadamq_session_state::Millis;
 use tokio::time::Instant;
 
 use crate::config::WallClock;
-use crate::runtime::Safeguard;
 
 const UNKNOWN: Millis = Millis::MIN;
 

@@ -13,15 +13,15 @@ mod log;
 mod metrics;
 mod protocol;
 mod replica;
-mod runtime;
-#[cfg(feature = "simulation")]
-#[doc(hidden)]
-pub mod simulation;
+mod status;
 mod stopwatch;
 mod store;
 mod types;
 
 pub use backup::Commits;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use ciqadamq_consensus::simulation;
 pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, Policies, WallClock};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;

@@ -219,7 +219,7 @@ impl SessionLog {
 
     /// Prepares a stop: this node leads no more, and passes the leadership on if it has it. Takes at most 5 s.
     pub async fn hand_over(&self) {
-        self.group.retire().await;
+        ciqadamq_consensus::tasks::retire(&*self.group).await;
     }
 
     /// Stops the tasks, syncs the log, unlocks the directory and drops the driver. Pending proposals are not waited for.

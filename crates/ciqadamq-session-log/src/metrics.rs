@@ -2,17 +2,18 @@
 
 use std::sync::{Arc, Weak};
 
+use ciqadamq_consensus::leadership::StepDown;
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntCounterVec, Opts, PullingGauge, Registry};
 
-use crate::group::{Group, StepDown};
+use crate::group::Group;
 
 pub(crate) struct Counters {
     pub(crate) divergences: IntCounter,
     pub(crate) mismatches: IntCounter,
     pub(crate) damage: IntCounter,
     pub(crate) unreadable: IntCounter,
-    pub(crate) step_downs: IntCounterVec,
+    step_downs: IntCounterVec,
 }
 
 impl Counters {
@@ -21,7 +22,7 @@ impl Counters {
             Opts::new("ciqadamq_sessions_step_downs_total", "Times that this node gave up leading sessions");
         let step_downs = IntCounterVec::new(step_downs, &["reason"])?;
         for reason in StepDown::ALL {
-            step_downs.with_label_values(&[reason.label()]);
+            step_downs.with_label_values(&[label(reason)]);
         }
         Ok(Self {
             divergences: IntCounter::new(
@@ -39,6 +40,21 @@ impl Counters {
             )?,
             step_downs,
         })
+    }
+
+    pub(crate) fn step_downs(&self, reason: StepDown) -> IntCounter {
+        self.step_downs.with_label_values(&[label(reason)])
+    }
+}
+
+fn label(reason: StepDown) -> &'static str {
+    match reason {
+        StepDown::Stopping => "stopping",
+        StepDown::NotServing => "not_serving",
+        StepDown::Store => "store",
+        StepDown::SlowDisk => "slow_disk",
+        StepDown::Stalled => "stalled",
+        StepDown::Links => "links",
     }
 }
 

@@ -2,28 +2,24 @@
 //!
 //! A new call goes at the end of its enum. An older node refuses it, and the caller does without.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ciqadamq_consensus::wire::{self, Members, Position};
-use ciqadamq_consensus::{Incarnation, Membership, Request, Transport, encode, is_quorum};
+use ciqadamq_consensus::runtime::{blocking, random};
+use ciqadamq_consensus::{Incarnation, Request, Transport, encode, wire};
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError};
-use ciqadamq_session_state::{Blob, Millis, PayloadId, Process};
+use ciqadamq_session_state::{Blob, PayloadId, Process};
 use serde::{Deserialize, Serialize};
 
-use crate::digests::Digest;
-use crate::runtime::{blocking, random};
+use crate::status::{Report, Summary};
 use crate::store::checkpoint::Coverage;
-use crate::types::{Data, Lineage, Vote, transfer_time};
+use crate::types::{Data, Lineage, transfer_time};
 
 /// A larger call is sent in parts.
 const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
-/// A node that takes this long for an entry has a slow disk.
-pub(crate) const SLOW: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Asks for the node's [`Status`].
+    /// Asks for the node's [`Summary`].
     Probe { state_format: u16, lease_for: Option<Process> },
     /// A piece of an encoded call. The reply to the last piece is the reply to that call.
     Part { transfer: u64, offset: u64, total: u64, bytes: Blob },
@@ -64,84 +60,11 @@ pub(crate) enum SnapshotStep {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Reply {
     Done,
-    Status(Status),
+    Status(Summary),
     Append(wire::Appended),
     Vote(wire::GiveVote),
     Index(Option<u64>),
-    Report(Status, Report),
-}
-
-/// A node's description of itself. It serves as heartbeat, lease grant and pre-vote.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Status {
-    pub(crate) node: NodeId,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) lineage: Option<Lineage>,
-    pub(crate) is_suspect: bool,
-    pub(crate) vote: Vote,
-    pub(crate) last: Option<Position>,
-    pub(crate) applied: Option<u64>,
-    /// It has no fault and is not closed.
-    pub(crate) is_active: bool,
-    /// It has no leader, and would vote.
-    pub(crate) wants_election: bool,
-    pub(crate) leading: Option<Leading>,
-    /// `None` from a node of version 2.1.0.
-    #[serde(skip)]
-    pub(crate) report: Option<Report>,
-}
-
-/// The figures by which the other nodes notice that this one is faulty.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Report {
-    /// The highest cluster version that it accepts.
-    pub(crate) version_max: u16,
-    pub(crate) wall: Millis,
-    /// Its log time.
-    pub(crate) time: Option<Millis>,
-    pub(crate) digest: Option<Digest>,
-    /// The first entry that it has applied in each of the last terms.
-    pub(crate) term_starts: Vec<Position>,
-    /// The highest index at which each other node had the same digest.
-    pub(crate) agreed: BTreeMap<NodeId, u64>,
-    pub(crate) may_have_forgotten: bool,
-    /// It is stopping or cannot serve, or its store is damaged or behind.
-    pub(crate) is_unable_to_lead: bool,
-    /// How long it takes to write or apply an entry.
-    pub(crate) delay: Duration,
-    /// The nodes that it can call and that can call it.
-    pub(crate) reaches: BTreeSet<NodeId>,
-}
-
-/// A node without a [`Report`] is assumed to be healthy.
-impl Status {
-    pub(crate) fn may_have_forgotten(&self) -> bool {
-        self.report.as_ref().is_some_and(|report| report.may_have_forgotten)
-    }
-
-    pub(crate) fn reaches_quorum(&self, members: &Membership) -> bool {
-        let reaches = |node| self.report.as_ref().is_none_or(|report| report.reaches.contains(&node));
-        is_quorum(members, |node, _| node == self.node || reaches(node))
-    }
-
-    pub(crate) fn is_able_to_lead(&self, members: &Membership) -> bool {
-        let is_unable = self.report.as_ref().is_some_and(|report| report.is_unable_to_lead);
-        !is_unable && self.reaches_quorum(members)
-    }
-
-    /// Whether it would also be a good leader.
-    pub(crate) fn is_fit_to_lead(&self, members: &Membership) -> bool {
-        self.is_able_to_lead(members) && self.report.as_ref().is_none_or(|report| report.delay < SLOW)
-    }
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Leading {
-    pub(crate) members: Members,
-    /// A quorum has confirmed the leader recently, and `members` is committed.
-    pub(crate) is_established: bool,
-    /// The caller has a lease once it has applied [`Status::last`] and a quorum has confirmed [`Status::vote`].
-    pub(crate) grants_lease: bool,
+    Report(Summary, Report),
 }
 
 impl Request for Call {

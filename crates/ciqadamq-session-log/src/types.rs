@@ -4,6 +4,8 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use ciqadamq_consensus::Member;
+pub(crate) use ciqadamq_consensus::leadership::{Lineage, Vote};
+use ciqadamq_consensus::runtime::RaftRuntime;
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::{Blob, RaftGroupId};
 use openraft::EntryPayload;
@@ -18,7 +20,7 @@ const BYTES_PER_MILLI_MIN: usize = 2 << 10;
 /// The approximate cost of an entry's frame, index slot and cache slot.
 const ENTRY_OVERHEAD_BYTES: usize = 192;
 
-openraft::declare_raft_types!(pub(crate) Types: D = Data, R = (), NodeId = NodeId, Node = Member);
+openraft::declare_raft_types!(pub(crate) Types: D = Data, R = (), NodeId = NodeId, Node = Member, AsyncRuntime = RaftRuntime);
 
 pub(crate) type Raft = openraft::Raft<Types>;
 pub(crate) type Entry = openraft::Entry<Types>;
@@ -32,23 +34,6 @@ pub(crate) struct Data {
     /// Only a single node reads this.
     #[serde(skip)]
     pub(crate) needs_sync: bool,
-}
-
-/// A random number drawn when a group is founded. Logs of different lineages never exchange entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lineage(pub(crate) u64);
-
-/// A vote without openraft's `committed` flag, so that a restarted leader has to win a new election.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Vote {
-    pub(crate) term: u64,
-    pub(crate) node: NodeId,
-}
-
-impl From<openraft::LeaderId<NodeId>> for Vote {
-    fn from(leader: openraft::LeaderId<NodeId>) -> Self {
-        Self { term: leader.term, node: leader.node_id }
-    }
 }
 
 /// The bytes that an entry counts against limits.

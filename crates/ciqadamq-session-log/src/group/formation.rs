@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_consensus::{Membership, is_quorum};
 use ciqadamq_core::{NodeId, PeerError};
 use futures::future::join_all;
@@ -12,7 +13,7 @@ use futures::future::join_all;
 use super::Group;
 use super::lifecycle::{Discard, member};
 use crate::Durability;
-use crate::protocol::Status;
+use crate::status::Status;
 use crate::types::Lineage;
 
 /// The REST API's response to a call for an unknown service.
@@ -45,7 +46,7 @@ impl Group {
         if own.lineage.is_none() {
             return survey.require_responses(false).map(|()| false);
         }
-        let mut leaders = survey.holders(lineage).filter_map(|status| status.leading.as_ref());
+        let mut leaders = survey.holders(lineage).filter_map(|status| status.details.leading.as_ref());
         let established =
             leaders.find(|leading| leading.is_established).map(|leading| Membership::from(leading.members.clone()));
         let Some(members) = established else {
@@ -61,7 +62,7 @@ impl Group {
         } else if members.get_node(&own.node).is_none_or(|me| me.incarnation != own.incarnation) {
             Discard::Outdated
         } else {
-            return survey.require_responses(is_volatile || !own.is_suspect).map(|()| false);
+            return survey.require_responses(is_volatile || !own.details.is_suspect).map(|()| false);
         };
         self.confirm(wanted).await?;
         self.discard(reason).await;
@@ -78,7 +79,7 @@ impl Group {
                 && status.is_active
                 && status.lineage == own.lineage
                 && status.applied >= own.applied
-                && !status.may_have_forgotten()
+                && !status.may_have_forgotten
         };
         let needed = (wanted.len() / 2 + 1).min(wanted.len() - 1).max(1);
         let is_replaceable = survey.voters().filter(is_copy).count() >= needed;
@@ -114,7 +115,7 @@ impl Group {
     async fn continue_alone(self: &Arc<Self>, survey: &Survey<'_>) -> Result<(), String> {
         self.confirm(survey.wanted).await?;
         let (stopped, own) = (self.stop_raft().await, &survey.own);
-        let current = self.status(None);
+        let current = self.observe().status;
         if (current.last, current.vote) != (own.last, own.vote) {
             return Err("the session log has changed".into());
         }
@@ -126,7 +127,7 @@ impl Group {
     }
 
     async fn survey<'a>(&self, wanted: &'a BTreeSet<NodeId>) -> Survey<'a> {
-        let own = self.status(None);
+        let own = self.observe().status;
         let members = self.metrics().map(|metrics| metrics.membership_config.membership().clone());
         let mut others = wanted.clone();
         others.extend(members.iter().flat_map(Membership::voter_ids));
@@ -150,8 +151,9 @@ impl Survey<'_> {
     /// The cluster's own group: one that no joining node brought along, then the largest, then the lowest node's.
     fn best_lineage(&self) -> Option<Lineage> {
         let all = self.voters().filter_map(|status| Some((status.lineage?, status)));
-        let best = all
-            .max_by_key(|(lineage, status)| (!status.is_suspect, self.holders(*lineage).count(), Reverse(status.node)));
+        let best = all.max_by_key(|(lineage, status)| {
+            (!status.details.is_suspect, self.holders(*lineage).count(), Reverse(status.node))
+        });
         best.map(|(lineage, _)| lineage)
     }
 

@@ -6,19 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::{Safeguard, blocking, random};
+use ciqadamq_consensus::tasks::openraft_config;
 use ciqadamq_consensus::{Incarnation, Member, Membership, Metrics};
 use ciqadamq_core::{Condition, NodeId};
 use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, SnapshotPolicy};
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 
-use super::divergence::Comparison;
-use super::election::OPENRAFT_LEASE;
 use super::machine::Machine;
 use super::network::Network;
 use super::{DAMAGE, Group, TICK, report_damage};
 use crate::Fault;
-use crate::runtime::{Safeguard, blocking, random};
 use crate::store::{Cause, Divergence, Store, set_aside};
 use crate::types::{Entry, Lineage, LogId, Raft};
 
@@ -86,7 +85,7 @@ impl Group {
             drop(self.stop_raft().await);
         }
         if timeout(TICK, changes.changed()).await.is_ok() {
-            self.review.notify_one();
+            self.signals.request_review();
         }
         Ok(())
     }
@@ -101,18 +100,14 @@ impl Group {
         if !self.is_active() {
             return Ok(());
         }
-        // The monitor triggers heartbeats and elections, so these values act only as time limits. `Config::validate`
-        // would reject them, because it assumes that openraft's timer runs.
+        // The monitor triggers heartbeats, so their interval acts only as a time limit.
         let config = openraft::Config {
-            cluster_name: "sessions".into(),
             enable_tick: false,
             heartbeat_interval: APPEND_TIMEOUT_MAX.as_millis() as u64,
-            election_timeout_min: 0,
-            election_timeout_max: OPENRAFT_LEASE.as_millis() as u64,
             max_payload_entries: 4096,
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            ..openraft::Config::default()
+            ..openraft_config("sessions")
         };
         let (store, _running) = (self.store(), self.machine.clone().lock_owned().await);
         let announced = store.checkpoint.lock().clone();
@@ -123,7 +118,7 @@ impl Group {
         // The metrics are empty until the raft has handled a request.
         raft.is_initialized().await.map_err(io::Error::other)?;
         *self.raft.write() = Some(raft);
-        self.review.notify_one();
+        self.signals.request_review();
         Ok(())
     }
 
@@ -180,7 +175,9 @@ impl Group {
             let (store, image) = Store::open(&group.config)?;
             *group.store.write() = store;
             group.replica.install(image);
-            group.contacts.lock().peers.values_mut().for_each(|contact| contact.comparison = Comparison::default());
+            let mut contacts = group.contacts.lock();
+            contacts.leadership.forget_comparisons(|_| true);
+            contacts.digests_ahead.clear();
             Ok(())
         })
         .await;

@@ -6,13 +6,13 @@ use std::io::Cursor;
 use std::sync::Arc;
 
 use ciqadamq_consensus::Member;
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_core::NodeId;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, RaftSnapshotBuilder, Snapshot, StorageError, StorageIOError, StoredMembership};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::replica::Replica;
-use crate::runtime::blocking;
 use crate::store::Store;
 use crate::types::{Applied, Entry, INLINE_BYTES_MAX, LogId, Types, weight};
 

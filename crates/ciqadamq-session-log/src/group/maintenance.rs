@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::{Metrics, matched_index};
 use tokio::time::{Instant, sleep};
 
 use super::{Group, TICK};
-use crate::runtime::blocking;
 use crate::store::{Cause, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
@@ -134,7 +134,7 @@ impl Group {
         let followers = metrics
             .membership_config
             .nodes()
-            .filter(|(id, _)| contacts.recent(**id).is_some_and(|status| status.is_active));
+            .filter(|(id, _)| contacts.leadership.recent(**id).is_some_and(|status| status.is_active));
         followers.map(|(id, _)| matched_index(metrics, *id)).min().unwrap_or(metrics.last_log_index)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::{CAUGHT_UP_WITHIN, Member, Metrics, matched_index};
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::FORMAT_VERSION;
@@ -12,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::lifecycle::{Discard, member};
 use super::{Group, TICK};
-use crate::protocol::{MemberCall, Status};
-use crate::runtime::blocking;
+use crate::protocol::MemberCall;
+use crate::status::Status;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -75,7 +76,7 @@ impl Group {
             return Some(Change::ReplaceAllVoters(goal.clone()));
         }
         let is_obsolete = |id: &NodeId| {
-            let stores = contacts.recent(*id).zip(members.get_node(id));
+            let stores = contacts.leadership.recent(*id).zip(members.get_node(id));
             !wanted.contains(id) || stores.is_some_and(|(status, member)| status.incarnation != member.incarnation)
         };
         let some = |ids: BTreeSet<NodeId>| Some(ids).filter(|ids| !ids.is_empty());
@@ -86,16 +87,19 @@ impl Group {
             return Some(Change::RemoveNodes(ids));
         }
         // Only an empty store is added. Any other discards itself first.
-        let missing = wanted.iter().filter(|id| members.get_node(id).is_none()).filter_map(|id| contacts.recent(*id));
-        let version_max = |status: &Status| status.report.as_ref().map_or(FORMAT_VERSION, |report| report.version_max);
+        let missing =
+            wanted.iter().filter(|id| members.get_node(id).is_none()).filter_map(|id| contacts.leadership.recent(*id));
+        let version_max =
+            |status: &Status| status.details.figures.as_ref().map_or(FORMAT_VERSION, |figures| figures.version_max);
         let is_addable = |status: &&Status| status.is_active && version_max(status) >= self.replica.version();
         let empty = missing.filter(|status| status.lineage.is_none()).filter(is_addable);
         let new: BTreeMap<_, _> = empty.map(|status| (status.node, member(status.incarnation))).collect();
         if !new.is_empty() {
             return Some(Change::AddNodes(new));
         }
-        let is_ready =
-            |id: &NodeId| has_caught_up(metrics, *id) && contacts.recent(*id).is_some_and(|status| status.is_active);
+        let is_ready = |id: &NodeId| {
+            has_caught_up(metrics, *id) && contacts.leadership.recent(*id).is_some_and(|status| status.is_active)
+        };
         some(members.learner_ids().filter(is_ready).collect()).map(Change::AddVoterIds)
     }
 

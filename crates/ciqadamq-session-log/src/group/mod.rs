@@ -4,9 +4,8 @@ mod barrier;
 mod contacts;
 mod divergence;
 mod duties;
-mod election;
 mod formation;
-mod handover;
+mod host;
 mod lifecycle;
 mod machine;
 mod maintenance;
@@ -19,7 +18,6 @@ mod proposer;
 mod service;
 #[cfg(test)]
 mod storage_suite;
-mod succession;
 mod timekeeping;
 mod transfer;
 mod upgrade;
@@ -31,8 +29,10 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
+use ciqadamq_consensus::leadership::TICK;
+use ciqadamq_consensus::runtime::{blocking, inherit, random};
+use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
 use ciqadamq_core::{Condition, Health, NodeId};
 use ciqadamq_session_state::{Millis, Process};
@@ -40,20 +40,16 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
 use tokio::task::JoinSet;
 
-pub(crate) use self::succession::StepDown;
 use crate::clock::Clock;
 use crate::error::is_damage;
 use crate::metrics::Counters;
 use crate::protocol::{Call, Link};
 use crate::replica::Replica;
-use crate::runtime::{blocking, random};
 use crate::stopwatch::Stopwatch;
 use crate::store::{Store, set_aside};
 use crate::types::{Raft, Vote};
 use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
 
-/// The period of the tasks' checks.
-const TICK: Duration = Duration::from_millis(100);
 /// Batches that wait for the leader. Each node sends one at a time.
 const QUEUED_BATCHES_MAX: usize = 16;
 const DAMAGE: &str = "session-store-damage";
@@ -88,10 +84,6 @@ pub(crate) struct Group {
 
     /// Held during a membership change.
     changing: AsyncMutex<()>,
-    /// Held while the leadership is passed on. The leader writes nothing meanwhile.
-    handover: AsyncMutex<()>,
-    is_handing_over: AtomicBool,
-    is_stopping: AtomicBool,
     /// Times the leader's entries from their proposal to their effect.
     writes: Stopwatch,
     contacts: Mutex<contacts::Contacts>,
@@ -105,10 +97,7 @@ pub(crate) struct Group {
     pub(crate) problem: watch::Sender<Option<String>>,
     /// Why the group cannot be formed or joined.
     obstacle: Mutex<Option<String>>,
-    /// Wakes the monitor.
-    review: Notify,
-    /// Starts a campaign.
-    campaigns: Notify,
+    signals: Signals,
     needs_checkpoint: AtomicBool,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
@@ -152,11 +141,8 @@ impl Group {
             control: AsyncMutex::default(),
             machine: Arc::default(),
             changing: AsyncMutex::default(),
-            handover: AsyncMutex::default(),
-            is_handing_over: AtomicBool::new(false),
-            is_stopping: AtomicBool::new(false),
             writes: Stopwatch::default(),
-            contacts: Mutex::default(),
+            contacts: Mutex::new(contacts::Contacts::new()),
             barrier: barrier::Barrier::default(),
             parts: Mutex::default(),
             directory_voters: Mutex::default(),
@@ -164,8 +150,7 @@ impl Group {
             leader_changed: Notify::new(),
             problem: watch::Sender::default(),
             obstacle: Mutex::default(),
-            review: Notify::new(),
-            campaigns: Notify::new(),
+            signals: Signals::default(),
             needs_checkpoint: AtomicBool::new(false),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),
@@ -181,16 +166,16 @@ impl Group {
         if let Some(cluster) = cluster {
             let service = service::Service { group: Arc::downgrade(self), queue: queue.clone() };
             self.cluster.get_or_init(|| cluster).services.offer(Call::SERVICE, Arc::new(service));
-            tasks.spawn(self.clone().follow_directory());
-            tasks.spawn(self.clone().watch_progress());
+            tasks.spawn(inherit(self.clone().follow_directory()));
+            tasks.spawn(inherit(run_handovers(self.clone())));
         }
-        tasks.spawn(self.clone().supervise());
-        tasks.spawn(monitor::run(self.clone()));
-        tasks.spawn(self.clone().run_campaigns());
-        tasks.spawn(self.clone().propose(queue));
-        tasks.spawn(self.clone().sequence(queued));
-        tasks.spawn(self.clone().maintain_log());
-        tasks.spawn(self.clone().take_checkpoints());
+        tasks.spawn(inherit(self.clone().supervise()));
+        tasks.spawn(inherit(monitor::run(self.clone())));
+        tasks.spawn(inherit(run_campaigns(self.clone())));
+        tasks.spawn(inherit(self.clone().propose(queue)));
+        tasks.spawn(inherit(self.clone().sequence(queued)));
+        tasks.spawn(inherit(self.clone().maintain_log()));
+        tasks.spawn(inherit(self.clone().take_checkpoints()));
         tasks
     }
 

@@ -1,46 +1,35 @@
-//! Probes the other nodes, and derives the lease, elections and readiness from their responses.
+//! Derives the lease and the readiness from the responses to probes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ciqadamq_consensus::leadership::Uptime;
+use ciqadamq_consensus::runtime::Safeguard;
+use ciqadamq_consensus::tasks::{self, Host as _};
 use ciqadamq_consensus::{Membership, is_quorum};
 use ciqadamq_core::NodeId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::ServerState;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
-use super::contacts::{Contacts, DOWN_AFTER, Uptime};
+use super::contacts::{Contacts, DOWN_AFTER, TIMING};
 use super::watchdog::Observation;
-use super::{Group, Leader, TICK};
+use super::{Group, Leader};
 use crate::lease::LEASE;
-use crate::protocol::Status;
-use crate::runtime::Safeguard;
+use crate::status::{Own, Status};
 use crate::types::{Lineage, LogId, Vote};
 
-/// Probes leave at the first tick after these times: normally, and while the node looks for a leader.
-const PROBE_AFTER: Duration = Duration::from_millis(250);
-const SEARCH_AFTER: Duration = Duration::from_millis(50);
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(5);
 /// The same while a majority refuses connections or reports a fault.
 const ABSENT_AFTER: Duration = Duration::from_secs(1);
 const BLOCKED: &str = "the session log commits nothing for this node; check its links and the leader";
 
-/// This node at one moment.
-struct Own {
-    /// Before `status` was read.
-    at: Instant,
-    status: Status,
-    members: Membership,
-    /// In openraft's view. `status` says whether the node acts as the leader.
-    is_leader: bool,
-    directory: BTreeSet<NodeId>,
-}
-
 #[derive(Default)]
 struct Monitor {
+    /// The voters of the user directory.
+    directory: BTreeSet<NodeId>,
     /// When this node last had a confirmed leader, and when it last held a lease.
     had_quorum: Uptime,
     had_lease: Uptime,
@@ -57,33 +46,32 @@ struct Monitor {
 }
 
 pub(super) async fn run(group: Arc<Group>) {
-    let (group, mut monitor, mut probes) = (&*group, Monitor::default(), FuturesUnordered::new());
+    let group = &*group;
+    let mut monitor = Monitor::default();
+    let mut prober = tasks::Monitor::new(group);
     let mut doubts = FuturesUnordered::new();
-    let (mut ticks, mut ticked) = (tokio::time::interval(TICK), Instant::now());
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
-            biased;
-            Some((node, asked, result)) = probes.next() => group.contacts.lock().record(node, asked, result),
-            Some(()) = doubts.next() => {}
-            _ = ticks.tick() => {
-                group.store().check_stall();
-                group.replica.poll.notify_one();
-                group.duties.notify_one();
+        let other = async {
+            tokio::select! {
+                biased;
+                Some(()) = doubts.next() => {}
+                () = group.replica.lease.changed.notified() => {}
             }
-            () = group.review.notified() => {}
-            () = group.replica.lease.changed.notified() => {}
-        }
-        group.contacts.lock().now += std::mem::replace(&mut ticked, Instant::now()).elapsed().min(2 * TICK);
-        let own = Own::read(group);
-        let (now, needs_heartbeat) = {
-            let mut contacts = group.contacts.lock();
-            monitor.review(group, &own, &mut contacts);
-            for (node, asked) in monitor.due_probes(&own, &mut contacts) {
-                probes.push(async move { (node, asked, group.probe(node).await) });
-            }
-            (contacts.now, monitor.should_send_heartbeat(&own, &contacts))
         };
+        if prober.wait(other).await {
+            group.store().check_stall();
+            group.replica.poll.notify_one();
+            group.duties.notify_one();
+        }
+        let observed = Instant::now();
+        let own = group.observe();
+        monitor.directory.clone_from(&group.directory_voters.lock());
+        let (now, is_urgent, needs_heartbeat) = {
+            let mut contacts = group.contacts.lock();
+            monitor.review(group, &own, observed, &mut contacts);
+            (contacts.leadership.now(), monitor.is_urgent(&contacts), monitor.should_send_heartbeat(&own, &contacts))
+        };
+        prober.review(&own, own.members.nodes().map(|(id, _)| id).chain(&monitor.directory).copied(), is_urgent);
         if std::mem::take(&mut monitor.has_doubt) {
             doubts.push(group.request_canaries());
         }
@@ -106,36 +94,28 @@ pub(super) async fn run(group: Arc<Group>) {
 }
 
 impl Monitor {
-    /// Draws the conclusions from the latest responses.
-    fn review(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
-        contacts.is_leader = own.is_leader;
-        let leader = contacts.leader(&own.status).map(|leader| leader.node);
-        group.keep_time(contacts, &own.directory, leader);
-        group.compare_replicas(contacts, &own.members, leader);
-        self.follow_leader(group, own, contacts);
+    /// Draws the conclusions from the latest responses. `own` was read after the time `observed`.
+    fn review(&mut self, group: &Group, own: &Own, observed: Instant, contacts: &mut Contacts) {
+        let leader = contacts.leadership.leader(&own.status).map(|leader| leader.node);
+        group.keep_time(contacts, &self.directory, leader);
+        group.compare_replicas(contacts, own);
+        self.follow_leader(group, own, observed, contacts);
         self.watch_commits(group, own, contacts);
-        let is_member = !group.config.is_clustered || own.directory.contains(&own.status.node);
+        let is_member = !group.config.is_clustered || self.directory.contains(&own.status.node);
         contacts.can_serve = (is_member && !self.has_left_lineage(own)) || !Safeguard::Eligibility.is_on();
-        if own.is_leader && group.config.is_clustered {
-            contacts.postpone_campaign();
-        }
-        let may_campaign = own.is_voter() && !own.is_leader && !group.is_stopping.load(SeqCst);
-        if may_campaign && contacts.should_campaign(&own.status, &own.members) {
-            group.request_campaign(contacts);
-        }
     }
 
     /// Finds the leader, renews the lease and detects the loss of the quorum.
-    fn follow_leader(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
-        let (now, lease) = (contacts.now, &group.replica.lease);
-        let confirmed = self.confirmed_leader(own, contacts).filter(|(.., start)| start.elapsed() < LEASE);
-        self.is_searching = confirmed.as_ref().is_none_or(|(.., start)| start.elapsed() > 2 * PROBE_AFTER);
+    fn follow_leader(&mut self, group: &Group, own: &Own, observed: Instant, contacts: &mut Contacts) {
+        let (now, lease) = (contacts.leadership.now(), &group.replica.lease);
+        let confirmed = self.confirmed_leader(own, observed, contacts).filter(|(.., start)| start.elapsed() < LEASE);
+        self.is_searching = confirmed.as_ref().is_none_or(|(.., start)| start.elapsed() > 2 * TIMING.probe);
         let (mut leader, mut leads) = (None, false);
         if let Some((status, members, start)) = confirmed {
             (self.had_quorum, leads) = (now, status.node == own.status.node);
             // A log that a node brought along can have a quorum of its own voters, but not of the user directory's.
-            let voters = members.voter_ids().filter(|id| own.directory.contains(id)).count();
-            if !group.config.is_clustered || voters > own.directory.len() / 2 {
+            let voters = members.voter_ids().filter(|id| self.directory.contains(id)).count();
+            if !group.config.is_clustered || voters > self.directory.len() / 2 {
                 self.admitted_to = self.admitted_to.or(status.lineage);
             }
             if self.admitted_to == status.lineage {
@@ -144,7 +124,6 @@ impl Monitor {
                 last.inspect(|last| lease.grant(*last, start));
                 leader = Some(Leader { vote: status.vote, incarnation: status.incarnation });
             }
-            contacts.candidacy.failures = 0;
         }
         let since = contacts.confirmed_since.filter(|(vote, _)| *vote == own.status.vote);
         contacts.confirmed_since = leads.then(|| since.unwrap_or((own.status.vote, now)));
@@ -155,7 +134,11 @@ impl Monitor {
         }
 
         let is_absent = |node| {
-            contacts.peers.get(&node).and_then(|peer| peer.absent_since).is_some_and(|at| now - at > ABSENT_AFTER)
+            contacts
+                .leadership
+                .contact(node)
+                .and_then(|peer| peer.absent_since)
+                .is_some_and(|at| now - at > ABSENT_AFTER)
         };
         let is_hopeless =
             own.members.voter_ids().any(is_absent) && !is_quorum(&own.members, |node, _| !is_absent(node));
@@ -169,12 +152,12 @@ impl Monitor {
     fn watch_commits(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
         let leader = group.leader.borrow().map(|leader| leader.vote);
         let is_elector = |node: NodeId| {
-            let responds = contacts.voter(node, &own.members).is_some_and(|status| status.is_active);
+            let responds = contacts.leadership.member(node, &own.members).is_some_and(|status| status.is_active);
             leader.is_some_and(|leader| leader.node != node) && (node == own.status.node || responds)
         };
         let can_elect = is_elector(own.status.node) && is_quorum(&own.members, |node, _| is_elector(node));
         let verdict = contacts.watchdog.review(&Observation {
-            now: contacts.now,
+            now: contacts.leadership.now(),
             leader: leader.filter(|_| group.config.is_clustered),
             can_elect: can_elect && own.is_voter() && Safeguard::Watchdog.is_on(),
             is_lease_current: group.replica.lease.is_current(),
@@ -192,44 +175,35 @@ impl Monitor {
     fn confirmed_leader<'a>(
         &mut self,
         own: &'a Own,
+        observed: Instant,
         contacts: &'a Contacts,
     ) -> Option<(&'a Status, Membership, Instant)> {
-        let leader = contacts.leader(&own.status).unwrap_or(&own.status);
-        let leading = leader.leading.as_ref()?;
+        let leader = contacts.leadership.leader(&own.status).unwrap_or(&own.status);
+        let leading = leader.details.leading.as_ref()?;
         let members = Membership::from(leading.members.clone());
         self.is_removed = members.get_node(&own.status.node).is_none_or(|me| me.incarnation != own.status.incarnation);
-        let differs = contacts.peers.get(&leader.node).is_some_and(|contact| contact.comparison.differed.is_some());
+        let differs = contacts.leadership.comparison(leader.node).differed.is_some();
         let is_granted = leader.node == own.status.node || (leading.grants_lease && !differs);
-        let start = contacts.confirmed_at(&own.status, own.at, leader, &members)?;
+        let start = contacts.confirmed_at(&own.status, observed, leader, &members)?;
         (is_granted && !self.is_removed && own.status.is_active).then_some((leader, members, start))
     }
 
-    /// The nodes to probe now. A probe that gets no response does not delay the next one for long, so that a link
-    /// that works again is noticed at once.
-    fn due_probes(&self, own: &Own, contacts: &mut Contacts) -> Vec<(NodeId, Instant)> {
-        let nodes: BTreeSet<_> = own.members.nodes().map(|(id, _)| id).chain(&own.directory).copied().collect();
-        let is_hopeful =
-            contacts.now - self.had_quorum < NO_QUORUM_AFTER && !contacts.watchdog.is_blocked(contacts.now);
-        let is_urgent = self.is_searching && is_hopeful;
-        let due = nodes.into_iter().filter(|node| *node != own.status.node).filter_map(|node| {
-            let contact = contacts.peers.entry(node).or_default();
-            let pause = if is_urgent && contact.completed >= contact.probed { SEARCH_AFTER } else { PROBE_AFTER };
-            let is_due = contact.probed.is_none_or(|at| at.elapsed() >= pause);
-            is_due.then(|| (node, *contact.probed.insert(Instant::now())))
-        });
-        due.collect()
+    /// Whether frequent probes could end a wait for a leader sooner.
+    fn is_urgent(&self, contacts: &Contacts) -> bool {
+        let now = contacts.leadership.now();
+        self.is_searching && now - self.had_quorum < NO_QUORUM_AFTER && !contacts.watchdog.is_blocked(now)
     }
 
     /// An empty append tells a restarted follower the commit index, and makes a replaced leader step down.
     fn should_send_heartbeat(&mut self, own: &Own, contacts: &Contacts) -> bool {
-        let mut followers = own.members.nodes().filter_map(|(id, _)| contacts.recent(*id));
+        let mut followers = own.members.nodes().filter_map(|(id, _)| contacts.leadership.recent(*id));
         let differs = |status: &Status| {
             let is_behind = status.vote < own.status.vote || status.applied < own.status.applied;
-            status.is_active && (status.vote > own.status.vote || (is_behind && own.status.leading.is_some()))
+            status.is_active && (status.vote > own.status.vote || (is_behind && own.status.is_leading))
         };
-        let is_due = own.is_leader && contacts.now >= self.next_heartbeat && followers.any(differs);
+        let is_due = own.is_leader && contacts.leadership.now() >= self.next_heartbeat && followers.any(differs);
         if is_due {
-            self.next_heartbeat = contacts.now + PROBE_AFTER;
+            self.next_heartbeat = contacts.leadership.now() + TIMING.probe;
         }
         is_due
     }
@@ -259,7 +233,7 @@ impl Monitor {
         let obstacle = group.obstacle.lock().clone();
         if lease.has_no_quorum.load(SeqCst) && !lease.is_held() && group.leader.borrow().is_none() {
             let mut reason = obstacle.unwrap_or_else(|| "a majority of its members must be up".into());
-            if own.status.may_have_forgotten() {
+            if own.status.may_have_forgotten {
                 reason += "; this node may have lost an entry, and votes only when all members respond";
             }
             return Some(format!("the session log has no quorum: {reason}"));
@@ -278,7 +252,7 @@ impl Monitor {
         if group.store().faults.divergence.get().is_some() {
             return Some("this node's sessions have diverged from the majority's and are being replaced".into());
         }
-        if self.has_joined && (self.is_removed || !own.directory.contains(&own.status.node)) {
+        if self.has_joined && (self.is_removed || !self.directory.contains(&own.status.node)) {
             return Some("this node is not a member of the session log".into());
         }
         group.fault().map(|fault| format!("this node does not follow the session log: {fault}"))
@@ -286,24 +260,5 @@ impl Monitor {
 
     fn has_left_lineage(&self, own: &Own) -> bool {
         self.admitted_to.zip(own.status.lineage).is_some_and(|(admitted, current)| admitted != current)
-    }
-}
-
-impl Own {
-    fn read(group: &Group) -> Self {
-        let at = Instant::now();
-        let status = group.status(None);
-        let metrics = group.metrics();
-        let is_leader = metrics.as_ref().is_some_and(|metrics| {
-            metrics.state == ServerState::Leader && status.vote == metrics.vote.leader_id.into()
-        });
-        let members = metrics.map(|metrics| metrics.membership_config.membership().clone()).unwrap_or_default();
-        Self { at, status, members, is_leader, directory: group.directory_voters.lock().clone() }
-    }
-
-    fn is_voter(&self) -> bool {
-        let Status { node, incarnation, .. } = self.status;
-        self.members.voter_ids().any(|id| id == node)
-            && self.members.get_node(&node).is_some_and(|me| me.incarnation == incarnation)
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_consensus::wire::Appended;
 use ciqadamq_consensus::{Member, matched_index, rpc_error};
 use ciqadamq_core::{NodeId, PeerError};
@@ -70,9 +71,8 @@ impl RaftNetwork<Types> for Client {
     }
 
     async fn vote(&mut self, request: VoteRequest<NodeId>, _: RPCOption) -> Result<VoteResponse<NodeId>, CallError> {
-        // The campaign has already asked. A node that has not responded is reported as one that refuses.
-        let collected = self.group.upgrade().and_then(|group| group.collected_vote(self.link.to.0, &request));
-        Ok(collected.unwrap_or_else(|| VoteResponse::new(request.vote, None, false)))
+        let group = self.group.upgrade().ok_or_else(|| rpc_error(PeerError::Unavailable("closed".into())))?;
+        Ok(group.leadership().collected_vote(self.link.to.0, &request))
     }
 
     async fn full_snapshot(

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_session_state::{Blob, Change, VersionedEntry};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -16,7 +17,6 @@ use super::pacing::{self, Pacing, STEP, STEPS_MAX};
 use super::{Group, Leader, TICK};
 use crate::lease::LEASE;
 use crate::protocol::{MemberCall, Reply};
-use crate::runtime::blocking;
 use crate::types::{Data, GROUP, Vote, transfer_time};
 use crate::{Changes, Driver, Policies};
 
@@ -89,7 +89,7 @@ impl Group {
         let mut contacts = self.contacts.lock();
         let is_needed = allowance.is_some() || contacts.watchdog.needs_canary();
         if is_needed {
-            let now = contacts.now;
+            let now = contacts.leadership.now();
             contacts.watchdog.proposed(now, allowance);
         }
         is_needed
@@ -97,7 +97,7 @@ impl Group {
 
     fn note_commit(&self) {
         let mut contacts = self.contacts.lock();
-        let now = contacts.now;
+        let now = contacts.leadership.now();
         contacts.watchdog.committed(now);
     }
 
@@ -214,7 +214,7 @@ impl Group {
     /// Commits one entry as the leader, and returns its index once it is applied.
     pub(super) async fn write(&self, Changes { mut changes, needs_sync }: Changes, bytes: usize) -> Option<u64> {
         let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
-        let raft = self.raft().filter(|_| leads && self.has_room() && !self.is_handing_over.load(SeqCst))?;
+        let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);
         let version = self.entry_version().await;
         changes.splice(..0, self.policy_changes(version));

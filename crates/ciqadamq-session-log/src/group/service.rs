@@ -6,6 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_consensus::runtime::{Safeguard, blocking, spawn};
+use ciqadamq_consensus::tasks::{request_campaign, respond_to_vote};
 use ciqadamq_consensus::{Envelope, Request, decode, encode};
 use ciqadamq_core::{InternalService, ServiceError};
 use ciqadamq_session_state::{Change, FORMAT_VERSION};
@@ -17,7 +19,6 @@ use super::proposer::Queue;
 use super::transfer::ABANDONED_AFTER;
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
-use crate::runtime::{Safeguard, blocking};
 use crate::store::Store;
 use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
@@ -51,15 +52,12 @@ impl InternalService for Service {
             call = blocking(move || Ok(decode(Call::VERSION, &whole))).await.map_err(unavailable)?.map_err(invalid)?;
         }
         let reply = match call {
-            Call::Report { lease_for } => {
-                let mut status = group.probed_by(from, lease_for);
-                match status.report.take() {
-                    Some(report) => Reply::Report(status, report),
-                    None => Reply::Status(status),
-                }
-            }
+            Call::Report { lease_for } => match group.probed_by(from, lease_for) {
+                (summary, Some(report)) => Reply::Report(summary, report),
+                (summary, None) => Reply::Status(summary),
+            },
             Call::Probe { state_format: FORMAT_VERSION, lease_for } if store.identity().version == FORMAT_VERSION => {
-                Reply::Status(group.probed_by(from, lease_for))
+                Reply::Status(group.probed_by(from, lease_for).0)
             }
             Call::Probe { .. } => {
                 return Err(invalid("has an older session format than the cluster; upgrade the caller"));
@@ -110,7 +108,7 @@ impl Service {
         match call {
             MemberCall::Append(request) => group.append(&raft, &store, request.into()).await,
             MemberCall::Vote(request) => {
-                Ok(Reply::Vote(group.vote(&raft, request.into()).await.map_err(unavailable)?.into()))
+                Ok(Reply::Vote(respond_to_vote(&*group, &raft, request.into()).await.map_err(unavailable)?.into()))
             }
             MemberCall::Propose(bytes) => {
                 let changes = Change::decode_all(GROUP, &bytes.0).map_err(invalid)?;
@@ -122,7 +120,7 @@ impl Service {
                 blocking(move || store.withhold_vote()).await.map(|()| Reply::Done).map_err(unavailable)
             }
             MemberCall::Campaign => {
-                group.request_campaign(&mut group.contacts.lock());
+                request_campaign(&*group);
                 Ok(Reply::Done)
             }
             MemberCall::Canary => {
@@ -132,13 +130,13 @@ impl Service {
             }
             // These run as tasks, because a caller that gives up cancels this future.
             MemberCall::Resign => {
-                tokio::spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
+                spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
             }
             MemberCall::Snapshot(_, SnapshotStep::Begin) if !group.may_take_snapshot() => {
                 Err(unavailable("this node has not yet compared its sessions with the leader's"))
             }
             MemberCall::Snapshot(transfer, step) => {
-                tokio::spawn(group.receive(store, transfer, step)).await.map_err(unavailable)?.map_err(unavailable)
+                spawn(group.receive(store, transfer, step)).await.map_err(unavailable)?.map_err(unavailable)
             }
         }
     }
@@ -172,10 +170,10 @@ impl Group {
     /// Probes a new leader at once, because proposals wait until it is confirmed.
     fn note_leader(&self, leader: Vote) {
         let mut contacts = self.contacts.lock();
-        contacts.supported = Some(Instant::now());
+        contacts.leadership.note_support();
         if contacts.last_appender.replace(leader) != Some(leader) {
-            contacts.peers.values_mut().for_each(|contact| contact.probed = None);
-            self.review.notify_one();
+            contacts.leadership.hurry_probes();
+            self.signals.request_review();
         }
     }
 }

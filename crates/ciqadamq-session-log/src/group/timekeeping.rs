@@ -19,9 +19,9 @@ const LEAD_MAX: Millis = 100;
 impl Group {
     /// `leader` is the other node that this one follows.
     pub(super) fn keep_time(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>, leader: Option<NodeId>) {
-        let followed = leader.and_then(|leader| contacts.peers.get(&leader)?.response.as_ref());
+        let followed = leader.and_then(|leader| contacts.leadership.contact(leader)?.response.as_ref());
         if let Some(response) = followed
-            && let Some(time) = response.status.report.as_ref().and_then(|report| report.time)
+            && let Some(time) = response.status.details.figures.as_ref().and_then(|figures| figures.time)
         {
             let earliest = time.saturating_add(millis(response.received.elapsed()));
             let latest = time.saturating_add(millis(response.asked.elapsed()) + LEAD_MAX);
@@ -58,8 +58,8 @@ impl Group {
             if *node == self.config.node {
                 return Some(self.clock.wall());
             }
-            let response = contacts.recent_response(*node)?;
-            Some(response.status.report.as_ref()?.wall.saturating_add(millis(response.received.elapsed())))
+            let response = contacts.leadership.recent_response(*node)?;
+            Some(response.status.details.figures.as_ref()?.wall.saturating_add(millis(response.received.elapsed())))
         };
         let mut times: Vec<Millis> = voters.iter().filter_map(wall).collect();
         times.sort_unstable_by(|a, b| b.cmp(a));

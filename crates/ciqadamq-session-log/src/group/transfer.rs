@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::{blocking, random};
 use ciqadamq_core::PeerError;
 use ciqadamq_session_state::Blob;
 use openraft::LogIdOptionExt;
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 use super::Group;
 use crate::protocol::{Link, MemberCall, Reply, SnapshotStep};
 use crate::replica::Replica;
-use crate::runtime::{blocking, random};
 use crate::store::checkpoint::{self, Coverage, Image};
 use crate::store::{Cause, INCOMING, Payloads, Store};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::LATEST_VERSION;
 
 use super::Group;
-use crate::runtime::blocking;
 
 impl Group {
     /// The highest version that this node accepts. The setting cannot undo an upgrade.
@@ -61,7 +61,7 @@ impl Group {
         let contacts = self.contacts.lock();
         let version_max = |node: NodeId| match node == self.config.node {
             true => Some(own_max),
-            false => Some(contacts.recent(node)?.report.as_ref()?.version_max),
+            false => Some(contacts.leadership.recent(node)?.details.figures.as_ref()?.version_max),
         };
         nodes.into_iter().map(|node| (node, version_max(node))).collect()
     }

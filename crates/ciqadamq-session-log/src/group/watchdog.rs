@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use super::contacts::Uptime;
-use super::succession::SPEED_RATIO;
+use ciqadamq_consensus::leadership::{SPEED_RATIO, Uptime};
+
 use crate::types::Vote;
 
 /// A proposal that waits this long makes the other nodes send canaries.

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ciqadamq_consensus::runtime;
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::PayloadId;
 use parking_lot::{Mutex, RwLock};
 
 use crate::error::damaged;
-use crate::runtime;
 use crate::{DiskHook, Fault, LogConfig};
 
 pub(crate) const LOG: &str = "log";

@@ -3,12 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
+use ciqadamq_consensus::runtime::random;
 use ciqadamq_consensus::wire;
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, DiskFile, LOG};
 use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
-use crate::runtime::random;
 use crate::types::{Data, Entry, Vote};
 
 const TAG: Tag = b"CQLL";

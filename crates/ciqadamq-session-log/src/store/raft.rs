@@ -4,13 +4,13 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_core::NodeId;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader, StorageError, StorageIOError, Vote};
 
 use super::Store;
 use super::entries::Slot;
-use crate::runtime::blocking;
 use crate::types::{Entry, LogId, Types, weight};
 
 /// The entries of one call to a follower, unless a single one is larger.

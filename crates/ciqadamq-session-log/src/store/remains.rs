@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use ciqadamq_consensus::runtime::random;
 use ciqadamq_session_state::State;
 use openraft::{EntryPayload, LogIdOptionExt as _};
 
@@ -16,7 +17,6 @@ use super::wal::Meta;
 use super::{Store, check_continuity};
 use crate::error::is_damage;
 use crate::inspect::Findings;
-use crate::runtime::random;
 use crate::types::{GROUP, Lineage};
 use crate::{Durability, LogConfig};
 

@@ -3,12 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
+use ciqadamq_consensus::runtime::random;
 use ciqadamq_session_state::{Blob, PayloadId};
 
 use super::disk::{Disk, DiskFile, PAYLOADS};
 use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
 use crate::error::is_damage;
-use crate::runtime::random;
 
 const TAG: Tag = b"CQLP";
 const HEAD_BYTES: usize = 16;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_consensus::Incarnation;
+use ciqadamq_consensus::runtime::random;
 use ciqadamq_session_state::FORMAT_VERSION;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,6 @@ use super::format::{self, HEADER_BYTES, Tag};
 use super::frames::{Frame, Listed, Location, LogFile, Tail};
 use crate::Fault;
 use crate::error::damaged;
-use crate::runtime::random;
 use crate::types::{Lineage, Vote};
 
 const META: &str = "meta";

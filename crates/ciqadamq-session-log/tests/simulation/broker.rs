@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ciqadamq_core::{Health, InternalServices};
+use ciqadamq_core::Health;
 use ciqadamq_session_log::*;
 use ciqadamq_session_state::*;
 use futures::FutureExt as _;
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub struct Broker {
     pub log: Arc<SessionLog>,
     pub health: Arc<Health>,
-    pub services: Arc<InternalServices>,
+    pub process: simulation::Process,
     driver: Arc<SimulatedDriver>,
     disk: Arc<Access>,
 }
@@ -41,6 +41,7 @@ struct Inner {
 
 impl Broker {
     pub fn start(
+        process: simulation::Process,
         config: LogConfig,
         options: LogOptions,
         deps: ClusterDeps,
@@ -52,14 +53,14 @@ impl Broker {
         let node = Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1000 });
         let inner = Mutex::new(Inner { node, waiters: BTreeMap::new(), open: Vec::new() });
         let driver = Arc::new(SimulatedDriver { inner, checks_identities, started: Instant::now() });
-        let services = deps.services.clone();
-        log.start(driver.clone(), Some(deps)).now_or_never().unwrap().unwrap();
+        process.clone().run(log.start(driver.clone(), Some(deps))).now_or_never().unwrap().unwrap();
         log.enable_expiry();
-        Arc::new(Self { log, health, services, driver, disk })
+        Arc::new(Self { log, health, process, driver, disk })
     }
 
     pub fn kill(self: Arc<Self>) -> impl Future<Output = ()> {
         self.disk.is_dead.store(true, SeqCst);
+        self.process.resume();
         self.driver.inner.lock().waiters.clear();
         async move { self.log.close().await }
     }
@@ -116,7 +117,11 @@ impl Broker {
     pub fn receive(&self, id: ConnectionId, mut each: impl FnMut(&[u8])) -> Option<()> {
         let state = self.log.state();
         let mut inner = self.driver.inner.lock();
-        if !self.is_running() || !inner.open.contains(&id) || self.log.availability() == Availability::Excluded {
+        if self.process.is_paused()
+            || !self.is_running()
+            || !inner.open.contains(&id)
+            || self.log.availability() == Availability::Excluded
+        {
             return None;
         }
         while let Some(Outbound::Publish { delivery, packet_id, .. }) = inner.node.poll_send(&state, id, true) {

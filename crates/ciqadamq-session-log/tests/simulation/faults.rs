@@ -36,6 +36,10 @@ pub enum Fault {
     OneLinkCut,
     /// Probes reach the node, and calls with messages do not, as on a link with a wrong MTU.
     LargeCallsLost,
+    /// The process is stopped, and its clocks and sockets are not.
+    Paused,
+    /// It goes on at about the time at which the others give it up.
+    PausedBriefly,
     /// The leader's only follower forgets its last entry, and is then cut off from the leader too.
     ForgottenEntry,
     /// The same with a rewound disk, which the follower cannot notice.
@@ -52,6 +56,8 @@ pub enum Fault {
     LateCalls,
     /// A follower restarts without its user directory, and the leader is then silent for two seconds.
     LostUsers,
+    /// The leader is paused in the middle of a handover, and goes on after the others have replaced it.
+    PausedHandover,
 }
 
 /// The nodes that had to go on during a fault, and from when.
@@ -61,7 +67,7 @@ pub struct Survivors {
 }
 
 impl Fault {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 27] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -77,6 +83,8 @@ impl Fault {
         Self::CannotCall,
         Self::OneLinkCut,
         Self::LargeCallsLost,
+        Self::Paused,
+        Self::PausedBriefly,
         Self::ForgottenEntry,
         Self::MajorityForgets,
         Self::MajorityForgetsAndPurges,
@@ -86,6 +94,7 @@ impl Fault {
         Self::RollingUpgrade,
         Self::LateCalls,
         Self::LostUsers,
+        Self::PausedHandover,
     ];
 
     /// Whether it affects only a minority, so that the others must go on.
@@ -120,7 +129,7 @@ impl Fault {
         match self {
             Self::Crash => world.kill(node).await,
             Self::PowerCut => {
-                others.iter().for_each(|other| world.cut(node, *other));
+                others.iter().for_each(|other| world.network.cut(node, *other));
                 world.kill(node).await;
                 disk::tear_tail(&machine.store);
             }
@@ -148,15 +157,19 @@ impl Fault {
             }
             Self::SlowDisk => *machine.sync_time.lock() = world.duration(120..2500),
             Self::HungDisk => *machine.sync_time.lock() = LASTS + world.duration(0..12_000),
-            Self::Isolated => others.iter().for_each(|other| world.cut(node, *other)),
-            Self::CannotBeCalled => world.cuts.lock().extend(others.iter().map(|other| (*other, node))),
-            Self::CannotCall => world.cuts.lock().extend(others.iter().map(|other| (node, *other))),
+            Self::Isolated => others.iter().for_each(|other| world.network.cut(node, *other)),
+            Self::CannotBeCalled => others.iter().for_each(|other| world.network.block(*other, node)),
+            Self::CannotCall => others.iter().for_each(|other| world.network.block(node, *other)),
             Self::OneLinkCut => {
                 let other = others[world.number(0..others.len() as u64) as usize];
                 let links = [(node, other), (other, node)];
-                world.cuts.lock().extend(&links[[0..1, 1..2, 0..2][world.number(0..3) as usize].clone()]);
+                for (from, to) in &links[[0..1, 1..2, 0..2][world.number(0..3) as usize].clone()] {
+                    world.network.block(*from, *to);
+                }
             }
-            Self::LargeCallsLost => machine.loses_large_calls.store(true, SeqCst),
+            Self::LargeCallsLost => world.network.narrow(node),
+            Self::Paused => world.broker(node).unwrap().process.pause(),
+            Self::PausedBriefly => pause(world, node, world.duration(300..3000)).await,
             _ => unreachable!(),
         }
         lasts.await;
@@ -166,10 +179,10 @@ impl Fault {
         let store = |node: NodeId| &world.machines[&node].store;
         match self {
             Self::ForgottenEntry | Self::MajorityForgets | Self::MajorityForgetsAndPurges => {
-                world.cut(a, c);
+                world.network.cut(a, c);
                 let image = Image::take(store(b));
                 world.broker(a).unwrap().store(workload::retained()).await.unwrap();
-                world.cut(a, b);
+                world.network.cut(a, b);
                 world.kill(b).await;
                 if self.loses_entries() {
                     image.restore(store(b))
@@ -219,12 +232,18 @@ impl Fault {
                 }
             }
             Self::LateCalls => {
-                *world.recording.lock() = Some(Vec::new());
-                stop(world, a).await;
-                let calls = world.recording.lock().take().unwrap();
+                let calls = world.network.record(stop(world, a)).await;
                 world.start(a);
                 sleep(world.duration(0..3000)).await;
-                join_all(calls.into_iter().map(|call| call.repeat(world))).await;
+                join_all(calls.into_iter().map(|call| world.network.repeat(call))).await;
+            }
+            Self::PausedHandover => {
+                let leader = world.broker(a).unwrap();
+                let interruption = async {
+                    sleep(world.duration(0..12)).await;
+                    pause(world, a, world.duration(500..6000)).await;
+                };
+                tokio::join!(leader.process.clone().run(stop(world, a)), interruption);
             }
             _ => unreachable!(),
         }
@@ -235,14 +254,21 @@ async fn lose_users(world: &Arc<World>, [a, b, c]: [NodeId; 3]) -> Survivors {
     restart(world, c, || world.machines[&c].has_users.store(false, SeqCst)).await;
     sleep(world.duration(1000..2000)).await;
     // The node without users may have the longest log, so that it is the only one that can win.
-    world.cut(a, b);
+    world.network.cut(a, b);
     sleep(world.duration(0..2) * 200).await;
-    world.cut(a, c);
+    world.network.cut(a, c);
     sleep(Duration::from_secs(2)).await;
-    world.cuts.lock().clear();
+    world.network.heal();
     let since = Instant::now();
     sleep(LASTS).await;
     Survivors { nodes: vec![a, b], since }
+}
+
+async fn pause(world: &World, node: NodeId, time: Duration) {
+    let Some(broker) = world.broker(node) else { return };
+    broker.process.pause();
+    sleep(time).await;
+    broker.process.resume();
 }
 
 async fn stop(world: &World, node: NodeId) {

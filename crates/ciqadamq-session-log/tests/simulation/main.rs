@@ -9,14 +9,11 @@ mod checker;
 mod directory;
 mod disk;
 mod faults;
-mod network;
 mod run;
 mod workload;
 mod world;
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-
-use ciqadamq_session_log::simulation::Safeguard;
+use ciqadamq_session_log::simulation::{Safeguard, try_seeds};
 
 use crate::checker::Violation;
 use crate::faults::Fault;
@@ -24,10 +21,6 @@ use crate::run::{Outcome, Plan};
 
 /// With this, a node that has diverged catches up from the log. A snapshot would replace its state and hide the fault.
 const NO_CHECKPOINTS: u64 = 1 << 30;
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|value| value.parse().expect("a number"))
-}
 
 /// The outcomes of one fault under several seeds.
 fn outcomes(fault: Fault, seeds: u64, change: impl Fn(&mut Plan)) -> impl Iterator<Item = Outcome> {
@@ -40,31 +33,12 @@ fn outcomes(fault: Fault, seeds: u64, change: impl Fn(&mut Plan)) -> impl Iterat
 
 #[test]
 fn faulty_nodes_do_no_harm() {
-    let first = setting("SIM_SEED");
-    let count = setting("SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 400 });
-    let next = AtomicU64::new(first.unwrap_or(0));
-    let end = first.unwrap_or(0) + count;
-    let work = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, SeqCst)).take_while(|seed| *seed < end);
-        let failures = seeds.filter_map(|seed| {
-            let plan = Plan::new(seed);
-            let violations = plan.run().violations;
-            let first = violations.first()?;
-            Some(format!(
-                "SIM_SEED={seed}: {:?} on {} nodes: {first:?}, of {}",
-                plan.fault,
-                plan.nodes,
-                violations.len()
-            ))
-        });
-        failures.inspect(|failure| eprintln!("{failure}")).collect::<Vec<_>>()
-    };
-    let failures: Vec<String> = std::thread::scope(|scope| {
-        let workers: Vec<_> =
-            (0..std::thread::available_parallelism().unwrap().get()).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    let failures = try_seeds(400, |seed| {
+        let plan = Plan::new(seed);
+        let violations = plan.run().violations;
+        Some(format!("{:?} on {} nodes: {:?}, of {}", plan.fault, plan.nodes, violations.first()?, violations.len()))
     });
-    assert!(failures.is_empty(), "{} of {count} seeds failed; the first is {}", failures.len(), failures[0]);
+    assert_eq!(failures.unwrap().join("\n"), "");
 }
 
 #[test]

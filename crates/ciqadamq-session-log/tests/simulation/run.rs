@@ -1,8 +1,7 @@
 //! One run: a cluster under traffic, a fault, its repair, and the checks.
 
-use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_session_log::simulation::{self, Safeguard};
@@ -18,8 +17,6 @@ use crate::world::World;
 /// The rate of this period is the one to return to.
 const BEFORE_FAULT: Duration = Duration::from_secs(2);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-
-thread_local!(static HAS_PANICKED: Cell<bool> = const { Cell::new(false) });
 
 pub struct Plan {
     pub seed: u64,
@@ -52,10 +49,7 @@ impl Plan {
     }
 
     pub fn run(&self) -> Outcome {
-        notice_panics();
-        simulation::start(self.seed, &self.off);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        let mut outcome = runtime.block_on(async {
+        let run = simulation::run(self.seed, &self.off, async {
             let world = World::new(self);
             let mut outcome = Outcome::default();
             if timeout(3 * RECOVERY_TIMEOUT, self.exercise(&world, &mut outcome)).await.is_err() {
@@ -67,10 +61,11 @@ impl Plan {
             world.shut_down().await;
             outcome
         });
+        let (mut outcome, has_panicked) = run.unwrap();
         if !self.fault.loses_entries() && outcome.divergences + outcome.mismatches > 0 {
             outcome.violations.push(Violation::Divergence);
         }
-        if HAS_PANICKED.take() {
+        if has_panicked {
             outcome.violations.push(Violation::Panic);
         }
         outcome
@@ -114,16 +109,4 @@ impl Plan {
         ledger.acknowledged.iter().for_each(|ack| (ack.number, ack.at - before.min(ack.at)).hash(&mut hasher));
         outcome.trace = hasher.finish();
     }
-}
-
-/// tokio would hide the panic of a task.
-fn notice_panics() {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let report = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            HAS_PANICKED.set(true);
-            report(info);
-        }));
-    });
 }

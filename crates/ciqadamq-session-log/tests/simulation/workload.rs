@@ -73,7 +73,7 @@ impl Shared {
             let user = self.world.number(0..self.users.load(SeqCst).max(1));
             let number = self.messages.fetch_add(1, SeqCst);
             let published = Instant::now();
-            if broker.publish(message(user, number)).await.is_some() {
+            if broker.process.clone().run(broker.publish(message(user, number))).await.is_some() {
                 let ack = Acknowledged { node, user, number, published, at: Instant::now() };
                 self.world.ledger.lock().acknowledged.push(ack);
             }

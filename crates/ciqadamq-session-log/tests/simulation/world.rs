@@ -1,6 +1,6 @@
 //! The nodes, their links, disks and wall clocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16};
 use std::time::Duration;
 
-use ciqadamq_core::{ClusterPart as _, NodeId, RaftRole};
+use ciqadamq_core::{ClusterPart as _, InternalServices, NodeId, RaftRole};
+use ciqadamq_session_log::simulation::{Network, Process};
 use ciqadamq_session_log::{Availability, ClusterDeps, LogConfig, LogOptions};
 use ciqadamq_session_state::{LATEST_VERSION, Limits};
 use parking_lot::Mutex;
@@ -23,7 +24,6 @@ use crate::checker::Ledger;
 use crate::directory::Directory;
 use crate::disk::{Access, NORMAL_SYNC};
 use crate::faults::Fault;
-use crate::network::{Network, RecordedCall};
 use crate::run::Plan;
 
 const START_OF_TIME: i64 = 1_800_000_000_000;
@@ -38,15 +38,11 @@ pub struct Machine {
     pub clock_offset: Arc<AtomicI64>,
     pub version_max: AtomicU16,
     pub has_users: Arc<AtomicBool>,
-    pub loses_large_calls: AtomicBool,
 }
 
 pub struct World {
     pub machines: BTreeMap<NodeId, Machine>,
-    /// The first node cannot call the second.
-    pub cuts: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// While it is `Some`, each call is added to it.
-    pub recording: Mutex<Option<Vec<RecordedCall>>>,
+    pub network: Arc<Network>,
     pub ledger: Mutex<Ledger>,
     brokers: Mutex<BTreeMap<NodeId, Arc<Broker>>>,
     /// Those of dead processes too.
@@ -67,12 +63,10 @@ impl World {
             clock_offset: Arc::default(),
             version_max: AtomicU16::new(if plan.fault == Fault::RollingUpgrade { 1 } else { LATEST_VERSION }),
             has_users: Arc::new(AtomicBool::new(true)),
-            loses_large_calls: AtomicBool::new(false),
         };
         Arc::new(Self {
             machines: (1..=plan.nodes).map(|id| (id, machine(id))).collect(),
-            cuts: Mutex::default(),
-            recording: Mutex::default(),
+            network: Network::new(plan.nodes),
             ledger: Mutex::default(),
             brokers: Mutex::default(),
             registries: Mutex::default(),
@@ -128,9 +122,11 @@ impl World {
         let has_users = machine.has_users.clone();
         let view = move || if has_users.load(SeqCst) { (voters.clone(), true) } else { (Vec::new(), false) };
         let directory = Arc::new(Directory(Box::new(view)));
-        let peers = Arc::new(Network(id, self.clone()));
-        let deps = ClusterDeps { peers, services: Arc::default(), users: directory.clone(), directory };
-        let broker = Broker::start(config, options, deps, disk, self.checks_identities);
+        let process = Process::default();
+        let services = Arc::new(InternalServices::new());
+        let peers = self.network.attach(id, services.clone(), process.clone());
+        let deps = ClusterDeps { peers, services, users: directory.clone(), directory };
+        let broker = Broker::start(process, config, options, deps, disk, self.checks_identities);
         let registry = Registry::new();
         broker.log.register_metrics(&registry).unwrap();
         self.registries.lock().push(registry);
@@ -139,6 +135,7 @@ impl World {
 
     /// The process does nothing more. The returned future ends when its store is unlocked.
     pub fn kill(&self, id: NodeId) -> impl Future<Output = ()> + use<> {
+        self.network.detach(id);
         let closing = self.brokers.lock().remove(&id).map(|broker| tokio::spawn(broker.kill()));
         async move {
             if let Some(closing) = closing {
@@ -147,20 +144,16 @@ impl World {
         }
     }
 
-    pub fn cut(&self, a: NodeId, b: NodeId) {
-        self.cuts.lock().extend([(a, b), (b, a)]);
-    }
-
     /// Ends all faults.
     pub fn repair(self: &Arc<Self>) {
-        self.cuts.lock().clear();
+        self.network.heal();
         for (id, machine) in &self.machines {
             *machine.sync_time.lock() = NORMAL_SYNC;
             machine.clock_offset.store(0, SeqCst);
             machine.has_users.store(true, SeqCst);
-            machine.loses_large_calls.store(false, SeqCst);
-            if self.broker(*id).is_none() {
-                self.start(*id);
+            match self.broker(*id) {
+                Some(broker) => broker.process.resume(),
+                None => self.start(*id),
             }
         }
     }
@@ -169,8 +162,6 @@ impl World {
         for id in self.ids() {
             self.kill(id).await;
         }
-        // A registry holds its log, and the log holds this world through its network.
-        self.registries.lock().clear();
     }
 
     pub async fn all_ready(&self) {

@@ -4,8 +4,16 @@
 
 use std::io;
 
+use tokio::task::{JoinError, JoinHandle};
+
 #[cfg(feature = "simulation")]
 use crate::simulation;
+#[cfg(feature = "simulation")]
+pub use crate::simulation::{RaftRuntime, inherit};
+
+/// Starts openraft's tasks.
+#[cfg(not(feature = "simulation"))]
+pub type RaftRuntime = openraft::TokioRuntime;
 
 /// A protection against a faulty node. The simulation turns each off to show that it would notice its absence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +38,8 @@ pub enum Safeguard {
 }
 
 impl Safeguard {
-    pub(crate) fn is_on(self) -> bool {
+    /// Always `true` outside the simulation.
+    pub fn is_on(self) -> bool {
         #[cfg(feature = "simulation")]
         return !simulation::is_off(self);
         #[cfg(not(feature = "simulation"))]
@@ -38,7 +47,8 @@ impl Safeguard {
     }
 }
 
-pub(crate) fn random() -> u64 {
+/// A random number.
+pub fn random() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(number) = simulation::random() {
         return number;
@@ -47,7 +57,7 @@ pub(crate) fn random() -> u64 {
 }
 
 /// Runs a sync of a file or a directory.
-pub(crate) fn sync(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+pub fn sync(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     #[cfg(feature = "simulation")]
     if simulation::is_running() {
         return Ok(());
@@ -56,12 +66,35 @@ pub(crate) fn sync(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
 }
 
 /// Runs disk or CPU work off the async threads. The work continues if the caller is cancelled.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
+pub async fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     #[cfg(feature = "simulation")]
     if simulation::is_running() {
-        return simulation::run_blocking(work).await;
+        return Ok(simulation::run_blocking(work).await);
     }
-    tokio::task::spawn_blocking(work).await?
+    tokio::task::spawn_blocking(work).await
+}
+
+/// The same for work that can fail. A panic is an error too.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    spawn_blocking(work).await?
+}
+
+/// Waits for the result of another thread. No simulated time passes meanwhile.
+pub async fn from_thread<T>(result: impl Future<Output = T>) -> T {
+    #[cfg(feature = "simulation")]
+    if simulation::is_running() {
+        return futures::executor::block_on(tokio::task::unconstrained(result));
+    }
+    result.await
+}
+
+/// Starts a task of this process.
+pub fn spawn<F: Future<Output: Send> + Send + 'static>(task: F) -> JoinHandle<F::Output> {
+    tokio::spawn(inherit(task))
+}
+
+/// Makes a future part of this process, so that the simulation can pause it.
+#[cfg(not(feature = "simulation"))]
+pub fn inherit<F: Future>(task: F) -> F {
+    task
 }

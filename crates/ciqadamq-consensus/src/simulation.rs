@@ -1,11 +1,19 @@
 //! Makes all logs on one thread deterministic. Use it with a single-threaded tokio runtime whose clock is paused.
 
+mod network;
+mod process;
+mod seeds;
+
 use std::cell::RefCell;
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+pub use self::network::{Network, RecordedCall};
+pub use self::process::{Process, RaftRuntime, inherit};
+pub use self::seeds::{run, try_seeds};
 pub use crate::runtime::Safeguard;
 
 thread_local!(static CONTROL: RefCell<Option<Control>> = const { RefCell::new(None) });
@@ -22,9 +30,19 @@ pub fn start(seed: u64, off: &[Safeguard]) {
     CONTROL.set(Some(Control { random: SmallRng::seed_from_u64(seed), off: off.to_vec(), disk_time: Duration::ZERO }));
 }
 
-/// Makes the current disk operation take this long. Call it from a [`crate::DiskHook`].
+/// Makes the current disk operation take this long. Call it from a disk hook.
 pub fn spend(time: Duration) {
     with(|control| control.disk_time += time);
+}
+
+/// A number for the test's own choices.
+pub fn number(range: Range<u64>) -> u64 {
+    with(|control| control.random.random_range(range.clone())).unwrap_or(range.start)
+}
+
+/// A time within this range of milliseconds.
+pub fn duration(millis: Range<u64>) -> Duration {
+    Duration::from_millis(number(millis))
 }
 
 pub(crate) fn is_running() -> bool {

@@ -1,0 +1,149 @@
+//! The decisions about who leads a group. They read no clock, take no lock and make no call.
+//!
+//! openraft's election timer is off. Members exchange a [`Status`] in probes instead, which bypass openraft, so that a
+//! slow disk does not look like a dead node. A group feeds the results and the passing time into its [`Leadership`],
+//! and [`crate::tasks`] carries out the [`Action`]s.
+
+mod candidacy;
+mod contacts;
+mod divergence;
+mod status;
+mod succession;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ciqadamq_core::NodeId;
+
+use self::candidacy::Candidacy;
+pub(crate) use self::candidacy::Tally;
+pub use self::contacts::{Contact, Response};
+pub use self::divergence::{Comparison, contradicts};
+pub use self::status::{Delays, Lineage, Own, Resignation, Status, Vote};
+use self::succession::Tenure;
+pub use self::succession::{Handover, SPEED_RATIO, StepDown};
+
+/// The longest time between two reviews.
+pub const TICK: Duration = Duration::from_millis(100);
+
+/// Time during which this process was running. Suspicion uses it, so that a paused node does not blame the others.
+pub type Uptime = Duration;
+
+/// How patient the members of a group are with each other.
+#[derive(Debug, Clone, Copy)]
+pub struct Timing {
+    /// The time between two probes of one node.
+    pub probe: Duration,
+    /// A status counts for this long.
+    pub silence: Duration,
+    /// A node that takes this long for an entry has a slow disk.
+    pub slow: Duration,
+}
+
+impl Timing {
+    /// A node wants no election for this long after it has accepted an append or granted a vote.
+    fn support(self) -> Duration {
+        self.silence * 2 / 3
+    }
+
+    /// The members notice a change of their links within this time of each other.
+    fn link_skew(self) -> Duration {
+        2 * (self.probe + TICK)
+    }
+}
+
+/// What a review has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Run a campaign.
+    Campaign,
+    /// Pass the leadership on.
+    HandOver,
+    /// This leader has just lost its quorum.
+    ReportPartition,
+}
+
+/// One node's knowledge of its group. `D` is the part of a status that only the group understands.
+pub struct Leadership<D> {
+    timing: Timing,
+    now: Uptime,
+    contacts: BTreeMap<NodeId, Contact<D>>,
+    /// When this node last accepted an append or granted a vote.
+    supported: Option<Uptime>,
+    candidacy: Candidacy,
+    tenure: Tenure,
+    is_stopping: bool,
+}
+
+impl<D> Leadership<D> {
+    /// A process that has just started.
+    pub fn new(timing: Timing) -> Self {
+        Self {
+            timing,
+            now: Uptime::ZERO,
+            contacts: BTreeMap::new(),
+            supported: None,
+            candidacy: Candidacy::default(),
+            tenure: Tenure::default(),
+            is_stopping: false,
+        }
+    }
+
+    /// The uptime.
+    pub fn now(&self) -> Uptime {
+        self.now
+    }
+
+    /// Lets time pass. A gap much longer than a [`TICK`] was a pause of this process, and does not count.
+    pub fn advance(&mut self, elapsed: Duration) {
+        self.now += elapsed.min(2 * TICK);
+    }
+
+    /// Notes that this node has accepted an append or granted a vote.
+    pub fn note_support(&mut self) {
+        self.supported = Some(self.now);
+    }
+
+    /// The time since [`Self::note_support`], or since the start.
+    pub fn unsupported_for(&self) -> Duration {
+        self.now - self.supported.unwrap_or_default()
+    }
+
+    /// Keeps this node from campaigning from now on. Returns `false` if that was so before.
+    pub fn stop(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_stopping, true)
+    }
+
+    /// Fills in the fields of this node's status that follow from its knowledge of the others.
+    ///
+    /// `gives_up` says whether the group wants to replace a leader that responds to probes.
+    pub fn complete(&self, own: &mut Own<D>, gives_up: impl FnOnce(Vote) -> bool) {
+        own.status.reaches = Some(self.reached());
+        own.status.agreed = self.agreements();
+        own.status.delay = own.status.delay.max(self.remembered_delay());
+        own.status.is_unable_to_lead |= self.is_stopping || !own.can_serve;
+        if !own.status.is_active {
+            return;
+        }
+        own.status.is_leading = own.is_leader && self.resignation(own.status.vote).is_none() && self.is_followed(own);
+        if own.status.is_leading {
+            return;
+        }
+        let lacks_leader = match self.leader(&own.status) {
+            Some(leader) => gives_up(leader.vote),
+            None => self.supported.is_none() || self.unsupported_for() > self.timing.support(),
+        };
+        own.status.wants_election = lacks_leader && !self.candidacy.is_running && self.required_log(own).is_some();
+        // openraft lets no leader campaign.
+        own.status.is_unable_to_lead |= own.is_leader;
+    }
+
+    /// Draws the conclusions from the latest responses. Call it after each, and at least once in a [`TICK`].
+    pub fn review(&mut self, own: &Own<D>) -> Option<Action> {
+        let as_leader = self.review_tenure(own);
+        let as_candidate = self.review_candidacy(own);
+        as_leader.or(as_candidate)
+    }
+}

@@ -1,0 +1,217 @@
+use std::collections::BTreeSet;
+
+use openraft::raft::VoteRequest;
+use openraft::{CommittedLeaderId, LogId};
+use tokio::time::Instant;
+
+use super::*;
+use crate::Membership;
+use crate::wire::Position;
+
+const TIMING: Timing = Timing {
+    probe: Duration::from_millis(250),
+    silence: Duration::from_millis(1200),
+    slow: Duration::from_millis(100),
+};
+
+/// Node 1 of three, and what the other two respond.
+struct Rig {
+    leadership: Leadership<()>,
+    own: Own<()>,
+    others: Vec<Status<()>>,
+}
+
+fn entry(term: u64, index: u64) -> LogId<NodeId> {
+    LogId::new(CommittedLeaderId::new(term, 1), index)
+}
+
+fn position(index: u64) -> Option<Position> {
+    Some(entry(1, index).into())
+}
+
+fn healthy(node: NodeId) -> Status<()> {
+    let reaches = Some((1..=3).filter(|other| *other != node).collect());
+    Status { node, vote: Vote { term: 1, node: 1 }, last: position(5), is_active: true, reaches, ..Status::default() }
+}
+
+impl Rig {
+    fn new() -> Self {
+        let members = Membership::new(vec![BTreeSet::from([1, 2, 3])], ());
+        let own = Own { members, ..Own::new(healthy(1), None) };
+        let mut rig = Self { leadership: Leadership::new(TIMING), own, others: vec![healthy(2), healthy(3)] };
+        rig.hear();
+        rig
+    }
+
+    fn leader() -> Self {
+        let mut rig = Self::new();
+        rig.own.is_leader = true;
+        rig
+    }
+
+    fn leaderless() -> Self {
+        let mut rig = Self::new();
+        rig.others.iter_mut().for_each(|status| status.wants_election = true);
+        rig
+    }
+
+    fn hear(&mut self) {
+        for status in &self.others {
+            let now = Instant::now();
+            self.leadership.record(status.node, now, now, Ok(status.clone()));
+            self.leadership.note_call(status.node);
+        }
+    }
+
+    fn observe(&self) -> Own<()> {
+        let mut own = self.own.clone();
+        self.leadership.complete(&mut own, |_| false);
+        own
+    }
+
+    /// The first action within ten seconds, and its time in milliseconds from now.
+    fn first_action(&mut self) -> Option<(Action, u64)> {
+        (0..100).find_map(|tick| {
+            self.hear();
+            let action = self.leadership.review(&self.observe());
+            self.leadership.advance(TICK);
+            Some((action?, 100 * tick))
+        })
+    }
+
+    fn handover(&mut self) -> Option<Handover> {
+        self.hear();
+        self.leadership.begin_handover(&self.observe())
+    }
+
+    fn may_grant(&self, last: u64) -> bool {
+        let request = VoteRequest::new(openraft::Vote::new(2, 2), Some(entry(1, last)));
+        self.leadership.may_grant(&self.observe(), &request)
+    }
+}
+
+#[test]
+fn a_node_campaigns_only_if_a_quorum_wants_an_election() {
+    assert_eq!(Rig::new().first_action(), None);
+    assert_eq!(Rig::leaderless().first_action(), Some((Action::Campaign, 800)), "two higher ids come first");
+}
+
+#[test]
+fn the_longest_log_campaigns_first_and_a_node_that_cannot_serve_last() {
+    let mut rig = Rig::leaderless();
+    rig.own.status.last = position(6);
+    assert_eq!(rig.first_action(), Some((Action::Campaign, 0)));
+
+    let mut rig = Rig::leaderless();
+    rig.own.can_serve = false;
+    assert_eq!(rig.first_action(), Some((Action::Campaign, 5000)));
+}
+
+#[test]
+fn a_pause_of_this_process_is_no_silence_of_the_others() {
+    let mut rig = Rig::leader();
+    rig.leadership.advance(Duration::from_secs(60));
+    assert!(rig.observe().status.is_leading);
+}
+
+#[test]
+fn a_node_that_may_have_forgotten_votes_only_for_the_longest_log_of_all() {
+    let mut rig = Rig::new();
+    rig.others[1].last = position(7);
+    rig.hear();
+    assert!(rig.may_grant(5));
+    rig.own.status.may_have_forgotten = true;
+    assert!(!rig.may_grant(6) && rig.may_grant(7));
+
+    rig.others.pop();
+    rig.first_action();
+    assert!(!rig.may_grant(7), "node 3 is silent");
+    rig.own.removed.insert(3);
+    assert!(rig.may_grant(5));
+}
+
+#[test]
+fn a_leader_without_responses_resigns_once_and_resumes() {
+    let mut rig = Rig::leader();
+    let others = std::mem::take(&mut rig.others);
+    assert_eq!(rig.first_action(), Some((Action::ReportPartition, 1500)));
+    assert_eq!(rig.first_action(), None);
+    let vote = rig.own.status.vote;
+    assert_eq!(rig.leadership.resignation(vote), Some(Resignation { vote, successor: None }));
+    rig.others = others;
+    assert_eq!(rig.first_action(), None);
+    assert!(rig.observe().status.is_leading);
+}
+
+#[test]
+fn a_slow_leader_hands_over_to_a_much_faster_node_only() {
+    let mut rig = Rig::leader();
+    rig.own.delays.typical_append = Duration::from_millis(400);
+    rig.others.iter_mut().for_each(|status| status.delay = Duration::from_millis(100));
+    assert_eq!(rig.handover(), None);
+
+    rig.others[0].delay = Duration::ZERO;
+    rig.own.delays.is_busy = true;
+    assert_eq!(rig.handover(), None, "the successor needs this node's vote");
+    rig.own.delays.is_busy = false;
+    assert_eq!(rig.handover(), Some(Handover { reason: StepDown::SlowDisk, successors: vec![2] }));
+}
+
+#[test]
+fn a_node_of_version_2_1_is_no_successor() {
+    let mut rig = Rig::leader();
+    rig.others[1].reaches = None;
+    rig.leadership.stop();
+    assert_eq!(rig.handover(), Some(Handover { reason: StepDown::Stopping, successors: vec![2] }));
+}
+
+#[test]
+fn a_leader_with_fewer_links_waits_until_all_have_noticed() {
+    let mut rig = Rig::leader();
+    rig.others.pop();
+    assert_eq!(rig.first_action(), Some((Action::HandOver, 1900)));
+}
+
+/// The verdict of node 1. Each other node has its comparison with node 1, and the nodes that it agrees with.
+fn is_outvoted(leader: NodeId, others: [(Option<bool>, &[NodeId]); 2]) -> bool {
+    let mut rig = Rig::new();
+    for (status, (is_same, agrees_with)) in rig.others.iter_mut().zip(others) {
+        status.is_leading = status.node == leader;
+        status.agreed = agrees_with.iter().map(|node| (*node, 5)).collect();
+        if let Some(is_same) = is_same {
+            rig.leadership.note_comparison(status.node, 5, is_same);
+        }
+    }
+    rig.hear();
+    rig.leadership.outvoted_by(&rig.own).is_some()
+}
+
+#[test]
+fn a_quorum_that_agrees_outvotes_even_the_leader() {
+    assert!(is_outvoted(1, [(Some(false), &[3]), (Some(false), &[2])]));
+}
+
+#[test]
+fn one_differing_node_outvotes_nobody() {
+    assert!(!is_outvoted(2, [(Some(false), &[]), (Some(true), &[1])]));
+    assert!(!is_outvoted(2, [(Some(false), &[3]), (Some(true), &[1])]), "its report is outdated");
+    assert!(!is_outvoted(2, [(Some(false), &[]), (None, &[])]), "the third node may agree with this one");
+}
+
+#[test]
+fn the_leader_wins_if_all_differ() {
+    assert!(is_outvoted(2, [(Some(false), &[]), (Some(false), &[])]));
+    assert!(!is_outvoted(1, [(Some(false), &[]), (Some(false), &[])]));
+}
+
+#[test]
+fn an_entry_contradicts_a_commit_that_no_log_can_hold_with_it() {
+    let committed = entry(2, 10);
+    let own = |index| (index >= 5).then(|| entry(1, index));
+    for fitting in [entry(2, 10), entry(2, 11), entry(3, 11), entry(1, 6), entry(2, 4)] {
+        assert!(!contradicts(fitting, committed, own), "{fitting}");
+    }
+    for other in [entry(3, 10), entry(1, 10), entry(1, 11), entry(2, 6), entry(3, 4)] {
+        assert!(contradicts(other, committed, own), "{other}");
+    }
+}

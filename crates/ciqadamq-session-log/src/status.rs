@@ -1,0 +1,106 @@
+//! A node's status and its encoding. The order of the encoded fields is part of the format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ciqadamq_consensus::wire::{Members, Position};
+use ciqadamq_consensus::{Incarnation, leadership};
+use ciqadamq_core::NodeId;
+use ciqadamq_session_state::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::digests::Digest;
+use crate::types::{Lineage, Vote};
+
+/// It serves as heartbeat, lease grant and pre-vote.
+pub(crate) type Status = leadership::Status<Details>;
+pub(crate) type Own = leadership::Own<Details>;
+
+/// The fields that only this group has.
+#[derive(Clone, Default)]
+pub(crate) struct Details {
+    pub(crate) is_suspect: bool,
+    pub(crate) leading: Option<Leading>,
+    /// `None` from a node of version 2.1.0.
+    pub(crate) figures: Option<Figures>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Leading {
+    pub(crate) members: Members,
+    /// A quorum has confirmed the leader recently, and `members` is committed.
+    pub(crate) is_established: bool,
+    /// The caller has a lease once it has applied the leader's last entry and a quorum has confirmed its vote.
+    pub(crate) grants_lease: bool,
+}
+
+/// The figures by which the other nodes notice a wrong clock or replica.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Figures {
+    /// The highest cluster version that it accepts.
+    pub(crate) version_max: u16,
+    pub(crate) wall: Millis,
+    /// Its log time.
+    pub(crate) time: Option<Millis>,
+    pub(crate) digest: Option<Digest>,
+    /// The first entry that it has applied in each of the last terms.
+    pub(crate) term_starts: Vec<Position>,
+}
+
+/// The part of a [`Status`] that every version sends.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Summary {
+    node: NodeId,
+    incarnation: Incarnation,
+    lineage: Option<Lineage>,
+    is_suspect: bool,
+    vote: Vote,
+    last: Option<Position>,
+    applied: Option<u64>,
+    is_active: bool,
+    wants_election: bool,
+    leading: Option<Leading>,
+}
+
+/// The rest, which version 2.1.0 lacks.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    figures: Figures,
+    agreed: BTreeMap<NodeId, u64>,
+    may_have_forgotten: bool,
+    is_unable_to_lead: bool,
+    delay: Duration,
+    reaches: BTreeSet<NodeId>,
+}
+
+pub(crate) fn split(status: Status) -> (Summary, Option<Report>) {
+    let Status { node, incarnation, lineage, vote, last, applied, is_active, wants_election, .. } = status;
+    let Status { agreed, may_have_forgotten, is_unable_to_lead, delay, reaches, details, .. } = status;
+    let Details { is_suspect, leading, figures } = details;
+    let reaches = reaches.unwrap_or_default();
+    (
+        Summary { node, incarnation, lineage, is_suspect, vote, last, applied, is_active, wants_election, leading },
+        figures.map(|figures| Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches }),
+    )
+}
+
+pub(crate) fn join(summary: Summary, report: Option<Report>) -> Status {
+    let status = Status {
+        node: summary.node,
+        incarnation: summary.incarnation,
+        lineage: summary.lineage,
+        vote: summary.vote,
+        last: summary.last,
+        applied: summary.applied,
+        is_active: summary.is_active,
+        is_leading: summary.leading.is_some(),
+        wants_election: summary.wants_election,
+        details: Details { is_suspect: summary.is_suspect, leading: summary.leading, figures: None },
+        ..Status::default()
+    };
+    let Some(Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches }) = report else {
+        return status;
+    };
+    let details = Details { figures: Some(figures), ..status.details };
+    Status { agreed, may_have_forgotten, is_unable_to_lead, delay, reaches: Some(reaches), details, ..status }
+}
