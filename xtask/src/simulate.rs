@@ -1,12 +1,19 @@
-//! `cargo xtask simulate`: the session log's simulation.
+//! `cargo xtask simulate`: the simulations of the session log and the user directory.
 //!
-//! It needs tokio's simulated clock, which the broker must not have, so it is a build of its own.
+//! They need tokio's simulated clock, which the broker must not have, so they are a build of their own.
 
 use std::process::Command;
 
 use crate::cargo::{cargo, execute};
 
-const TARGET: [&str; 4] = ["--locked", "--package=ciqadamq-session-log", "--features=simulation", "--test=simulation"];
+const TARGET: [&str; 6] = [
+    "--locked",
+    "--package=ciqadamq-session-log",
+    "--package=ciqadamq-user-store",
+    "--no-default-features",
+    "--features=simulation",
+    "--test=simulation",
+];
 
 /// What to run.
 #[derive(Debug, Default, clap::Args)]
@@ -14,7 +21,7 @@ pub struct Args {
     /// Run only this seed, or start at it
     #[arg(long)]
     seed: Option<u64>,
-    /// The number of seeds [default: 400, or 1 with --seed]
+    /// The number of seeds for each group [default: 400 for sessions and 72 for users, or 1 with --seed]
     #[arg(long)]
     seeds: Option<u64>,
 }
@@ -22,6 +29,7 @@ pub struct Args {
 /// Builds and runs it.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut tests = command("test")?;
+    tests.arg("--no-fail-fast");
     if args.seed.is_some() || args.seeds.is_some() {
         tests.arg("faulty_nodes_do_no_harm");
     }

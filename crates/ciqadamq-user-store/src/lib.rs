@@ -37,6 +37,7 @@ mod digest;
 mod disk;
 mod error;
 mod metrics;
+#[cfg(feature = "plugin")]
 mod plugin;
 mod raft;
 mod records;
@@ -47,7 +48,9 @@ mod writer;
 
 pub use config::StoreConfig;
 pub use error::OpenError;
-pub use plugin::{NAME, register, register_metrics};
+pub use metrics::register_metrics;
+#[cfg(feature = "plugin")]
+pub use plugin::{NAME, register};
 pub use raft::{RaftConfig, ReplicatedUsers, StartError, Timing};
 pub use snapshot::Snapshot;
 pub use store::{Counters, UserStore};

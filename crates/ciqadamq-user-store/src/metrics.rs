@@ -5,11 +5,22 @@ use std::sync::Arc;
 use ciqadamq_core::UserDirectory;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounterVec, IntGauge, Opts};
+use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 
+use crate::raft::RaftGauges;
 use crate::{Counters, ReplicatedUsers};
 
-pub(crate) struct StoreMetrics {
+/// Shows the metrics of the users. Long before the plugin starts, which in a cluster waits for the others: that is when they are looked at.
+///
+/// # Errors
+/// That the registry has them already.
+pub fn register_metrics(users: &Arc<ReplicatedUsers>, registry: &Registry) -> prometheus::Result<()> {
+    registry.register(Box::new(RaftGauges::new("users", users.clone())?))?;
+    registry.register(Box::new(users.fault_metrics()?))?;
+    registry.register(Box::new(StoreMetrics::new(users.clone())?))
+}
+
+struct StoreMetrics {
     directory: Arc<ReplicatedUsers>,
     users: IntGauge,
     revision: IntGauge,
@@ -19,7 +30,7 @@ pub(crate) struct StoreMetrics {
 }
 
 impl StoreMetrics {
-    pub(crate) fn new(directory: Arc<ReplicatedUsers>) -> prometheus::Result<Self> {
+    fn new(directory: Arc<ReplicatedUsers>) -> prometheus::Result<Self> {
         let gauge = |name: &str, help: &str| IntGauge::with_opts(Opts::new(name, help));
         Ok(Self {
             directory,

@@ -4,28 +4,15 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::UserDirectory;
-use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::macros::Plugin;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
 use serde_json::{Value, json};
 
-use crate::metrics::StoreMetrics;
-use crate::raft::RaftGauges;
 use crate::{ReplicatedUsers, UserStore};
 
 /// Name in the plugin manager.
 pub const NAME: &str = env!("CARGO_PKG_NAME");
-
-/// Shows the metrics of the users. Long before the plugin starts, which in a cluster waits for the others: that is when they are looked at.
-///
-/// # Errors
-/// That the registry has them already.
-pub fn register_metrics(users: &Arc<ReplicatedUsers>, registry: &Registry) -> prometheus::Result<()> {
-    registry.register(Box::new(RaftGauges::new("users", users.clone())?))?;
-    registry.register(Box::new(users.fault_metrics()?))?;
-    registry.register(Box::new(StoreMetrics::new(users.clone())?))
-}
 
 /// Registers and starts the plugin. It shows the store to the operator; the store works without it too.
 ///

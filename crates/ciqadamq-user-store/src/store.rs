@@ -6,6 +6,7 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle, ThreadId};
 
 use async_trait::async_trait;
+use ciqadamq_consensus::runtime::from_thread;
 use ciqadamq_core::{
     Applied, Command, DirectoryError, DirectoryStatus, ExecuteError, PROFILE_BYTES_MAX, PasswordHash, Rejection,
     Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
@@ -126,7 +127,7 @@ impl UserStore {
     {
         let (answer, outcome) = oneshot::channel();
         self.send(Job::Install(last_applied, Box::new(records), None, answer))?;
-        outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
     /// The same for a snapshot of the replicated log, with the log's state.
@@ -142,7 +143,7 @@ impl UserStore {
         let (answer, outcome) = oneshot::channel();
         self.replicated.store(true, Ordering::Release);
         self.send(Job::Install(last_applied, Box::new(records), Some(raft_state), answer))?;
-        outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
     /// Replaces the users of a diverged history, and revokes the logins of every user that differs.
@@ -154,7 +155,7 @@ impl UserStore {
     ) -> Result<Applied, ExecuteError> {
         let (answer, outcome) = oneshot::channel();
         self.send(Job::Discard(last_applied, records, raft_state, answer))?;
-        outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
     /// The digest of all records.
@@ -172,7 +173,7 @@ impl UserStore {
         let (answer, outcome) = oneshot::channel();
         self.replicated.store(true, Ordering::Release);
         self.send(Job::Agreed(commands, raft_state, answer)).map_err(|e| e.to_string())?;
-        outcome.await.unwrap_or_else(|_| Err(writer_gone().to_string()))
+        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone().to_string()))
     }
 
     /// The last applied revision.
@@ -231,7 +232,7 @@ impl UserDirectory for UserStore {
         }
         let (answer, outcome) = oneshot::channel();
         self.send(Job::Execute(command, answer))?;
-        outcome.await.unwrap_or_else(|_| Err(writer_gone()))
+        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
     fn revision(&self) -> Revision {

@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_consensus::runtime::{spawn, spawn_blocking};
+use ciqadamq_consensus::tasks::{retire, run_campaigns, run_handovers};
 use ciqadamq_core::{
     Applied, ClusterPart, Command, DirectoryError, DirectoryStatus, ExecuteError, Health, InternalServices,
     MembersError, NodeId, Peers, RaftRole, RaftView, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
@@ -19,7 +21,7 @@ use super::network::SERVICE;
 use super::node::{Node, RaftConfig};
 use super::proposer::Proposer;
 use super::service::UsersService;
-use super::{election, formation, handover, members, probes, rewound};
+use super::{formation, members, probes, rewound};
 use crate::{OpenError, UserStore, store};
 
 /// How long a node alone may take to lead itself.
@@ -88,13 +90,12 @@ impl ReplicatedUsers {
         let node = Node::start(config, store, peers, health).await?;
         services.offer(SERVICE, Arc::new(UsersService { node: node.clone() }));
         let proposer = Proposer::start(node.clone());
-        let mut tasks =
-            vec![tokio::spawn(formation::run(node.clone(), proposer.clone())), tokio::spawn(node.clone().beat())];
+        let mut tasks = vec![spawn(formation::run(node.clone(), proposer.clone())), spawn(node.clone().beat())];
         if !is_alone {
-            tasks.push(tokio::spawn(probes::run(node.clone())));
-            tasks.push(tokio::spawn(election::run(node.clone())));
-            tasks.push(tokio::spawn(handover::run(node.clone())));
-            tasks.push(tokio::spawn(rewound::run(node.clone())));
+            tasks.push(spawn(probes::run(node.clone())));
+            tasks.push(spawn(run_campaigns(node.clone())));
+            tasks.push(spawn(run_handovers(node.clone())));
+            tasks.push(spawn(rewound::run(node.clone())));
         }
         if is_alone {
             let caught_up = async {
@@ -119,9 +120,9 @@ impl ReplicatedUsers {
 
     /// Prepares a stop: passes the leadership to another member if this node has it, and stands in no more elections.
     ///
-    /// Call it while the other nodes can still call this one. It takes milliseconds, and two election timeouts at most.
+    /// Call it while the other nodes can still call this one. It takes milliseconds, and a few seconds at most.
     pub async fn hand_over(&self) {
-        handover::stop(&self.node).await;
+        retire(&*self.node).await;
     }
 
     /// Makes each write of this node slower, for tests.
@@ -142,7 +143,7 @@ impl ReplicatedUsers {
         }
         self.node.stop().await;
         let store = self.node.store.clone();
-        if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
+        if spawn_blocking(move || store.close()).await.is_err() {
             tracing::error!("closing the user store panicked");
         }
     }

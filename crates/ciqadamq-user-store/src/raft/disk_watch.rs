@@ -39,6 +39,10 @@ impl DiskWatch {
         outcome
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.writes.lock().iter().any(|writes| writes.running_since.is_some())
+    }
+
     /// The longest of the running writes and of each database's last one.
     pub(crate) fn delay(&self) -> Duration {
         let delay = |writes: &Writes| writes.running_since.map_or(writes.last, |at| at.elapsed().max(writes.last));

@@ -9,8 +9,34 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts};
 
-use super::handover::Cause;
 use super::node::Node;
+
+/// Why a leader resigns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    Stopping,
+    SlowDisk,
+    FullDisk,
+    /// It has no two-way link with a quorum.
+    NoQuorum,
+    /// Another member has links with more voters.
+    PartialPartition,
+}
+
+impl Cause {
+    const ALL: [Self; 5] = [Self::Stopping, Self::SlowDisk, Self::FullDisk, Self::NoQuorum, Self::PartialPartition];
+
+    /// The label in metrics and logs.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Stopping => "stopping",
+            Self::SlowDisk => "slow_disk",
+            Self::FullDisk => "full_disk",
+            Self::NoQuorum => "no_quorum",
+            Self::PartialPartition => "partial_partition",
+        }
+    }
+}
 
 /// What has happened since the process started.
 #[derive(Default)]

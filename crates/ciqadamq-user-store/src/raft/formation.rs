@@ -258,7 +258,7 @@ async fn form(node: &Node) -> Result<(), String> {
         .collect();
     tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "users: forming the cluster");
     raft.initialize(members).await.map_err(|e| format!("could not form the cluster: {e}"))?;
-    node.probes.hurry.notify_one();
+    node.signals.request_review();
     Err("electing a leader".into())
 }
 

@@ -20,6 +20,8 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ciqadamq_consensus::leadership::contradicts;
+use ciqadamq_consensus::runtime::{random, spawn_blocking};
 use ciqadamq_core::{NodeId, Revision};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{
@@ -141,7 +143,7 @@ impl LogStore {
             None => {
                 let mut batch = Batch::default();
                 batch.insert("format", &FORMAT.to_be_bytes());
-                batch.insert("incarnation", &rand::random::<u64>().to_be_bytes());
+                batch.insert("incarnation", &random().to_be_bytes());
                 batch.insert("writes", &0u64.to_be_bytes());
                 db.apply_batch(batch).and_then(|()| db.flush().map(drop)).map_err(|e| disk_error(&e))?;
             }
@@ -195,17 +197,11 @@ impl LogStore {
     pub(crate) fn contradicts(&self, entry: &LogId<NodeId>) -> bool {
         let extent = self.extent();
         let Some(committed) = extent.committed.max(self.applied()) else { return false };
-        if entry.index >= committed.index {
-            return if entry.index == committed.index { *entry != committed } else { *entry < committed };
-        }
         // Until the purge after a snapshot, the log may hold entries that were never committed.
         let is_continuous = extent.last >= Some(committed) && extent.deferred_purge <= extent.purged;
         // An entry that cannot be read stops the raft when it is needed.
-        let own = self.read(entry.index..=entry.index, 1).ok().and_then(|mut entries| entries.pop());
-        match own.filter(|_| is_continuous) {
-            Some(own) => own.log_id != *entry,
-            None => entry.leader_id > committed.leader_id,
-        }
+        let own = |index| Some(self.read(index..=index, 1).ok()?.pop()?.log_id).filter(|_| is_continuous);
+        contradicts(*entry, committed, own)
     }
 
     /// Whether the log and the users end before this entry.
@@ -396,7 +392,7 @@ impl LogStore {
         f: impl FnOnce(&Self) -> Result<(), String> + Send + 'static,
     ) -> Result<(), StorageError<NodeId>> {
         let this = self.clone();
-        let write = async { tokio::task::spawn_blocking(move || f(&this)).await };
+        let write = spawn_blocking(move || f(&this));
         let done = self.inner.disk_watch.time(Database::Log, write).await;
         done.unwrap_or_else(|_| Err("the write panicked".into())).map_err(|e| failure(what, e))
     }

@@ -8,6 +8,7 @@ use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ciqadamq_consensus::runtime::{random, spawn_blocking};
 use ciqadamq_core::NodeId;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{
@@ -138,7 +139,7 @@ impl Progress {
     pub(crate) async fn install(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
         let store = self.store.clone();
         let received = bytes.clone();
-        let checked = tokio::task::spawn_blocking(move || snapshot::continues(received, &store)).await;
+        let checked = spawn_blocking(move || snapshot::continues(received, &store)).await;
         if !checked.map_err(|e| e.to_string())?? {
             let reason = "a snapshot of the cluster contradicts changes that it applied".to_owned();
             *self.conflict.lock() = Some(reason.clone());
@@ -319,13 +320,13 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let begun = std::mem::replace(&mut self.begun, Err("the snapshot was already read".into()));
         let (users, state) = begun.map_err(unreadable)?;
         // Many users take a while; other tasks go on.
-        let bytes = tokio::task::spawn_blocking(move || snapshot::encode(users)).await;
+        let bytes = spawn_blocking(move || snapshot::encode(users)).await;
         let bytes = bytes.unwrap_or_else(|_| Err("reading the users panicked".into())).map_err(unreadable)?;
         let position = state.last.map_or_else(|| "none".into(), |id| format!("{}-{}", id.leader_id, id.index));
         let meta = SnapshotMeta {
             last_log_id: state.last,
             last_membership: state.membership,
-            snapshot_id: format!("{position}-{:08x}", rand::random::<u32>()),
+            snapshot_id: format!("{position}-{:08x}", random() as u32),
         };
         *self.progress.current.write() = Some(Kept { meta: meta.clone(), bytes: Arc::new(bytes.clone()) });
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })

@@ -26,7 +26,7 @@
 //! | `node.rs` | the raft of this node: started, watched, started again |
 //! | `repair.rs` | fetches a snapshot when the log was purged too early |
 //! | `probes.rs`, `status.rs`, `disk_watch.rs` | what members report to each other, apart from openraft |
-//! | `election.rs`, `handover.rs`, `leadership.rs` | when a node stands, votes and gives up the leadership |
+//! | `host.rs` | connects the group to the leadership layer of `ciqadamq-consensus` |
 //! | `comparison.rs` | detects a history that differs from the cluster's |
 //! | `recovery.rs`, `standing.rs`, `rewound.rs` | brings back a node that has diverged or forgotten |
 //! | `events.rs` | the metrics of those faults |
@@ -39,11 +39,9 @@
 mod comparison;
 mod directory;
 mod disk_watch;
-mod election;
 mod events;
 mod formation;
-mod handover;
-mod leadership;
+mod host;
 mod log;
 mod machine;
 mod members;

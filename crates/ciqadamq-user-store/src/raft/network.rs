@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use ciqadamq_consensus::Transport as Network;
+use ciqadamq_consensus::leadership::Leadership;
 use ciqadamq_consensus::{Request, rpc_error};
 use ciqadamq_core::{Lane, NodeId, PeerError};
 use openraft::Vote;
@@ -13,10 +14,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use parking_lot::Mutex;
 
-use super::leadership::Leadership;
 use super::rewound::{Followers, Stream};
-use super::types::{Call, Incarnation, Member, PROTOCOL, RaftError, Reign, Reply, Types};
+use super::types::{Call, Incarnation, Member, PROTOCOL, RaftError, Reply, Types};
 use super::wire::Taken;
 
 /// Name of the service at the other end.
@@ -45,7 +46,7 @@ impl Request for Call {
 #[derive(Clone)]
 pub(crate) struct Lines {
     pub(crate) network: Network,
-    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) leadership: Arc<Mutex<Leadership<()>>>,
     pub(crate) followers: Arc<Followers>,
 }
 
@@ -78,9 +79,9 @@ impl Line {
         if is_forgotten { Vote::new(theirs.leader_id.term, NodeId::MAX) } else { theirs }
     }
 
-    /// Fails after this leader has resigned, because each request would renew the follower's lease.
+    /// Fails after this leader has resigned, because each request would keep the follower from voting.
     fn stream(&self, vote: Vote<NodeId>) -> Result<Stream, PeerError> {
-        if self.shared.leadership.has_resigned(Reign::by(&vote)) {
+        if self.shared.leadership.lock().resignation(vote.leader_id.into()).is_some() {
             return Err(PeerError::Unavailable("this leader has resigned".into()));
         }
         Ok(Stream { follower: self.target, incarnation: self.incarnation, vote })
@@ -142,15 +143,8 @@ impl RaftNetwork<Types> for Line {
         }
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<NodeId>, option: RPCOption) -> Result<VoteResponse<NodeId>, CallError> {
-        let sent = rpc.vote;
-        match self.call(Call::Vote(rpc.into()), &option).await? {
-            Reply::Vote(given) => {
-                let response = VoteResponse::from(given);
-                Ok(VoteResponse { vote: self.disown(response.vote, &sent), ..response })
-            }
-            _ => Err(nonsense()),
-        }
+    async fn vote(&mut self, rpc: VoteRequest<NodeId>, _: RPCOption) -> Result<VoteResponse<NodeId>, CallError> {
+        Ok(self.shared.leadership.lock().collected_vote(self.target, &rpc))
     }
 
     fn backoff(&self) -> Backoff {

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ciqadamq_consensus::leadership::{self, Leadership};
+use ciqadamq_consensus::runtime::spawn;
+use ciqadamq_consensus::tasks::{Signals, openraft_config};
 use ciqadamq_core::{Condition, Health, NodeId, Peers, UserDirectory};
 use openraft::{
     CommittedLeaderId, EntryPayload, LogId, Membership, ServerState, SnapshotPolicy, StoredMembership, Vote,
@@ -13,10 +16,11 @@ use openraft::{
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::directory::StartError;
 use super::events::Events;
-use super::leadership::Leadership;
+use super::host::Heard;
 use super::log::{Extent, LogStore};
 use super::machine::{Machine, Progress};
 use super::network::{Lines, Network};
@@ -53,8 +57,7 @@ const CONDITION: &str = "users";
 pub struct Timing {
     /// between heartbeats of the leader; also the time a member has to answer one
     pub heartbeat: Duration,
-    /// A member refuses other candidates for the first after it last heard its leader, and stands itself after the second.
-    /// A write that takes the first counts as slow.
+    /// A write that takes the first counts as slow. A member gives up a leader that it has not heard for the second.
     pub election: (Duration, Duration),
 }
 
@@ -74,14 +77,8 @@ impl Timing {
         self.heartbeat / 5
     }
 
-    /// A link counts as broken after this long without a probe.
-    pub(crate) fn silence(&self) -> Duration {
-        self.election.0 + self.heartbeat
-    }
-
-    /// A write that takes this long is slow.
-    pub(crate) fn slow_disk(&self) -> Duration {
-        self.election.0
+    fn leadership(&self) -> leadership::Timing {
+        leadership::Timing { probe: self.heartbeat, silence: self.election.1, slow: self.election.0 }
     }
 }
 
@@ -145,7 +142,9 @@ pub(crate) struct Node {
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) proposed: parking_lot::Mutex<Proposed>,
     pub(crate) probes: Probes,
-    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) leadership: Arc<parking_lot::Mutex<Leadership<()>>>,
+    pub(crate) signals: Signals,
+    pub(crate) heard: parking_lot::Mutex<Option<Heard>>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) standing: Arc<Standing>,
     /// Signals that [`Self::diverge`] has set its mark.
@@ -181,6 +180,7 @@ impl Node {
         let network = Network { peers, me: (config.node, log.incarnation()) };
         let reign = log.vote().map(|vote| Reign::by(&vote));
         health.set(CONDITION, Condition::Unmet("not caught up yet".into()));
+        let leadership = Leadership::new(config.timing.leadership());
         let node = Arc::new(Self {
             config,
             store,
@@ -199,7 +199,9 @@ impl Node {
             changing: tokio::sync::Mutex::default(),
             proposed: parking_lot::Mutex::new(Proposed::since(reign)),
             probes: Probes::new(log.extent().writes),
-            leadership: Arc::new(Leadership::new()),
+            leadership: Arc::new(leadership.into()),
+            signals: Signals::default(),
+            heard: parking_lot::Mutex::default(),
             followers: Arc::default(),
             standing,
             diverged: Notify::new(),
@@ -217,13 +219,13 @@ impl Node {
             *node.problem.write() = Some(if marks.is_diverged { recovery::DIVERGED } else { repair::WAITING }.into());
             drop(log);
             let node = node.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 node.restart().await;
                 node.watch().await;
             })
         } else {
             node.run(log).await.map_err(StartError::Raft)?;
-            tokio::spawn(node.clone().watch())
+            spawn(node.clone().watch())
         };
         *node.watch.write() = Some(watch);
         Ok(node)
@@ -259,10 +261,6 @@ impl Node {
 
     pub(crate) fn extent(&self) -> Option<Extent> {
         self.running.read().as_ref().map(|running| running.log.extent())
-    }
-
-    pub(crate) fn membership(&self) -> Option<Membership<NodeId, Member>> {
-        self.metrics().map(|metrics| metrics.membership_config.membership().clone())
     }
 
     /// All members, as far as this node knows.
@@ -456,28 +454,22 @@ impl Node {
         let timing = self.config.timing;
         let millis = |duration: Duration| duration.as_millis() as u64;
         let config = openraft::Config {
-            cluster_name: "users".into(),
             heartbeat_interval: millis(timing.heartbeat),
-            election_timeout_min: millis(timing.election.0),
-            // This is also the lease, for which a voter refuses the successor of a leader that has resigned.
-            election_timeout_max: millis(timing.election.0) + 1,
-            enable_elect: !self.config.is_clustered(),
             install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: PAYLOAD_ENTRIES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.config.snapshot_every),
             replication_lag_threshold: self.config.snapshot_every + self.config.snapshot_every / 5,
             snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
             max_in_snapshot_log_to_keep: self.config.snapshot_every / 5,
-            ..openraft::Config::default()
+            ..openraft_config("users")
         };
-        let config = Arc::new(config.validate().map_err(|e| e.to_string())?);
         let machine = Machine::new(self.progress.clone(), log.clone());
         let lines = Lines {
             network: self.network.clone(),
             leadership: self.leadership.clone(),
             followers: self.followers.clone(),
         };
-        let raft = Raft::new(self.id(), config, lines, log.clone(), machine).await;
+        let raft = Raft::new(self.id(), Arc::new(config), lines, log.clone(), machine).await;
         let raft = raft.map_err(|e| e.to_string())?;
         // The metrics are empty until the raft has begun to work.
         raft.with_raft_state(|_| ()).await.map_err(|e| e.to_string())?;
@@ -507,6 +499,7 @@ impl Node {
                 }
             };
             let reason = tokio::select! {
+                biased;
                 reason = failed => {
                     tracing::error!(%reason, "the replicated log of users has stopped; users are read-only");
                     reason

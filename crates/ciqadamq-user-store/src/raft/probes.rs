@@ -1,201 +1,249 @@
-//! Exchanges statuses with the other members. Probes do not pass through openraft, whose core waits for the disk.
+//! Exchanges statuses with the other members, and tells a member whose disk has forgotten something.
 //!
-//! Version 2.1 refuses them. Such a node gets a greeting instead, and another probe every few seconds.
+//! Version 2.1 refuses statuses. Such a node is asked for its vote and last entry instead.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ciqadamq_consensus::is_quorum;
+use ciqadamq_consensus::leadership::{self, Action, Leadership};
+use ciqadamq_consensus::runtime::random;
+use ciqadamq_consensus::tasks::{Host as _, Monitor, request_campaign};
 use ciqadamq_core::{NodeId, PeerError};
-use openraft::Vote;
 use openraft::raft::{VoteRequest, VoteResponse};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use openraft::{LogId, Vote};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::comparison;
+use super::events::Cause;
+use super::host::Own;
 use super::node::Node;
-use super::status::{Peer, Report, Status, Survey};
-use super::types::{Call, Incarnation, Reign, Reply};
+use super::status::{Report, Status};
+use super::types::{Call, Incarnation, Reply};
 
 /// How often a node of version 2.1 is asked whether it has been upgraded. An upgraded node also says so by probing.
 const OLD_VERSION_RETRY: Duration = Duration::from_secs(10);
+/// Probes are more frequent for this long after the loss of the leader.
+const SEARCH_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) struct Probes {
     boot: u64,
     writes_at_boot: u64,
-    pub(crate) peers: Mutex<BTreeMap<NodeId, Peer>>,
-    /// Starts the next round at once.
-    pub(crate) hurry: Notify,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// A quorum has had the chance to tell this process that its disk forgot something.
     is_vetted: AtomicBool,
     /// A member has said so. It repeats that for as long as this process runs.
     was_told: AtomicBool,
 }
 
+/// What this node remembers of another member's store.
+#[derive(Default)]
+struct Peer {
+    incarnation: Incarnation,
+    /// When it last refused a status, as version 2.1 does.
+    refused_at: Option<Instant>,
+    /// Its latest boot, and the most commits that it reported.
+    writes: Option<(u64, u64)>,
+    /// The boot that started with fewer commits than an earlier one had.
+    forgetful_boot: Option<u64>,
+}
+
 impl Probes {
     pub(crate) fn new(writes_at_boot: u64) -> Self {
         Self {
-            boot: rand::random(),
+            boot: random(),
             writes_at_boot,
             peers: Mutex::default(),
-            hurry: Notify::new(),
             is_vetted: AtomicBool::new(false),
             was_told: AtomicBool::new(false),
         }
     }
+
+    /// Whether a quorum has responded to this process, so that it would know by now if its disk had been rewound.
+    pub(super) fn is_vetted(&self, leadership: &Leadership<()>, own: &Own) -> bool {
+        let hears_quorum = leadership.hears_quorum(own);
+        // While the cluster forms, there is nothing to forget.
+        let is_forming = own.members.voter_ids().next().is_none();
+        self.is_vetted.fetch_or(hears_quorum, Ordering::AcqRel) || hears_quorum || is_forming
+    }
+
+    fn peer(&self, (id, incarnation): (NodeId, Incarnation)) -> MappedMutexGuard<'_, Peer> {
+        let mut peer = MutexGuard::map(self.peers.lock(), |peers| peers.entry(id).or_default());
+        if peer.incarnation != incarnation {
+            *peer = Peer { incarnation, ..Peer::default() };
+        }
+        peer
+    }
+}
+
+impl Peer {
+    /// Returns whether the status is the first of a new process.
+    fn note(&mut self, status: &Status) -> bool {
+        self.refused_at = None;
+        match self.writes.replace((status.boot, status.writes)) {
+            Some((boot, writes)) if boot == status.boot => self.writes = Some((boot, writes.max(status.writes))),
+            Some((_, writes)) => {
+                self.forgetful_boot = (status.writes_at_boot < writes).then_some(status.boot);
+                return true;
+            }
+            None => {}
+        }
+        false
+    }
 }
 
 impl Node {
-    pub(crate) fn survey(&self) -> Survey {
-        let peers = self.probes.peers.lock().clone();
-        Survey { peers, now: Instant::now(), patience: self.config.timing.silence() }
-    }
-
-    /// How long a member has not responded to probes. Zero unless a probe has failed since its last response.
+    /// How long a member has not responded to probes.
     pub(crate) fn silent_for(&self, node: NodeId) -> Duration {
-        let peers = self.probes.peers.lock();
-        let failing = peers.get(&node).filter(|peer| peer.failed_at > peer.responded_at);
-        failing.and_then(|peer| peer.responded_at).map_or(Duration::ZERO, |at| at.elapsed())
+        let leadership = self.leadership();
+        let contact = leadership.contact(node).filter(|contact| contact.response.is_some());
+        contact.map_or(Duration::ZERO, |contact| leadership.now() - contact.responded)
     }
 
-    /// Whether a quorum has responded to this process, so that it would know by now if its disk had been rewound.
-    pub(crate) fn is_vetted(&self) -> bool {
-        if self.probes.is_vetted.load(Ordering::Acquire) {
-            return true;
-        }
-        let Some(membership) = self.membership() else { return false };
-        let survey = self.survey();
-        if membership.voter_ids().next().is_none() {
-            // The cluster is forming, and there is nothing to forget.
-            return true;
-        }
-        let is_vetted = is_quorum(&membership, |id, _| id == self.id() || survey.reaches(id));
-        self.probes.is_vetted.fetch_or(is_vetted, Ordering::AcqRel);
-        is_vetted
-    }
-
-    pub(crate) fn status(&self) -> Status {
-        let survey = self.survey();
+    fn status(&self) -> Status {
+        let own = self.observe();
         let extent = self.extent();
-        let voters: Vec<NodeId> = self.membership().map(|members| members.voter_ids().collect()).unwrap_or_default();
         let is_trusted = !self.standing.marks().is_diverged;
+        let follows = !own.status.wants_election && own.status.vote.node != self.id();
+        let resignation = self.leadership().resignation(own.status.vote);
+        let is_linked = |voter: &NodeId| own.status.reaches.as_ref().is_some_and(|reaches| reaches.contains(voter));
         Status {
             boot: self.probes.boot,
             writes_at_boot: self.probes.writes_at_boot,
             writes: extent.map_or(self.probes.writes_at_boot, |extent| extent.writes),
-            last: extent.and_then(|extent| extent.last).map(Into::into),
-            vote: extent.and_then(|extent| extent.vote).map(|vote| Reign::by(&vote)),
-            has_leader: self.has_leader(&survey),
-            stands: voters.contains(&self.id()) && self.stands(&survey),
+            last: own.status.last,
+            vote: extent.and_then(|extent| extent.vote).map(|_| own.status.vote),
+            has_leader: own.status.is_leading || follows,
+            stands: own.is_voter() && own.status.is_active && !own.status.is_unable_to_lead,
             has_space: self.space_problem().is_none(),
-            disk_delay: self.progress.disk.delay(),
-            resignation: self.leadership.resignation(),
-            linked: voters.into_iter().filter(|voter| survey.is_linked(*voter)).collect(),
-            agrees_with: survey
-                .peers
-                .iter()
-                .filter(|(_, peer)| peer.is_same == Some(true))
-                .map(|(id, _)| *id)
-                .collect(),
+            disk_delay: own.status.delay,
+            resignation,
+            linked: own.members.voter_ids().filter(is_linked).collect(),
+            agrees_with: own.status.agreed.keys().copied().collect(),
             state: self.progress.state_at(None).filter(|_| is_trusted),
+        }
+    }
+
+    /// Takes a member's status from a request or a response.
+    fn note_status(&self, member: (NodeId, Incarnation), status: &Status) {
+        let has_restarted = self.probes.peer(member).note(status);
+        if has_restarted || status.state.is_none() {
+            self.leadership().forget_comparisons(|node| node == member.0);
+        }
+        // A leader that was paused may hand over after the others have replaced it.
+        let vote = self.extent().and_then(|extent| extent.vote).map(|vote| vote.leader_id.into());
+        if status.resignation.is_some_and(|notice| notice.successor == Some(self.id()) && Some(notice.vote) == vote) {
+            request_campaign(self);
+        }
+    }
+
+    /// Abstains if a member has a vote or an entry of this node from a term that it does not know.
+    fn check_terms(&self, other: &leadership::Status<()>) {
+        let Some(extent) = self.extent() else { return };
+        let known = extent.vote.map_or(0, |vote| vote.leader_id.term);
+        let author = other.last.map(|last| leadership::Vote::from(LogId::from(last).leader_id));
+        // A campaign asks for the next term before it enters that term.
+        let is_unknown = |vote: &leadership::Vote, term: u64| vote.node == self.id() && vote.term > term;
+        let forgotten = author.filter(|author| is_unknown(author, known));
+        if let Some(vote) = forgotten.or(Some(other.vote).filter(|vote| is_unknown(vote, known + 1))) {
+            self.abstain(format!("node {} has voted for it in term {}, which it does not know", other.node, vote.term));
         }
     }
 }
 
 /// Probes all members for as long as the process runs.
 pub(crate) async fn run(node: Arc<Node>) {
-    // Each probe ends within its timeout, which limits their number.
-    let mut probes = JoinSet::new();
+    let mut monitor = Monitor::new(&*node);
+    let mut had_leader = Instant::now();
     loop {
-        while probes.try_join_next().is_some() {}
-        let members = node.other_members();
-        {
-            let mut peers = node.probes.peers.lock();
-            peers.retain(|id, peer| members.get(id).is_some_and(|member| member.incarnation == peer.incarnation));
-            for (id, member) in &members {
-                peers.entry(*id).or_insert_with(|| Peer::new(member.incarnation));
-            }
+        monitor.wait(pending()).await;
+        let own = node.observe();
+        comparison::check(&node, &own);
+        if !own.status.wants_election {
+            had_leader = Instant::now();
         }
-        for (id, member) in members {
-            node.network.learn(id, &member);
-            probes.spawn(probe(node.clone(), id, member.incarnation));
+        let is_urgent = own.status.wants_election && had_leader.elapsed() < SEARCH_FOR;
+        if monitor.review(&own, own.members.nodes().map(|(id, _)| *id), is_urgent) == Some(Action::ReportPartition) {
+            node.report_resignation(Cause::NoQuorum, None);
         }
-        comparison::check(&node);
-        // Without a request to hurry, the timeout is the interval.
-        let _ = timeout(node.config.timing.heartbeat, node.probes.hurry.notified()).await;
     }
 }
 
 /// Responds to a probe.
-pub(crate) fn respond(node: &Node, from: (NodeId, Incarnation), status: Status) -> Report {
+pub(crate) fn respond(node: &Node, from: (NodeId, Incarnation), status: &Status) -> Report {
     let earlier = status.state.and_then(|state| node.progress.state_at(Some(state.entry)));
-    let boot = status.boot;
-    let mut knows_caller = false;
-    let mut caller_forgot = false;
-    if let Some(peer) = node.probes.peers.lock().get_mut(&from.0).filter(|peer| peer.incarnation == from.1) {
-        let now = Instant::now();
-        peer.note(status, now);
-        peer.called_at = Some(now);
-        knows_caller = true;
-        caller_forgot = peer.forgetful_boot == Some(boot);
+    let knows_caller = node.member(from.0).is_some_and(|member| member.incarnation == from.1);
+    if knows_caller {
+        node.leadership().note_call(from.0);
+        node.note_status(from, status);
     }
+    let caller_forgot = knows_caller && node.probes.peer(from).forgetful_boot == Some(status.boot);
     Report { status: node.status(), earlier, knows_caller, caller_forgot }
 }
 
-async fn probe(node: Arc<Node>, id: NodeId, incarnation: Incarnation) {
-    let refused_at = node.probes.peers.lock().get(&id).and_then(|peer| peer.refused_at);
-    if refused_at.is_some_and(|at| at.elapsed() < OLD_VERSION_RETRY) {
-        return greet_old_version(&node, id, incarnation).await;
-    }
+pub(super) async fn probe(node: &Node, id: NodeId) -> Result<leadership::Status<()>, PeerError> {
+    let member = node.member(id).ok_or_else(|| PeerError::Unavailable("it is no member".into()))?;
+    node.network.learn(id, &member);
+    let member = (id, member.incarnation);
+    let refused_at = node.probes.peer(member).refused_at;
+    let status = match refused_at.filter(|at| at.elapsed() < OLD_VERSION_RETRY) {
+        Some(_) => probe_old_version(node, member).await,
+        None => match exchange(node, member).await {
+            // A wrong credential or data directory also fails the second call.
+            Err(PeerError::Refused(_)) => {
+                node.probes.peer(member).refused_at = Some(Instant::now());
+                probe_old_version(node, member).await
+            }
+            status => status,
+        },
+    };
+    status.inspect(|status| node.check_terms(status))
+}
+
+async fn exchange(node: &Node, member: (NodeId, Incarnation)) -> Result<leadership::Status<()>, PeerError> {
+    let (id, incarnation) = member;
     let own = node.status();
     let own_state = own.state;
-    let reply = node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.silence()).await;
-    match reply {
-        Ok(Reply::Status(report)) => {
-            if report.caller_forgot && !node.probes.was_told.swap(true, Ordering::AcqRel) {
-                node.abstain(format!("node {id} saw more writes in this node's log than it has now"));
-            }
-            let is_same = comparison::compare(&node, own_state, &report);
-            edit(&node, id, |peer, now| {
-                peer.note(report.status, now);
-                peer.is_same = is_same.or(peer.is_same);
-                peer.responded_at = Some(now);
-                if !report.knows_caller {
-                    peer.called_at = Some(now);
-                }
-            });
-        }
-        // A wrong credential or data directory also fails the greeting.
-        Err(PeerError::Refused(_)) => {
-            edit(&node, id, Peer::note_refusal);
-            greet_old_version(&node, id, incarnation).await;
-        }
-        Ok(_) | Err(_) => edit(&node, id, |peer, now| peer.failed_at = Some(now)),
+    let reply = node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.election.1).await?;
+    let Reply::Status(report) = reply else { return Err(unexpected_reply()) };
+    if report.caller_forgot && !node.probes.was_told.swap(true, Ordering::AcqRel) {
+        node.abstain(format!("node {id} saw more writes in this node's log than it has now"));
     }
+    node.note_status(member, &report.status);
+    comparison::compare(node, id, own_state, &report);
+    if !report.knows_caller {
+        // It is not expected to probe, so its response counts for both directions.
+        node.leadership().note_call(id);
+    }
+    Ok(report.status.of(member))
 }
 
-async fn greet_old_version(node: &Node, id: NodeId, incarnation: Incarnation) {
-    let needs_log = node.standing.marks().abstains && !node.has_leader(&node.survey());
-    // No node can grant the lowest possible vote, and the refusal names its last entry.
-    let call = if needs_log { Call::Vote(VoteRequest::new(Vote::default(), None).into()) } else { Call::Hello };
-    let last = match node.network.call(id, Some(incarnation), call, node.config.timing.silence()).await {
-        Ok(Reply::Vote(refusal)) => Some(VoteResponse::from(refusal).last_log_id.map(Into::into)),
-        Ok(_) => None,
-        Err(_) => return edit(node, id, |peer, now| peer.failed_at = Some(now)),
-    };
-    edit(node, id, |peer, now| {
-        peer.old_version_last = last;
-        peer.responded_at = Some(now);
-        peer.called_at = Some(now);
-    });
+async fn probe_old_version(node: &Node, member: (NodeId, Incarnation)) -> Result<leadership::Status<()>, PeerError> {
+    let (id, incarnation) = member;
+    // The lowest possible vote changes nothing, and the response names the node's vote and last entry.
+    let call = Call::Vote(VoteRequest::new(Vote::default(), None).into());
+    let reply = node.network.call(id, Some(incarnation), call, node.config.timing.election.1).await?;
+    let Reply::Vote(response) = reply else { return Err(unexpected_reply()) };
+    let VoteResponse { vote, last_log_id, .. } = response.into();
+    let mut leadership = node.leadership();
+    leadership.note_call(id);
+    leadership.forget_comparisons(|node| node == id);
+    Ok(leadership::Status {
+        node: id,
+        incarnation,
+        vote: vote.leader_id.into(),
+        last: last_log_id.map(Into::into),
+        is_active: true,
+        is_leading: vote.committed && vote.leader_id.node_id == id,
+        // It cannot say, and refuses votes while it has a leader. That leader must have had the time to call this node.
+        wants_election: leadership.now() > node.config.timing.election.1,
+        ..leadership::Status::default()
+    })
 }
 
-fn edit(node: &Node, id: NodeId, edit: impl FnOnce(&mut Peer, Instant)) {
-    if let Some(peer) = node.probes.peers.lock().get_mut(&id) {
-        edit(peer, Instant::now());
-    }
+fn unexpected_reply() -> PeerError {
+    PeerError::Refused("unexpected response".into())
 }

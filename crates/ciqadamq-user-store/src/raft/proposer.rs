@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::{random, spawn};
 use ciqadamq_core::{Applied, Command, ExecuteError, NodeId};
 use openraft::RaftMetrics;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -52,7 +53,7 @@ impl Proposer {
     /// Starts working; ends when all clones are dropped.
     pub(crate) fn start(node: Arc<Node>) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
-        tokio::spawn(work(node, proposals));
+        spawn(work(node, proposals));
         Self { queue }
     }
 
@@ -70,7 +71,7 @@ impl Proposer {
 async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
     let slots = Arc::new(Semaphore::new(AT_ONCE));
     // Not to be confused with those of another process that had this node's number.
-    let ids = Arc::new(Ids { proposer: rand::random(), count: AtomicU64::new(0) });
+    let ids = Arc::new(Ids { proposer: random(), count: AtomicU64::new(0) });
     loop {
         // First the place, then the batch: while all places are taken, it grows.
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
@@ -83,7 +84,7 @@ async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
             batch.push(next);
         }
         let (node, ids) = (node.clone(), ids.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let (commands, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (p.command, p.answer)).unzip();
             let until = Instant::now() + OUTCOME_WAIT;
             let made = Attempt { node: &node, ids: &ids, until }.make(commands).await;

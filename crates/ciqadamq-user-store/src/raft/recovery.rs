@@ -8,6 +8,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
+use ciqadamq_consensus::runtime::{spawn, spawn_blocking};
+use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_core::{Command, ExecuteError, PasswordHash, Revision, Username};
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -40,11 +42,11 @@ impl Node {
         self.miss(format!("this node may have forgotten entries: {reason}"));
         let standing = self.standing.clone();
         // The caller must not wait for the disk.
-        tokio::task::spawn_blocking(move || {
+        spawn(spawn_blocking(move || {
             if let Err(error) = standing.save_blocking() {
                 tracing::error!(%error, "users: a restart would let this node vote too early");
             }
-        });
+        }));
     }
 
     /// Stops serving at once. The task that watches the raft does the rest.
@@ -87,21 +89,20 @@ async fn replace_history(node: &Node, log: &LogStore) -> Result<(), String> {
     let revision = node.store.last_applied();
     if !node.has_kept_copy.load(Ordering::Acquire) {
         let source = path.clone();
-        let copied = tokio::task::spawn_blocking(move || keep_copy(&source)).await.map_err(|e| e.to_string())?;
+        let copied = spawn_blocking(move || keep_copy(&source)).await.map_err(|e| e.to_string())?;
         copied.map_err(|error| format!("cannot copy its store to {:?}: {error}", path.join(COPY)))?;
         node.has_kept_copy.store(true, Ordering::Release);
     }
     node.standing.change(|marks| marks.discarded_until = marks.discarded_until.max(revision));
     node.standing.save().await?;
 
-    let leader = node.leadership.heard(node.config.timing.election.1).ok_or("waiting for a leader")?;
+    let leader = node.heard().ok_or("waiting for a leader")?;
     let covering = leader.committed.unwrap_or_default();
     let source = leader.vote.leader_id.node_id;
     let mut downloaded = repair::download(node, source, covering).await;
     // The first request makes the leader build the snapshot. Asking for a later entry would make it start again.
     for _ in 0..DOWNLOAD_RETRIES {
-        let is_same_leader =
-            node.leadership.heard(node.config.timing.election.1).is_some_and(|now| now.vote == leader.vote);
+        let is_same_leader = node.heard().is_some_and(|now| now.vote == leader.vote);
         if downloaded.is_ok() || !is_same_leader {
             break;
         }
@@ -112,12 +113,10 @@ async fn replace_history(node: &Node, log: &LogStore) -> Result<(), String> {
     let last = meta.last_log_id.unwrap_or(covering);
     let log = log.clone();
     let reset = move || log.raise_vote(&last).and_then(|()| log.reset(&last));
-    tokio::task::spawn_blocking(reset).await.map_err(|e| e.to_string())??;
+    spawn_blocking(reset).await.map_err(|e| e.to_string())??;
     node.progress.replace(&meta, bytes).await?;
 
-    for peer in node.probes.peers.lock().values_mut() {
-        peer.is_same = None;
-    }
+    node.leadership().forget_comparisons(|_| true);
     node.has_kept_copy.store(false, Ordering::Release);
     node.standing.change(|marks| marks.is_diverged = false);
     node.standing.save().await?;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{InternalService, NodeId, Reachability, ServiceError};
+use ciqadamq_consensus::tasks::{Host as _, respond_to_vote};
+use ciqadamq_core::{InternalService, Reachability, ServiceError};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InstallSnapshotError};
-use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
 
 use super::formation::not_a_member;
 use super::node::{Node, is_leader};
@@ -50,11 +51,13 @@ impl InternalService for UsersService {
                 }
                 Reply::Append(raft()?.append_entries(rpc).await.map_err(broken)?.into())
             }
-            Call::Vote(rpc) => Reply::Vote(vote(node, rpc.into()).await?.into()),
+            Call::Vote(rpc) => {
+                Reply::Vote(respond_to_vote(&**node, &raft()?, rpc.into()).await.map_err(broken)?.into())
+            }
             Call::Snapshot(rpc) => {
                 let rpc = InstallSnapshotRequest::<Types>::from(rpc);
                 let last = rpc.meta.last_log_id;
-                node.leadership.hear(rpc.vote, last, node.config.timing.election.1);
+                node.hear(rpc.vote, last);
                 comparison::check_request(node, &rpc.vote, last.into_iter()).map_err(ServiceError::Unavailable)?;
                 refuse_without_space(node)?;
                 Reply::Snapshot(match raft()?.install_snapshot(rpc).await {
@@ -69,7 +72,7 @@ impl InternalService for UsersService {
             Call::FetchSnapshot { covering, offset } => {
                 Reply::FetchSnapshot(repair::serve(node, from, covering.into(), offset).await)
             }
-            Call::Status(status) => Reply::Status(probes::respond(node, from, status)),
+            Call::Status(status) => Reply::Status(probes::respond(node, from, &status)),
             Call::Hello => Reply::Hello(hello(node)),
             Call::Announce => {
                 if matches!(node.network.peers.reachability(from.0), Reachability::Unreachable { .. }) {
@@ -96,7 +99,7 @@ impl InternalService for UsersService {
 
 /// Notes the leader, and compares its request with this node's log.
 fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), String> {
-    node.leadership.hear(rpc.vote, rpc.leader_commit, node.config.timing.election.1);
+    node.hear(rpc.vote, rpc.leader_commit);
     let entries = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
     comparison::check_request(node, &rpc.vote, entries)?;
     // A heartbeat names the last entry that this node has acknowledged.
@@ -106,17 +109,6 @@ fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), St
         node.abstain(format!("it lacks entry {}, which it acknowledged to the leader", acknowledged.index));
     }
     Ok(())
-}
-
-async fn vote(node: &Node, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, ServiceError> {
-    let raft = node.raft().map_err(ServiceError::Unavailable)?;
-    if !node.may_vote_for(request.last_log_id, &node.survey()) {
-        return Err(ServiceError::Unavailable("this node does not vote until it has caught up".into()));
-    }
-    let may_win =
-        node.extent().is_some_and(|extent| extent.accepts(&request.vote) && extent.last <= request.last_log_id);
-    let _ballot = may_win.then(|| node.leadership.begin_ballot());
-    raft.vote(request).await.map_err(broken)
 }
 
 /// What the others agree on does not come here: a user deleted meanwhile must not be let in.
@@ -157,7 +149,7 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
         RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ProposeError::NoQuorum,
         RaftError::Fatal(_) => ProposeError::NotLeader,
     })?;
-    if node.leadership.is_paused(batch.reign) {
+    if node.leadership().is_handing_over() {
         return Err(ProposeError::NotLeader);
     }
     if !node.proposed.lock().admit(batch.reign, batch.id) {

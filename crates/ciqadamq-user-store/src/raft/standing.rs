@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ciqadamq_consensus::runtime::spawn_blocking;
 use ciqadamq_core::Revision;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -59,7 +60,7 @@ impl Standing {
     /// Makes the present marks durable.
     pub(crate) async fn save(self: &Arc<Self>) -> Result<(), String> {
         let this = self.clone();
-        let saved = tokio::task::spawn_blocking(move || this.save_blocking()).await;
+        let saved = spawn_blocking(move || this.save_blocking()).await;
         saved.unwrap_or_else(|_| Err("the write panicked".into()))
     }
 

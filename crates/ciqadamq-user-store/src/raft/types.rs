@@ -23,6 +23,7 @@ openraft::declare_raft_types!(
         NodeId = NodeId,
         Node = Member,
         SnapshotData = std::io::Cursor<Vec<u8>>,
+        AsyncRuntime = ciqadamq_consensus::runtime::RaftRuntime,
 );
 
 pub(crate) type Raft = openraft::Raft<Types>;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{ClusterPart, ExecuteError, Rejection, Revision, UserDirectory};
-use ciqadamq_user_store::{StoreConfig, UserStore};
+use ciqadamq_user_store::{StoreConfig, Timing, UserStore};
 
 use crate::support::{Cluster, create, delete, listed};
 
@@ -18,9 +18,10 @@ async fn users_from_before_there_was_a_log_are_kept_and_their_history_goes_on() 
     let before = store.revision();
     drop(store);
 
-    let began = Instant::now();
+    // A single node must start without waiting for any of these.
+    let hour = Duration::from_secs(3600);
+    cluster.timing = Timing { heartbeat: hour, election: (2 * hour, 3 * hour) };
     cluster.try_start(0, &[]).await.unwrap();
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     assert_eq!(cluster.users(0).revision(), before);
     assert_eq!(listed(cluster.users(0)).len(), 19);
     let next = cluster.users(0).execute(create("n3")).await.unwrap();

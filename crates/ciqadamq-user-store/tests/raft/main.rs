@@ -9,6 +9,7 @@ mod interrupted;
 mod leadership;
 mod log;
 mod members;
+#[cfg(feature = "plugin")]
 mod plugin;
 mod support;
 mod together;
