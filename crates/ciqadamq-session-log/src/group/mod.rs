@@ -12,6 +12,7 @@ mod maintenance;
 mod membership;
 mod monitor;
 mod network;
+mod notices;
 mod pacing;
 mod probes;
 mod proposer;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_consensus::wire::Appended;
-use ciqadamq_consensus::{Member, matched_index, rpc_error};
+use ciqadamq_consensus::{Member, Metrics, matched_index, rpc_error};
 use ciqadamq_core::{NodeId, PeerError};
 use openraft::error::{
     Fatal, Infallible, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
@@ -17,6 +17,7 @@ use openraft::raft::{
 };
 use openraft::{LogIdOptionExt, Snapshot, Vote};
 
+use super::notices::{Notices, commit_on_receipt};
 use super::{Group, TICK, transfer};
 use crate::protocol::{Link, MemberCall, Reply, unexpected_reply};
 use crate::types::Types;
@@ -31,15 +32,21 @@ pub(super) struct Network(pub(super) Weak<Group>);
 pub(super) struct Client {
     link: Link,
     group: Weak<Group>,
+    notices: Notices,
 }
 
 impl Client {
-    /// The last entry that this member has acknowledged to the leader with this vote.
-    fn matched(&self, vote: &Vote<NodeId>) -> Option<u64> {
-        let ((node, incarnation), metrics) = (self.link.to, self.group.upgrade()?.raft()?.metrics());
-        let metrics = metrics.borrow();
+    /// Raises the request's commit if it can. Returns whether this member has acknowledged the entry before the request's.
+    fn prepare(&self, request: &mut AppendEntriesRequest<Types>) -> Option<bool> {
+        let (node, incarnation) = self.link.to;
+        let metrics = self.group.upgrade()?.raft()?.metrics();
+        let metrics: &Metrics = &metrics.borrow();
         let member = metrics.membership_config.membership().get_node(&node)?;
-        matched_index(&metrics, node).filter(|_| metrics.vote == *vote && member.incarnation == incarnation)
+        if metrics.vote != request.vote || member.incarnation != incarnation {
+            return None;
+        }
+        request.leader_commit = request.leader_commit.max(commit_on_receipt(request, metrics, node));
+        Some(request.prev_log_id.index() <= matched_index(metrics, node))
     }
 }
 
@@ -48,22 +55,32 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, node: NodeId, member: &Member) -> Client {
         let link = self.0.upgrade().map(|group| group.link(node, member.incarnation));
-        Client { link: link.unwrap_or(Link { from: None, to: (node, member.incarnation) }), group: self.0.clone() }
+        let link = link.unwrap_or(Link { from: None, to: (node, member.incarnation) });
+        Client { link, group: self.0.clone(), notices: Notices::default() }
     }
 }
 
 impl RaftNetwork<Types> for Client {
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        mut request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        let is_acknowledged = request.prev_log_id.index() <= self.matched(&request.vote);
+        if self.notices.is_redundant(&request) {
+            return Ok(AppendEntriesResponse::Success);
+        }
+        let is_acknowledged = self.prepare(&mut request) == Some(true);
+        let commit = request.leader_commit;
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         match self.link.call(MemberCall::Append(request.into()), APPEND_TIMEOUT).await.map_err(rpc_error)? {
             // The follower was restored from a backup, or its disk lost synced data. openraft cannot handle that.
             Reply::Append(Appended::Conflict) if is_acknowledged => {
                 self.link.call(MemberCall::Reverted, APPEND_TIMEOUT).await.map_err(rpc_error)?;
                 Err(rpc_error(PeerError::Refused("it has lost acknowledged entries".into())))
+            }
+            Reply::Append(Appended::All) => {
+                self.notices.accept(commit, last);
+                Ok(AppendEntriesResponse::Success)
             }
             Reply::Append(appended) => Ok(appended.into()),
             _ => Err(rpc_error(unexpected_reply())),
