@@ -2,15 +2,21 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_consensus::runtime::random;
 use ciqadamq_consensus::wire;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::disk::{Disk, DiskFile, LOG};
 use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
 use crate::types::{Data, Entry, Vote};
 
+/// A new file is filled and synced in steps of this size, because commits wait for the disk during each.
+const FILL_STEP_BYTES: u64 = 64 << 10;
+/// After this time the rest is filled at once, so that a slow disk does not delay the rotation for long.
+const FILL_STEPS_FOR: Duration = Duration::from_millis(500);
 const TAG: Tag = b"CQLL";
 const HEAD_BYTES: usize = 24;
 const ALIGN: usize = 8;
@@ -97,7 +103,7 @@ impl LogFile {
     pub(super) fn create(disk: &Arc<Disk>, number: u64, allocated: u64) -> io::Result<Arc<Self>> {
         let listed = Listed { number, salt: random(), allocated, sealed: None };
         let file = disk.create(listed.name())?;
-        file.write_zeros(0, allocated)?;
+        fill(&file, allocated)?;
         file.write(&header(TAG), 0)?;
         file.sync()?;
         disk.sync_dir(LOG)?;
@@ -159,4 +165,16 @@ impl LogFile {
             && u32_at(bytes, 20) == checksum(&self.listed.salt.to_le_bytes(), &bytes[..20]);
         is_valid.then(|| (u32_at(bytes, 4) as usize, u64_at(bytes, 12) as usize))
     }
+}
+
+/// Writes zeros. The caller syncs the last two steps, which are all of a small file.
+fn fill(file: &DiskFile, bytes: u64) -> io::Result<()> {
+    let started = Instant::now();
+    let mut filled = 0;
+    while bytes - filled > 2 * FILL_STEP_BYTES && started.elapsed() < FILL_STEPS_FOR {
+        file.write_zeros(filled, filled + FILL_STEP_BYTES)?;
+        file.sync()?;
+        filled += FILL_STEP_BYTES;
+    }
+    file.write_zeros(filled, bytes)
 }

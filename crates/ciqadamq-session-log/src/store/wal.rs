@@ -23,6 +23,8 @@ const TAG: Tag = b"CQLM";
 /// Files start small, which keeps the start quick and an idle store small.
 const FILE_BYTES_MIN: u64 = 128 << 10;
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The write buffer keeps this much of its capacity between syncs.
+const BUFFER_BYTES_KEPT: usize = 256 << 10;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -310,7 +312,8 @@ impl Writer {
     }
 
     fn advance(&mut self, len: usize) {
-        self.unsynced = self.unsynced[len..].to_vec();
+        self.unsynced.drain(..len);
+        self.unsynced.shrink_to(BUFFER_BYTES_KEPT);
         self.synced += len as u64;
     }
 }
