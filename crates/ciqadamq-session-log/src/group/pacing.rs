@@ -8,9 +8,8 @@ use std::time::Duration;
 use ciqadamq_session_state::{Ack, Change, Command, Operation, Record, Request};
 use tokio::time::Instant;
 
-/// A pause has up to [`STEPS_MAX`] steps of this length, which tokio's timer rounds up to about twice as much.
+/// A pause has up to [`steps_max`] steps of this length, which tokio's timer rounds up to about twice as much.
 pub(super) const STEP: Duration = Duration::from_millis(1);
-pub(super) const STEPS_MAX: u32 = 3;
 /// A batch of this many changes is sent at once.
 const BATCH_ENOUGH: usize = 32;
 /// A pause ends at this many. Each message brings a second change, its acknowledgement.
@@ -51,6 +50,11 @@ impl Pacing {
     }
 }
 
+/// A cluster's commit takes longer by itself, and more proposals arrive during it.
+pub(super) fn steps_max(is_clustered: bool) -> u32 {
+    if is_clustered { 2 } else { 3 }
+}
+
 /// Whether a change can wait for a pause. A login or a step of a QoS 2 exchange is one of several commits in a row.
 pub(super) fn can_wait(change: &Change) -> bool {
     match change {
@@ -65,13 +69,13 @@ pub(super) fn can_wait(change: &Change) -> bool {
 }
 
 /// Judges a pause after a step, counted from 1. `None` continues it. Otherwise it ends, and was useful or not.
-pub(super) fn verdict(step: u32, arrived: usize, changes: usize) -> Option<bool> {
+pub(super) fn verdict(step: u32, steps_max: u32, arrived: usize, changes: usize) -> Option<bool> {
     match () {
         // The publishers wait for the commit, or nobody publishes.
         () if arrived == 0 => Some(false),
         // Many publishers that wait for each commit fill a batch in the first step.
         () if changes >= PAUSE_ENOUGH => Some(step > 1),
-        () => (step == STEPS_MAX).then_some(true),
+        () => (step == steps_max).then_some(true),
     }
 }
 
@@ -96,11 +100,11 @@ mod tests {
     }
 
     /// The last step of a pause in whose steps so many changes arrive, and whether it was useful.
-    fn pause(arrivals: [usize; STEPS_MAX as usize]) -> Option<(u32, bool)> {
+    fn pause(arrivals: [usize; 3]) -> Option<(u32, bool)> {
         let mut changes = 1;
         (1..).zip(arrivals).find_map(|(step, arrived)| {
             changes += arrived;
-            Some((step, verdict(step, arrived, changes)?))
+            Some((step, verdict(step, steps_max(false), arrived, changes)?))
         })
     }
 

@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::pacing::{self, Pacing, STEP, STEPS_MAX};
+use super::pacing::{self, Pacing, STEP};
 use super::{Group, Leader, TICK};
 use crate::lease::LEASE;
 use crate::protocol::{MemberCall, Reply};
@@ -28,8 +28,35 @@ const OUTSTANDING_MAX: usize = 2;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A batch, and a channel for the index of its entry.
-pub(super) type Queued = (Changes, oneshot::Sender<u64>);
+pub(super) type Queued = (Batch, oneshot::Sender<u64>);
 pub(super) type Queue = mpsc::Sender<Queued>;
+
+/// Changes with their encoded size, which takes a pass over them to find.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) content: Changes,
+    pub(super) bytes: usize,
+}
+
+impl Batch {
+    fn new(content: Changes) -> Self {
+        Self { bytes: content.changes.iter().map(Change::encoded_len).sum(), content }
+    }
+
+    fn append(&mut self, mut other: Self) {
+        self.content.changes.append(&mut other.content.changes);
+        self.content.needs_sync |= other.content.needs_sync;
+        self.bytes += other.bytes;
+    }
+
+    fn len(&self) -> usize {
+        self.content.changes.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.content.changes.is_empty()
+    }
+}
 
 impl Group {
     /// Sends the driver's records to the leader, and the watchdog's canaries.
@@ -41,7 +68,7 @@ impl Group {
             let driver = self.replica.driver().filter(|_| self.current_leader() == Some(leader));
             let batch = match &driver {
                 Some(driver) => self.next_batch(&**driver, &mut pacing).await,
-                None => Changes::default(),
+                None => Batch::default(),
             };
             if !self.note_proposal(&batch) {
                 continue;
@@ -70,12 +97,13 @@ impl Group {
     }
 
     /// May be empty.
-    async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> Changes {
-        let mut batch = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
-        if !batch.changes.is_empty()
-            && pacing.should_pause(Instant::now(), batch.changes.len())
-            && batch.changes.iter().all(pacing::can_wait)
-            && size(&batch) < BATCH_BYTES_MAX / 2
+    async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> Batch {
+        let changes = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
+        let mut batch = Batch::new(changes);
+        if !batch.is_empty()
+            && pacing.should_pause(Instant::now(), batch.len())
+            && batch.content.changes.iter().all(pacing::can_wait)
+            && batch.bytes < BATCH_BYTES_MAX / 2
         {
             let was_useful = self.gather(driver, &mut batch).await;
             pacing.paused(Instant::now(), was_useful);
@@ -84,8 +112,8 @@ impl Group {
     }
 
     /// Starts the watchdog's wait. Returns `false` for an empty batch that is not needed as a canary.
-    fn note_proposal(&self, batch: &Changes) -> bool {
-        let allowance = (!batch.changes.is_empty()).then(|| transfer_time(size(batch)));
+    fn note_proposal(&self, batch: &Batch) -> bool {
+        let allowance = (!batch.is_empty()).then(|| transfer_time(batch.bytes));
         let mut contacts = self.contacts.lock();
         let is_needed = allowance.is_some() || contacts.watchdog.needs_canary();
         if is_needed {
@@ -102,20 +130,18 @@ impl Group {
     }
 
     /// Pauses, and adds the proposals that arrive meanwhile. Returns whether that was useful.
-    async fn gather(&self, driver: &dyn Driver, batch: &mut Changes) -> bool {
-        let mut bytes = size(batch);
-        for step in 1..=STEPS_MAX {
+    async fn gather(&self, driver: &dyn Driver, batch: &mut Batch) -> bool {
+        let steps_max = pacing::steps_max(self.config.is_clustered);
+        for step in 1..=steps_max {
             sleep(STEP).await;
-            let mut more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
+            let more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
             let arrived = more.changes.len();
-            bytes += size(&more);
-            let can_wait = bytes < BATCH_BYTES_MAX / 2 && more.changes.iter().all(pacing::can_wait);
-            batch.changes.append(&mut more.changes);
-            batch.needs_sync |= more.needs_sync;
-            if let Some(was_useful) = pacing::verdict(step, arrived, batch.changes.len()) {
+            let can_wait = more.changes.iter().all(pacing::can_wait);
+            batch.append(Batch::new(more));
+            if let Some(was_useful) = pacing::verdict(step, steps_max, arrived, batch.len()) {
                 return was_useful;
             }
-            if !can_wait {
+            if !can_wait || batch.bytes >= BATCH_BYTES_MAX / 2 {
                 return step > 1;
             }
         }
@@ -130,9 +156,9 @@ impl Group {
     }
 
     /// Returns whether the batch was committed and applied here.
-    async fn send(&self, queue: &Queue, leader: Leader, batch: Changes) -> bool {
+    async fn send(&self, queue: &Queue, leader: Leader, batch: Batch) -> bool {
         let is_local = leader.vote.node == self.config.node;
-        let is_canary = batch.changes.is_empty();
+        let is_canary = batch.is_empty();
         let committed = if is_local { self.submit(queue, batch).await } else { self.forward(leader, batch).await };
         let Some(index) = committed else {
             sleep(TICK).await;
@@ -142,8 +168,8 @@ impl Group {
         is_local || is_canary || timeout(PROPOSE_TIMEOUT, self.replica.reach(index)).await.is_ok()
     }
 
-    async fn forward(&self, leader: Leader, batch: Changes) -> Option<u64> {
-        let encoded = Change::encode_all(GROUP, self.replica.version(), &batch.changes).ok()?;
+    async fn forward(&self, leader: Leader, batch: Batch) -> Option<u64> {
+        let encoded = Change::encode_all(GROUP, self.replica.version(), &batch.content.changes).ok()?;
         let call = MemberCall::Propose(Blob(encoded.into()));
         match self.link(leader.vote.node, leader.incarnation).call(call, PROPOSE_TIMEOUT).await {
             Ok(Reply::Index(index)) => index,
@@ -153,7 +179,7 @@ impl Group {
     }
 
     /// Commits a batch as the leader. `None` means that the result is unknown.
-    pub(super) async fn submit(&self, queue: &Queue, batch: Changes) -> Option<u64> {
+    pub(super) async fn submit(&self, queue: &Queue, batch: Batch) -> Option<u64> {
         let (done, index) = oneshot::channel();
         queue.try_send((batch, done)).ok()?;
         index.await.ok()
@@ -175,14 +201,8 @@ impl Group {
         }
     }
 
-    async fn write_batches(&self, (queued, bytes): (Vec<Queued>, usize)) {
-        let (mut merged, mut waiting) = (Changes::default(), Vec::new());
-        for (mut batch, done) in queued {
-            merged.changes.append(&mut batch.changes);
-            merged.needs_sync |= batch.needs_sync;
-            waiting.push(done);
-        }
-        let Some(index) = self.write(merged, bytes).await else { return };
+    async fn write_batches(&self, (merged, waiting): (Batch, Vec<oneshot::Sender<u64>>)) {
+        let Some(index) = self.write(merged.content, merged.bytes).await else { return };
         for done in waiting {
             // A proposer that has given up sends its records again.
             let _ = done.send(index);
@@ -237,19 +257,14 @@ impl Group {
     }
 }
 
-/// The batches of one entry, and their size.
-fn take_batches(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<Queued>, usize) {
-    let mut bytes = size(&first.0);
-    let mut all = vec![first];
-    while bytes < ENTRY_BYTES
-        && let Ok(next) = queue.try_recv()
+/// Merges the batches of one entry, and returns the channels for its index.
+fn take_batches((mut merged, done): Queued, queue: &mut mpsc::Receiver<Queued>) -> (Batch, Vec<oneshot::Sender<u64>>) {
+    let mut waiting = vec![done];
+    while merged.bytes < ENTRY_BYTES
+        && let Ok((next, done)) = queue.try_recv()
     {
-        bytes += size(&next.0);
-        all.push(next);
+        merged.append(next);
+        waiting.push(done);
     }
-    (all, bytes)
-}
-
-fn size(batch: &Changes) -> usize {
-    batch.changes.iter().map(Change::encoded_len).sum()
+    (merged, waiting)
 }
