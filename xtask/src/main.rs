@@ -51,7 +51,7 @@ enum Task {
     Dist(dist::Args),
     /// Build the container image, with Docker or Buildah
     Image(image::Args),
-    /// Run the session log under simulated faults
+    /// Run the session log and the user directory under simulated faults
     Simulate(simulate::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),
