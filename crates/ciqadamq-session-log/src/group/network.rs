@@ -17,7 +17,7 @@ use openraft::raft::{
 };
 use openraft::{LogIdOptionExt, Snapshot, Vote};
 
-use super::notices::{Notices, commit_on_receipt};
+use super::early_commit::{KnownCommit, commit_on_receipt};
 use super::{Group, TICK, transfer};
 use crate::protocol::{Link, MemberCall, Reply, unexpected_reply};
 use crate::types::Types;
@@ -32,7 +32,7 @@ pub(super) struct Network(pub(super) Weak<Group>);
 pub(super) struct Client {
     link: Link,
     group: Weak<Group>,
-    notices: Notices,
+    known_commit: KnownCommit,
 }
 
 impl Client {
@@ -56,7 +56,7 @@ impl RaftNetworkFactory<Types> for Network {
     async fn new_client(&mut self, node: NodeId, member: &Member) -> Client {
         let link = self.0.upgrade().map(|group| group.link(node, member.incarnation));
         let link = link.unwrap_or(Link { from: None, to: (node, member.incarnation) });
-        Client { link, group: self.0.clone(), notices: Notices::default() }
+        Client { link, group: self.0.clone(), known_commit: KnownCommit::default() }
     }
 }
 
@@ -66,7 +66,7 @@ impl RaftNetwork<Types> for Client {
         mut request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        if self.notices.is_redundant(&request) {
+        if self.known_commit.is_redundant(&request) {
             return Ok(AppendEntriesResponse::Success);
         }
         let is_acknowledged = self.prepare(&mut request) == Some(true);
@@ -79,7 +79,7 @@ impl RaftNetwork<Types> for Client {
                 Err(rpc_error(PeerError::Refused("it has lost acknowledged entries".into())))
             }
             Reply::Append(Appended::All) => {
-                self.notices.accept(commit, last);
+                self.known_commit.accept(commit, last);
                 Ok(AppendEntriesResponse::Success)
             }
             Reply::Append(appended) => Ok(appended.into()),

@@ -28,17 +28,17 @@ const OUTSTANDING_MAX: usize = 2;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A batch, and a channel for the index of its entry.
-pub(super) type Queued = (Batch, oneshot::Sender<u64>);
+pub(super) type Queued = (SizedChanges, oneshot::Sender<u64>);
 pub(super) type Queue = mpsc::Sender<Queued>;
 
 /// Changes with their encoded size, which takes a pass over them to find.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(super) struct SizedChanges {
     pub(super) content: Changes,
     pub(super) bytes: usize,
 }
 
-impl Batch {
+impl SizedChanges {
     fn new(content: Changes) -> Self {
         Self { bytes: content.changes.iter().map(Change::encoded_len).sum(), content }
     }
@@ -68,7 +68,7 @@ impl Group {
             let driver = self.replica.driver().filter(|_| self.current_leader() == Some(leader));
             let batch = match &driver {
                 Some(driver) => self.next_batch(&**driver, &mut pacing).await,
-                None => Batch::default(),
+                None => SizedChanges::default(),
             };
             if !self.note_proposal(&batch) {
                 continue;
@@ -97,9 +97,9 @@ impl Group {
     }
 
     /// May be empty.
-    async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> Batch {
+    async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> SizedChanges {
         let changes = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
-        let mut batch = Batch::new(changes);
+        let mut batch = SizedChanges::new(changes);
         if !batch.is_empty()
             && pacing.should_pause(Instant::now(), batch.len())
             && batch.content.changes.iter().all(pacing::can_wait)
@@ -112,7 +112,7 @@ impl Group {
     }
 
     /// Starts the watchdog's wait. Returns `false` for an empty batch that is not needed as a canary.
-    fn note_proposal(&self, batch: &Batch) -> bool {
+    fn note_proposal(&self, batch: &SizedChanges) -> bool {
         let allowance = (!batch.is_empty()).then(|| transfer_time(batch.bytes));
         let mut contacts = self.contacts.lock();
         let is_needed = allowance.is_some() || contacts.watchdog.needs_canary();
@@ -130,14 +130,14 @@ impl Group {
     }
 
     /// Pauses, and adds the proposals that arrive meanwhile. Returns whether that was useful.
-    async fn gather(&self, driver: &dyn Driver, batch: &mut Batch) -> bool {
+    async fn gather(&self, driver: &dyn Driver, batch: &mut SizedChanges) -> bool {
         let steps_max = pacing::steps_max(self.config.is_clustered);
         for step in 1..=steps_max {
             sleep(STEP).await;
             let more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
             let arrived = more.changes.len();
             let can_wait = more.changes.iter().all(pacing::can_wait);
-            batch.append(Batch::new(more));
+            batch.append(SizedChanges::new(more));
             if let Some(was_useful) = pacing::verdict(step, steps_max, arrived, batch.len()) {
                 return was_useful;
             }
@@ -156,7 +156,7 @@ impl Group {
     }
 
     /// Returns whether the batch was committed and applied here.
-    async fn send(&self, queue: &Queue, leader: Leader, batch: Batch) -> bool {
+    async fn send(&self, queue: &Queue, leader: Leader, batch: SizedChanges) -> bool {
         let is_local = leader.vote.node == self.config.node;
         let is_canary = batch.is_empty();
         let committed = if is_local { self.submit(queue, batch).await } else { self.forward(leader, batch).await };
@@ -168,7 +168,7 @@ impl Group {
         is_local || is_canary || timeout(PROPOSE_TIMEOUT, self.replica.reach(index)).await.is_ok()
     }
 
-    async fn forward(&self, leader: Leader, batch: Batch) -> Option<u64> {
+    async fn forward(&self, leader: Leader, batch: SizedChanges) -> Option<u64> {
         let encoded = Change::encode_all(GROUP, self.replica.version(), &batch.content.changes).ok()?;
         let call = MemberCall::Propose(Blob(encoded.into()));
         match self.link(leader.vote.node, leader.incarnation).call(call, PROPOSE_TIMEOUT).await {
@@ -179,7 +179,7 @@ impl Group {
     }
 
     /// Commits a batch as the leader. `None` means that the result is unknown.
-    pub(super) async fn submit(&self, queue: &Queue, batch: Batch) -> Option<u64> {
+    pub(super) async fn submit(&self, queue: &Queue, batch: SizedChanges) -> Option<u64> {
         let (done, index) = oneshot::channel();
         queue.try_send((batch, done)).ok()?;
         index.await.ok()
@@ -201,7 +201,7 @@ impl Group {
         }
     }
 
-    async fn write_batches(&self, (merged, waiting): (Batch, Vec<oneshot::Sender<u64>>)) {
+    async fn write_batches(&self, (merged, waiting): (SizedChanges, Vec<oneshot::Sender<u64>>)) {
         let Some(index) = self.write(merged.content, merged.bytes).await else { return };
         for done in waiting {
             // A proposer that has given up sends its records again.
@@ -258,7 +258,10 @@ impl Group {
 }
 
 /// Merges the batches of one entry, and returns the channels for its index.
-fn take_batches((mut merged, done): Queued, queue: &mut mpsc::Receiver<Queued>) -> (Batch, Vec<oneshot::Sender<u64>>) {
+fn take_batches(
+    (mut merged, done): Queued,
+    queue: &mut mpsc::Receiver<Queued>,
+) -> (SizedChanges, Vec<oneshot::Sender<u64>>) {
     let mut waiting = vec![done];
     while merged.bytes < ENTRY_BYTES
         && let Ok((next, done)) = queue.try_recv()

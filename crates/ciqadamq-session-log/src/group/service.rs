@@ -15,7 +15,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::Group;
-use super::proposer::{Batch, Queue};
+use super::proposer::{Queue, SizedChanges};
 use super::transfer::ABANDONED_AFTER;
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
@@ -112,7 +112,7 @@ impl Service {
             }
             MemberCall::Propose(bytes) => {
                 let changes = Change::decode_all(GROUP, &bytes.0).map_err(invalid)?;
-                let batch = Batch { content: Changes::new(changes, true), bytes: bytes.0.len() };
+                let batch = SizedChanges { content: Changes::new(changes, true), bytes: bytes.0.len() };
                 drop(bytes);
                 Ok(Reply::Index(group.submit(&self.queue, batch).await))
             }

@@ -72,7 +72,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Between two looks at who leads.
+    /// How often a wait for an entry checks whether this node still serves.
     pub(crate) fn tick(&self) -> Duration {
         self.heartbeat / 5
     }

@@ -12,14 +12,14 @@ use crate::types::{LogId, Types};
 
 /// What one follower knows of this leader's commits.
 #[derive(Default)]
-pub(super) struct Notices {
+pub(super) struct KnownCommit {
     /// The commit in openraft's last request.
     offered: Option<LogId>,
     /// The commit in the last request that the follower has accepted.
     accepted: Option<LogId>,
 }
 
-impl Notices {
+impl KnownCommit {
     /// Whether openraft has made this request only for a commit that the follower knows. A heartbeat repeats the last one.
     pub(super) fn is_redundant(&mut self, request: &AppendEntriesRequest<Types>) -> bool {
         let is_new = std::mem::replace(&mut self.offered, request.leader_commit) < request.leader_commit;
@@ -102,11 +102,11 @@ mod tests {
 
     #[test]
     fn a_known_commit_is_not_sent_again_and_a_heartbeat_is() {
-        let mut notices = Notices::default();
-        assert!(!notices.is_redundant(&request(&[1], 8)));
-        notices.accept(Some(id(1, 10)), Some(id(1, 11)));
-        assert!(notices.is_redundant(&request(&[], 10)));
-        assert!(!notices.is_redundant(&request(&[], 10)));
-        assert!(!notices.is_redundant(&request(&[], 11)));
+        let mut known = KnownCommit::default();
+        assert!(!known.is_redundant(&request(&[1], 8)));
+        known.accept(Some(id(1, 10)), Some(id(1, 11)));
+        assert!(known.is_redundant(&request(&[], 10)));
+        assert!(!known.is_redundant(&request(&[], 10)));
+        assert!(!known.is_redundant(&request(&[], 11)));
     }
 }
