@@ -1,7 +1,8 @@
 //! `cargo xtask simulate`: the simulations of the session log and the user directory.
 //!
-//! They need tokio's simulated clock, which the broker must not have, so they are a build of their own.
+//! They need tokio's simulated clock and seeded scheduler, which the broker must not have, so they are a build of their own.
 
+use std::env;
 use std::process::Command;
 
 use crate::cargo::{cargo, execute};
@@ -46,5 +47,8 @@ pub fn lint() -> anyhow::Result<()> {
 fn command(subcommand: &str) -> anyhow::Result<Command> {
     let mut command = cargo(&[subcommand, "--profile=simulation"])?;
     command.args(TARGET);
+    let mut flags = env::var_os("RUSTFLAGS").unwrap_or_default();
+    flags.push(" --cfg tokio_unstable");
+    command.env("RUSTFLAGS", flags);
     Ok(command)
 }

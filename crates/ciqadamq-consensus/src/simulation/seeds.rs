@@ -7,6 +7,7 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
+use tokio::runtime::Builder;
 
 use super::Safeguard;
 
@@ -23,9 +24,26 @@ pub fn run<T>(seed: u64, off: &[Safeguard], simulation: impl Future<Output = T>)
         }));
     });
     super::start(seed, off);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
-    let outcome = runtime.block_on(simulation);
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true);
+    seed_scheduler(&mut builder, seed)?;
+    let outcome = builder.build()?.block_on(simulation);
     Ok((outcome, HAS_PANICKED.take()))
+}
+
+/// tokio picks at random the branch of a `select!`, and the order in which the receivers of a `watch` channel wake.
+#[allow(unexpected_cfgs, reason = "tokio offers the seed only under this flag")]
+fn seed_scheduler(builder: &mut Builder, seed: u64) -> io::Result<()> {
+    #[cfg(tokio_unstable)]
+    {
+        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
+        Ok(())
+    }
+    #[cfg(not(tokio_unstable))]
+    {
+        let _ = (builder, seed);
+        Err(io::Error::other("a simulation needs `--cfg tokio_unstable`; run `cargo xtask simulate`"))
+    }
 }
 
 /// Tries seeds on all processors, and returns the failures that `check` describes.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart as _, NodeId};
+use ciqadamq_session_log::simulation::{duration, number};
 use ciqadamq_session_state::LATEST_VERSION;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -137,39 +138,39 @@ impl Fault {
             Self::LostDisk => restart(world, node, || std::fs::remove_dir_all(&machine.store).unwrap()).await,
             Self::RewoundDisk => {
                 let image = Image::take(&machine.store);
-                sleep(world.duration(0..500)).await;
+                sleep(duration(0..500)).await;
                 restart(world, node, || image.restore(&machine.store)).await;
             }
             Self::DamagedFile => {
                 let damage = || {
                     let files: Vec<_> =
                         ["", "log", "payloads"].iter().flat_map(|dir| disk::files(&machine.store.join(dir))).collect();
-                    let file = &files[world.number(0..files.len() as u64) as usize];
-                    disk::flip(file, |used| world.number(0..used as u64) as usize);
+                    let file = &files[number(0..files.len() as u64) as usize];
+                    disk::flip(file, |used| number(0..used as u64) as usize);
                 };
                 restart(world, node, damage).await;
             }
             Self::ClockAhead | Self::ClockBehind => {
                 machine.clock_offset.store(if self == Self::ClockAhead { DAY } else { -DAY }, SeqCst);
-                if world.number(0..3) == 0 {
+                if number(0..3) == 0 {
                     restart(world, node, || ()).await;
                 }
             }
-            Self::SlowDisk => *machine.sync_time.lock() = world.duration(120..2500),
-            Self::HungDisk => *machine.sync_time.lock() = LASTS + world.duration(0..12_000),
+            Self::SlowDisk => *machine.sync_time.lock() = duration(120..2500),
+            Self::HungDisk => *machine.sync_time.lock() = LASTS + duration(0..12_000),
             Self::Isolated => others.iter().for_each(|other| world.network.cut(node, *other)),
             Self::CannotBeCalled => others.iter().for_each(|other| world.network.block(*other, node)),
             Self::CannotCall => others.iter().for_each(|other| world.network.block(node, *other)),
             Self::OneLinkCut => {
-                let other = others[world.number(0..others.len() as u64) as usize];
+                let other = others[number(0..others.len() as u64) as usize];
                 let links = [(node, other), (other, node)];
-                for (from, to) in &links[[0..1, 1..2, 0..2][world.number(0..3) as usize].clone()] {
+                for (from, to) in &links[[0..1, 1..2, 0..2][number(0..3) as usize].clone()] {
                     world.network.block(*from, *to);
                 }
             }
             Self::LargeCallsLost => world.network.narrow(node),
             Self::Paused => world.broker(node).unwrap().process.pause(),
-            Self::PausedBriefly => pause(world, node, world.duration(300..3000)).await,
+            Self::PausedBriefly => pause(world, node, duration(300..3000)).await,
             _ => unreachable!(),
         }
         lasts.await;
@@ -191,14 +192,14 @@ impl Fault {
                 }
                 world.start(b);
                 let millis = if self == Self::MajorityForgetsAndPurges { 10_000..12_000 } else { 2500..5000 };
-                sleep(world.duration(millis)).await;
+                sleep(duration(millis)).await;
             }
             Self::PowerCutEverywhere => {
                 join_all([a, b, c].map(|node| world.kill(node))).await;
                 for node in [a, b, c] {
                     disk::tear_tail(store(node));
                     world.start(node);
-                    sleep(world.duration(0..2000)).await;
+                    sleep(duration(0..2000)).await;
                 }
             }
             Self::SlowVoter => {
@@ -216,7 +217,7 @@ impl Fault {
                 sleep(Duration::from_millis(300)).await;
                 while payload().unwrap().read().is_ok() {
                     let files = disk::files(&store(a).join("payloads"));
-                    files.iter().for_each(|file| disk::flip(file, |used| world.number(0..used as u64) as usize));
+                    files.iter().for_each(|file| disk::flip(file, |used| number(0..used as u64) as usize));
                 }
                 world.start(c);
             }
@@ -228,20 +229,20 @@ impl Fault {
                     world.machines[&node].version_max.store(LATEST_VERSION, SeqCst);
                     world.start(node);
                     world.all_ready().await;
-                    sleep(world.duration(0..1000)).await;
+                    sleep(duration(0..1000)).await;
                 }
             }
             Self::LateCalls => {
                 let calls = world.network.record(stop(world, a)).await;
                 world.start(a);
-                sleep(world.duration(0..3000)).await;
+                sleep(duration(0..3000)).await;
                 join_all(calls.into_iter().map(|call| world.network.repeat(call))).await;
             }
             Self::PausedHandover => {
                 let leader = world.broker(a).unwrap();
                 let interruption = async {
-                    sleep(world.duration(0..12)).await;
-                    pause(world, a, world.duration(500..6000)).await;
+                    sleep(duration(0..12)).await;
+                    pause(world, a, duration(500..6000)).await;
                 };
                 tokio::join!(leader.process.clone().run(stop(world, a)), interruption);
             }
@@ -252,10 +253,10 @@ impl Fault {
 
 async fn lose_users(world: &Arc<World>, [a, b, c]: [NodeId; 3]) -> Survivors {
     restart(world, c, || world.machines[&c].has_users.store(false, SeqCst)).await;
-    sleep(world.duration(1000..2000)).await;
+    sleep(duration(1000..2000)).await;
     // The node without users may have the longest log, so that it is the only one that can win.
     world.network.cut(a, b);
-    sleep(world.duration(0..2) * 200).await;
+    sleep(duration(0..2) * 200).await;
     world.network.cut(a, c);
     sleep(Duration::from_secs(2)).await;
     world.network.heal();
@@ -280,6 +281,6 @@ async fn stop(world: &World, node: NodeId) {
 async fn restart(world: &Arc<World>, node: NodeId, meanwhile: impl FnOnce()) {
     world.kill(node).await;
     meanwhile();
-    sleep(world.duration(0..1500)).await;
+    sleep(duration(0..1500)).await;
     world.start(node);
 }

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_log::simulation::{self, Safeguard};
+use ciqadamq_session_log::simulation::{self, Safeguard, duration};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
@@ -75,7 +75,7 @@ impl Plan {
         world.ids().for_each(|id| world.start(id));
         world.all_ready().await;
         let mut workload = Workload::start(world);
-        sleep(Duration::from_millis(500) + world.duration(0..500)).await;
+        sleep(Duration::from_millis(500) + duration(0..500)).await;
         let before = Instant::now();
         sleep(BEFORE_FAULT).await;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use ciqadamq_core::{NodeId, Revision};
+use ciqadamq_session_log::simulation::{duration, number};
 use ciqadamq_session_state::*;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -45,7 +46,7 @@ impl Workload {
             is_finishing: AtomicBool::new(false),
         });
         let publishers = world.ids().map(|node| shared.clone().publish(node)).collect();
-        let delay = |number: u64| if number < 3 { Duration::ZERO } else { world.duration(2500..9000) };
+        let delay = |user: u64| if user < 3 { Duration::ZERO } else { duration(2500..9000) };
         let devices = (0..EARLY_DEVICES).map(|number| shared.clone().device(delay(number))).collect();
         Self { shared, publishers, devices }
     }
@@ -70,7 +71,7 @@ impl Shared {
         loop {
             sleep(PUBLISH_PAUSE).await;
             let Some(broker) = self.world.broker(node) else { continue };
-            let user = self.world.number(0..self.users.load(SeqCst).max(1));
+            let user = number(0..self.users.load(SeqCst).max(1));
             let number = self.messages.fetch_add(1, SeqCst);
             let published = Instant::now();
             if broker.process.clone().run(broker.publish(message(user, number))).await.is_some() {
@@ -84,7 +85,7 @@ impl Shared {
         sleep(delay).await;
         let user = self.users.fetch_add(1, SeqCst);
         loop {
-            let node = self.world.number(1..self.world.ids().end() + 1);
+            let node = number(1..self.world.ids().end() + 1);
             if let Some(broker) = self.world.broker(node)
                 && let Some(id) = broker.attach(login(user)).await
             {
@@ -94,7 +95,7 @@ impl Shared {
                     return;
                 }
             }
-            sleep(self.world.duration(100..if self.is_finishing.load(SeqCst) { 200 } else { 2000 })).await;
+            sleep(duration(100..if self.is_finishing.load(SeqCst) { 200 } else { 2000 })).await;
         }
     }
 
@@ -109,7 +110,7 @@ impl Shared {
             broker.subscribe(id, Subscription { key, options }).await?;
             self.world.ledger.lock().subscribed.insert(user, Instant::now());
         }
-        for _ in 0..if is_last_visit { 1 } else { self.world.number(2..12) } {
+        for _ in 0..if is_last_visit { 1 } else { number(2..12) } {
             broker.receive(id, |content| {
                 let field = |at: usize| u64::from_le_bytes(content[at..at + 8].try_into().unwrap());
                 self.world.ledger.lock().receive(user, field(0), field(8));

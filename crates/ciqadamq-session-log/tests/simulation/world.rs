@@ -1,7 +1,7 @@
 //! The nodes, their links, disks and wall clocks.
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -9,13 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16};
 use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart as _, InternalServices, NodeId, RaftRole};
-use ciqadamq_session_log::simulation::{Network, Process};
+use ciqadamq_session_log::simulation::{Network, Process, number};
 use ciqadamq_session_log::{Availability, ClusterDeps, LogConfig, LogOptions};
 use ciqadamq_session_state::{LATEST_VERSION, Limits};
 use parking_lot::Mutex;
 use prometheus::Registry;
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +45,6 @@ pub struct World {
     brokers: Mutex<BTreeMap<NodeId, Arc<Broker>>>,
     /// Those of dead processes too.
     registries: Mutex<Vec<Registry>>,
-    random: Mutex<SmallRng>,
     checks_identities: bool,
     checkpoint_bytes: u64,
     started: Instant,
@@ -70,7 +67,6 @@ impl World {
             ledger: Mutex::default(),
             brokers: Mutex::default(),
             registries: Mutex::default(),
-            random: Mutex::new(SmallRng::seed_from_u64(!plan.seed)),
             checks_identities: plan.checks_identities,
             checkpoint_bytes: plan.checkpoint_bytes,
             started: Instant::now(),
@@ -82,14 +78,6 @@ impl World {
         1..=self.machines.len() as NodeId
     }
 
-    pub fn number(&self, range: Range<u64>) -> u64 {
-        self.random.lock().random_range(range)
-    }
-
-    pub fn duration(&self, millis: Range<u64>) -> Duration {
-        Duration::from_millis(self.number(millis))
-    }
-
     /// The running process of a node.
     pub fn broker(&self, id: NodeId) -> Option<Arc<Broker>> {
         self.brokers.lock().get(&id).cloned()
@@ -99,7 +87,7 @@ impl World {
     pub fn roles(&self) -> Vec<NodeId> {
         let leads = |id: &NodeId| self.broker(*id).is_some_and(|broker| broker.log.raft().role == RaftRole::Leader);
         let mut ids: Vec<_> = self.ids().collect();
-        ids.sort_by_cached_key(|id| (!leads(id), self.number(0..1000)));
+        ids.sort_by_cached_key(|id| (!leads(id), number(0..1000)));
         ids
     }
 
