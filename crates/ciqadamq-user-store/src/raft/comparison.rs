@@ -4,11 +4,15 @@ use std::sync::atomic::Ordering;
 
 use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_core::NodeId;
+use openraft::raft::InstallSnapshotRequest;
 use openraft::{LogId, Vote};
 
 use super::host::Own;
 use super::node::Node;
+use super::probes;
 use super::status::{Report, StateAt};
+use super::types::{Incarnation, Types};
+use super::wire::Position;
 
 /// Notes whether a member has the same users as this node, if the two remember an entry in common.
 pub(super) fn compare(node: &Node, member: NodeId, asked_with: Option<StateAt>, report: &Report) {
@@ -50,6 +54,29 @@ pub(super) fn check_request(
         format!("the leader, node {}, has another entry {} than it committed", vote.leader_id.node_id, entry.index);
     node.diverge(reason.clone());
     Err(reason)
+}
+
+/// Fails if the leader's history, which a snapshot does not show, lacks an entry that was committed here.
+pub(super) async fn check_snapshot(
+    node: &Node,
+    leader: (NodeId, Incarnation),
+    request: &InstallSnapshotRequest<Types>,
+) -> Result<(), String> {
+    check_request(node, &request.vote, request.meta.last_log_id.into_iter())?;
+    if request.offset > 0 {
+        return Ok(());
+    }
+    let entry = probes::entry_of(node, leader).await;
+    let entry = entry.map_err(|error| format!("it cannot compare its history with the leader's: {error}"))?;
+    check_request(node, &request.vote, entry.into_iter())
+}
+
+/// What a member that has applied `entry` can compare its users with: see [`Report::earlier`].
+pub(super) fn own_state_at(node: &Node, entry: Position) -> Option<StateAt> {
+    match node.progress.applied_instead_of(entry.into()) {
+        Some(own) => node.progress.state_at(None).map(|latest| StateAt { entry: own.into(), ..latest }),
+        None => node.progress.state_at(Some(entry)),
+    }
 }
 
 /// This node's users and the member's, at the same entry.

@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
 use super::disk_watch::{Database, DiskWatch};
+use super::history::History;
 use super::log::LogStore;
 use super::snapshot;
 use super::status::StateAt;
@@ -39,6 +40,7 @@ pub(crate) struct Progress {
     current: RwLock<Option<Kept>>,
     /// The users after each of the last writes, oldest first.
     states: Mutex<VecDeque<StateAt>>,
+    history: Mutex<History>,
     /// Why a snapshot was refused as part of another history.
     conflict: Mutex<Option<String>>,
     pub(crate) disk: Arc<DiskWatch>,
@@ -62,6 +64,7 @@ impl Progress {
             jumps: AtomicU64::new(0),
             current: RwLock::new(None),
             states: Mutex::default(),
+            history: Mutex::new(History::ending_at(last)),
             conflict: Mutex::default(),
             disk: Arc::default(),
         });
@@ -86,6 +89,11 @@ impl Progress {
     /// The users after an entry, or after the last one.
     pub(crate) fn state_at(&self, entry: Option<Position>) -> Option<StateAt> {
         self.states.lock().iter().rev().find(|state| entry.is_none_or(|entry| entry == state.entry)).copied()
+    }
+
+    /// The entry that was applied at the index of `entry`, if it is known to be another one.
+    pub(crate) fn applied_instead_of(&self, entry: LogId<NodeId>) -> Option<LogId<NodeId>> {
+        self.history.lock().entry_at(entry.index).filter(|own| *own != entry)
     }
 
     /// Why [`Self::install`] has refused a snapshot as part of another history.
@@ -166,12 +174,14 @@ impl Progress {
     fn jump(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) {
         *self.current.write() = Some(Kept { meta: meta.clone(), bytes: Arc::new(bytes) });
         self.jumps.fetch_add(1, Ordering::AcqRel);
+        *self.history.lock() = History::ending_at(meta.last_log_id);
         self.advance(meta.last_log_id);
     }
 
     /// Stores the first state of a new history.
     pub(crate) async fn begin(&self, state: Applied) -> Result<(), String> {
         self.store.apply_agreed(Vec::new(), state.encode()?).await?;
+        *self.history.lock() = History::ending_at(state.last);
         self.advance(state.last);
         Ok(())
     }
@@ -236,6 +246,7 @@ impl RaftStateMachine<Types> for Machine {
         for entry in entries {
             let reign = Reign::of(&entry.log_id);
             state.last = Some(entry.log_id);
+            self.progress.history.lock().push(entry.log_id);
             indexes.push(entry.log_id.index);
             slots.push(match entry.payload {
                 EntryPayload::Blank => Slot::Settled(None, Outcome::Nothing),

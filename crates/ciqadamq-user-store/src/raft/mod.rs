@@ -41,6 +41,7 @@ mod directory;
 mod disk_watch;
 mod events;
 mod formation;
+mod history;
 mod host;
 mod log;
 mod machine;

@@ -174,7 +174,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Responds to a probe.
 pub(crate) fn respond(node: &Node, from: (NodeId, Incarnation), status: &Status) -> Report {
-    let earlier = status.state.and_then(|state| node.progress.state_at(Some(state.entry)));
+    let earlier = status.state.and_then(|state| comparison::own_state_at(node, state.entry));
     let knows_caller = node.member(from.0).is_some_and(|member| member.incarnation == from.1);
     if knows_caller {
         node.leadership().note_call(from.0);
@@ -201,6 +201,23 @@ pub(super) async fn probe(node: &Node, id: NodeId) -> Result<leadership::Status<
         },
     };
     status.inspect(|status| node.check_terms(status))
+}
+
+/// The entry that a member has applied at the index of this node's last one. `None` if one of the two cannot tell.
+pub(super) async fn entry_of(node: &Node, member: (NodeId, Incarnation)) -> Result<Option<LogId<NodeId>>, PeerError> {
+    let (id, incarnation) = member;
+    let own = node.status();
+    let known = node.member(id).filter(|known| known.incarnation == incarnation);
+    // A node that was down may learn of the member only from its snapshot.
+    let Some(known) = known.filter(|_| own.state.is_some()) else { return Ok(None) };
+    node.network.learn(id, &known);
+    match node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.election.1).await {
+        Ok(Reply::Status(report)) => Ok(report.earlier.map(|state| state.entry.into())),
+        Ok(_) => Err(unexpected_reply()),
+        // Version 2.1.
+        Err(PeerError::Refused(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 async fn exchange(node: &Node, member: (NodeId, Incarnation)) -> Result<leadership::Status<()>, PeerError> {

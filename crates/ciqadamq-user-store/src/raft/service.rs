@@ -56,9 +56,8 @@ impl InternalService for UsersService {
             }
             Call::Snapshot(rpc) => {
                 let rpc = InstallSnapshotRequest::<Types>::from(rpc);
-                let last = rpc.meta.last_log_id;
-                node.hear(rpc.vote, last);
-                comparison::check_request(node, &rpc.vote, last.into_iter()).map_err(ServiceError::Unavailable)?;
+                node.hear(rpc.vote, rpc.meta.last_log_id);
+                comparison::check_snapshot(node, from, &rpc).await.map_err(ServiceError::Unavailable)?;
                 refuse_without_space(node)?;
                 Reply::Snapshot(match raft()?.install_snapshot(rpc).await {
                     Ok(taken) => Taken::Yes(taken.vote.into()),

@@ -47,7 +47,8 @@ pub(crate) struct Status {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) status: Status,
-    /// The responder's users at the caller's last applied entry, if it remembers them.
+    /// The responder's users at the caller's last applied entry, if it remembers them. If it has applied another entry at
+    /// that index, this names that entry, with its present users.
     pub(crate) earlier: Option<StateAt>,
     /// The caller is a member as far as the responder knows, so the responder probes it too.
     pub(crate) knows_caller: bool,

@@ -8,7 +8,9 @@ mod run;
 mod workload;
 mod world;
 
-use ciqadamq_consensus::simulation::{Safeguard, try_seeds};
+use ciqadamq_consensus::simulation::{self, Safeguard, try_seeds};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, yield_now};
 
 use crate::faults::Fault;
 use crate::run::{Plan, Violation};
@@ -27,6 +29,32 @@ fn faulty_nodes_do_no_harm() {
 fn a_seed_replays_exactly() {
     for seed in 0..Fault::ALL.len() as u64 {
         assert_eq!(Plan::new(seed).run().trace, Plan::new(seed).run().trace, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_seed_decides_the_order_in_which_waiting_tasks_wake() {
+    let wake_all = || async {
+        let (sender, receiver) = watch::channel(());
+        let mut tasks = JoinSet::new();
+        for number in 0..20 {
+            let mut receiver = receiver.clone();
+            tasks.spawn(async move { receiver.changed().await.map(|()| number).unwrap() });
+        }
+        yield_now().await;
+        sender.send(()).unwrap();
+        tasks.join_all().await
+    };
+    let order = |seed| simulation::run(seed, &[], wake_all()).unwrap().0;
+    assert_eq!(order(1), order(1));
+    assert_ne!(order(1), order(2));
+}
+
+#[test]
+fn a_snapshot_does_not_hide_a_change_that_the_majority_has_forgotten() {
+    for seed in 0..8 {
+        let plan = Plan { fault: Fault::MajorityForgets, nodes: 3, snapshot_every: 2, ..Plan::new(seed) };
+        assert_eq!(plan.run().violations, [], "seed {seed}");
     }
 }
 

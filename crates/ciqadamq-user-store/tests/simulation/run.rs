@@ -16,6 +16,8 @@ use crate::world::World;
 /// A healthy node acknowledges again within this time: an election, and the wait for a silent member.
 const STALL_MAX: Duration = Duration::from_secs(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Small enough that a node which was down needs a snapshot.
+const SNAPSHOT_EVERY: u64 = 30;
 
 #[derive(Debug, PartialEq)]
 pub enum Violation {
@@ -39,6 +41,7 @@ pub struct Plan {
     pub nodes: u64,
     pub fault: Fault,
     pub hits_leader: bool,
+    pub snapshot_every: u64,
     pub off: Vec<Safeguard>,
 }
 
@@ -53,13 +56,13 @@ impl Plan {
         let fault = Fault::ALL[seed as usize % Fault::ALL.len()];
         let round = seed / Fault::ALL.len() as u64;
         let nodes = if fault.is_single() && round % 4 == 3 { 5 } else { 3 };
-        Self { seed, nodes, fault, hits_leader: round % 3 != 1, off: Vec::new() }
+        Self { seed, nodes, fault, hits_leader: round % 3 != 1, snapshot_every: SNAPSHOT_EVERY, off: Vec::new() }
     }
 
     pub fn run(&self) -> Outcome {
         let run = simulation::run(self.seed, &self.off, async {
             let started = Instant::now();
-            let world = World::new(self.nodes);
+            let world = World::new(self.nodes, self.snapshot_every);
             let is_connected = self.fault.keeps_links();
             let workload = Arc::new(Workload { world: world.clone(), ledger: Mutex::default(), is_connected });
             let mut violations = match timeout(RECOVERY_TIMEOUT, self.exercise(&workload)).await {

@@ -20,8 +20,6 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(50);
 /// openraft's tasks release the log within this time after it has stopped.
 const UNLOCKED_AFTER: Duration = Duration::from_millis(300);
-/// Small enough that a node which was down needs a snapshot.
-const SNAPSHOT_EVERY: u64 = 30;
 
 /// One process.
 pub struct Node {
@@ -33,6 +31,7 @@ pub struct Node {
 pub struct World {
     pub network: Arc<Network>,
     size: NodeId,
+    snapshot_every: u64,
     nodes: Mutex<BTreeMap<NodeId, Arc<Node>>>,
     /// Those of the processes that have ended.
     divergences: Mutex<u64>,
@@ -40,9 +39,16 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(size: NodeId) -> Arc<Self> {
+    pub fn new(size: NodeId, snapshot_every: u64) -> Arc<Self> {
         let root = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
-        Arc::new(Self { network: Network::new(size), size, nodes: Mutex::default(), divergences: Mutex::new(0), root })
+        Arc::new(Self {
+            network: Network::new(size),
+            size,
+            snapshot_every,
+            nodes: Mutex::default(),
+            divergences: Mutex::new(0),
+            root,
+        })
     }
 
     pub fn ids(&self) -> RangeInclusive<NodeId> {
@@ -68,7 +74,7 @@ impl World {
     pub async fn start(&self, id: NodeId) {
         let store = UserStore::open(StoreConfig::at(self.path(id))).unwrap();
         let urls = self.ids().map(|id| (id, id.to_string())).collect();
-        let config = RaftConfig { snapshot_every: SNAPSHOT_EVERY, ..RaftConfig::clustered(id, urls, 1) };
+        let config = RaftConfig { snapshot_every: self.snapshot_every, ..RaftConfig::clustered(id, urls, 1) };
         let process = Process::default();
         let services = Arc::new(InternalServices::new());
         let health = Arc::new(Health::new());
