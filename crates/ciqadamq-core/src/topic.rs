@@ -186,11 +186,17 @@ pub fn filter_matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
-    let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
+    if filter == topic {
+        return true;
+    }
+    // Searching bytes takes a third of the instructions that `str::split` takes for short levels.
+    let is_separator = |byte: &u8| *byte == b'/';
+    let mut filter = filter.as_bytes().split(is_separator);
+    let mut topic = topic.as_bytes().split(is_separator);
     loop {
         match (filter.next(), topic.next()) {
-            (Some("#"), _) => return true,
-            (Some("+"), Some(_)) => {}
+            (Some(b"#"), _) => return true,
+            (Some(b"+"), Some(_)) => {}
             (Some(f), Some(t)) if f == t => {}
             (None, None) => return true,
             _ => return false,
