@@ -1,54 +1,114 @@
-//! Measures a replica with many offline sessions, each with one subscription and ten messages of its own.
+//! Measures a replica with many offline sessions. Each user has three devices, which queue the same messages.
 //!
-//! The argument is the number of sessions. Memory is read from `/proc`, so this needs Linux.
+//! The arguments are the number of sessions, and the messages in each queue. Memory is read from `/proc`, so this needs
+//! Linux.
 
 use std::error::Error;
 use std::num::{NonZeroU16, NonZeroU32};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ciqadamq_session_state::*;
 
+const GROUP: RaftGroupId = RaftGroupId(0);
 const PROCESS: Process = Process { node: 1, boot: 1 };
-const LIMITS: Limits =
-    Limits { queue_messages: 1000, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+const LIMITS: Limits = Limits {
+    queue_messages: 10_000,
+    queue_bytes: 64 << 20,
+    store_messages: 1 << 30,
+    store_bytes: 1 << 39,
+    retained_per_user: 0,
+};
+const DEVICES: u64 = 3;
+const MESSAGES_PER_ENTRY: u64 = 50;
+
+#[derive(Default)]
+struct Replica {
+    state: State,
+    sequence: u64,
+    /// The time for which a node would have locked the state.
+    locked: Duration,
+}
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let sessions: u64 = std::env::args().nth(1).map_or(Ok(100_000), |count| count.parse())?;
-    let (mut state, before, start) = (State::default(), resident_megabytes()?, Instant::now());
-    apply(&mut state, Record::Join { process: PROCESS, replaces: None });
-    for number in 0..sessions {
-        let name = format!("device-{number:08}");
-        propose(&mut state, attach(&name));
-        let handle = state.session(&name).ok_or("no session")?.handle();
-        let key = SubscriptionKey { filter: format!("chat/{name}/#").into(), share: None };
-        let options = Options { qos: QoS::AtLeastOnce, ..Options::default() };
-        propose(&mut state, Command::Session(handle, Request::Subscribe(Subscription { key, options })));
-        propose(&mut state, Command::Session(handle, Request::Detach(Detach::default(), 0)));
+    let argument = |at: usize, default: u64| std::env::args().nth(at).map_or(Ok(default), |text| text.parse());
+    let users = argument(1, 100_000)?.div_ceil(DEVICES);
+    let messages = users * argument(2, 10)?;
+    let mut replica = Replica::default();
+    replica.apply(vec![Record::Join { process: PROCESS, replaces: None }])?;
+
+    let empty = resident_bytes()?;
+    (0..users * DEVICES).try_for_each(|device| replica.add_session(device))?;
+    let with_sessions = resident_bytes()?;
+    println!("bytes per session: {}", (with_sessions - empty) / (users * DEVICES));
+
+    replica.locked = Duration::ZERO;
+    for first in (0..messages).step_by(MESSAGES_PER_ENTRY as usize) {
+        let numbers = first..messages.min(first + MESSAGES_PER_ENTRY);
+        replica.propose(numbers.map(|number| publish(number % users)))?;
     }
-    println!("{} sessions: {:.2?}", state.session_count(), start.elapsed());
+    assert_eq!(replica.state.usage().messages, messages);
+    println!("bytes per message: {}", (resident_bytes()? - with_sessions) / messages);
+    println!("locked per message: {:.2?}", replica.locked.div_f64(messages as f64));
+
     let start = Instant::now();
-    for number in 0..sessions * 10 {
-        propose(&mut state, publish(&format!("chat/device-{:08}/inbox", number % sessions)));
-    }
-    println!("{} messages: {:.2?}", state.usage().messages, start.elapsed());
-    println!("memory: {:.1} MB", resident_megabytes()? - before);
-    let start = Instant::now();
-    let snapshot = state.encode(RaftGroupId(0))?;
+    let snapshot = replica.state.encode(GROUP)?;
     println!("snapshot: {:.1} MB in {:.2?}", snapshot.len() as f64 / 1e6, start.elapsed());
     let start = Instant::now();
-    let restored = State::decode(RaftGroupId(0), &snapshot)?;
-    println!("restore: {:.2?}", start.elapsed());
-    assert!(restored == state);
+    let restored = State::decode(GROUP, &snapshot)?;
+    println!("decoding it: {:.2?}", start.elapsed());
+    assert!(restored == replica.state);
     Ok(())
 }
 
-fn attach(name: &str) -> Command {
+impl Replica {
+    fn add_session(&mut self, device: u64) -> Result<(), Box<dyn Error>> {
+        let user = userid(device / DEVICES);
+        let client_id = format!("device-{device:08}");
+        self.propose([attach(&client_id, &user)])?;
+        let handle = self.state.session(&client_id).ok_or("no session")?.handle();
+        let subscribe = |filter: String| {
+            let key = SubscriptionKey { filter: filter.into(), share: None };
+            Request::Subscribe(Subscription { key, options: Options { qos: QoS::AtLeastOnce, ..Options::default() } })
+        };
+        let requests =
+            [subscribe(format!("+/{user}/#")), subscribe("fanout/#".into()), Request::Detach(Detach::default(), 0)];
+        Ok(self.propose(requests.map(|request| Command::Session(handle, request)))?)
+    }
+
+    fn propose(&mut self, commands: impl IntoIterator<Item = Command>) -> Result<(), EncodingError> {
+        let proposals = commands.into_iter().map(|command| {
+            self.sequence += 1;
+            Record::Proposal { process: PROCESS, sequence: self.sequence, command }
+        });
+        let records = proposals.collect();
+        self.apply(records)
+    }
+
+    fn apply(&mut self, records: Vec<Record>) -> Result<(), EncodingError> {
+        let index = self.state.applied() + 1;
+        let time = 1_800_000_000_000 + index as Millis;
+        let changes = records.into_iter().map(Into::into).collect();
+        let entry = VersionedEntry { version: LATEST_VERSION, leader: PROCESS, time, limits: LIMITS, changes };
+        let prepared = PreparedEntry::decode(GROUP, &entry.encode(GROUP)?)?;
+        let start = Instant::now();
+        // The payloads and the driver are not part of the measurement.
+        drop(self.state.apply_prepared(index, GROUP, &prepared, OfflineNotices::Omit)?);
+        self.locked += start.elapsed();
+        Ok(())
+    }
+}
+
+fn userid(user: u64) -> String {
+    format!("user-{user:08}")
+}
+
+fn attach(client_id: &str, user: &str) -> Command {
     Command::Attach(Box::new(Attach {
-        client_id: name.into(),
-        owner: Owner { username: name.into(), userid: Some(name.into()), ..Owner::default() },
+        client_id: client_id.into(),
+        owner: Owner { username: user.into(), userid: Some(user.into()), ..Owner::default() },
         claim: None,
         clean_start: false,
-        expiry_secs: 7200,
+        expiry_secs: 86_400,
         will: None,
         details: [0; 100][..].into(),
         window: NonZeroU16::MAX,
@@ -57,32 +117,22 @@ fn attach(name: &str) -> Command {
     }))
 }
 
-fn publish(topic: &str) -> Command {
+fn publish(user: u64) -> Command {
     Command::Publish(Box::new(Message {
-        topic: topic.into(),
+        topic: format!("chat/{}/inbox", userid(user)).into(),
         qos: QoS::AtLeastOnce,
         retain: Retain::No,
         publisher: "server".into(),
-        expiry_secs: 7200,
-        size: NonZeroU32::MIN.saturating_add(499),
-        content: Blob::default(),
+        expiry_secs: 86_400,
+        size: NonZeroU32::MIN.saturating_add(199),
+        content: [0; 200][..].into(),
         audience: Audience::All,
         members: Vec::new(),
     }))
 }
 
-fn propose(state: &mut State, command: Command) {
-    apply(state, Record::Proposal { process: PROCESS, sequence: state.applied(), command });
-}
-
-fn apply(state: &mut State, record: Record) {
-    let entry = Entry { leader: PROCESS, time: 1_800_000_000_000, limits: LIMITS, records: vec![record] };
-    // Payloads and hooks are not part of the measurement.
-    drop(state.apply(state.applied() + 1, &entry));
-}
-
-fn resident_megabytes() -> Result<f64, Box<dyn Error>> {
+fn resident_bytes() -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let kibibytes = status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1).ok_or("no VmRSS")?;
-    Ok(kibibytes.parse::<f64>()? * 1024.0 / 1e6)
+    Ok(kibibytes.parse::<u64>()? * 1024)
 }

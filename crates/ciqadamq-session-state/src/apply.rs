@@ -36,8 +36,8 @@ use crate::totals::Counts;
 use crate::versioned::History;
 use crate::{
     Applied, Blob, Change, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EncodingError, EndReason,
-    Entry, Handle, Identities, Leave, Limits, LossReason, Millis, Notice, PayloadId, Process, RaftGroupId, Record,
-    Refusal, Reply, Request, Session, SessionId, ShareId, State, StreamNotice, VersionedEntry,
+    Entry, Handle, Identities, Leave, Limits, LossReason, Millis, Notice, OfflineNotices, PayloadId, PreparedEntry,
+    Process, RaftGroupId, Record, Refusal, Reply, Request, Session, SessionId, ShareId, State, StreamNotice,
 };
 
 type Outcome = Result<Reply, Refusal>;
@@ -65,7 +65,20 @@ impl State {
         if log_index <= self.data.applied {
             return Ok(Applied::default());
         }
-        let entry = VersionedEntry::decode(group, bytes)?;
+        self.apply_prepared(log_index, group, &PreparedEntry::decode(group, bytes)?, OfflineNotices::Report)
+    }
+
+    /// The same for an entry that was decoded before the state was locked.
+    pub fn apply_prepared(
+        &mut self,
+        log_index: u64,
+        group: RaftGroupId,
+        PreparedEntry { entry, checksum }: &PreparedEntry,
+        offline_notices: OfflineNotices,
+    ) -> Result<Applied, EncodingError> {
+        if log_index <= self.data.applied {
+            return Ok(Applied::default());
+        }
         let upgrades_to_3 = entry.version >= 3 && !self.data.has_version_3();
         if entry.version >= 2 && self.data.history.is_none() {
             // Replicas may have diverged under version 1, so the digest starts from the whole state.
@@ -74,6 +87,7 @@ impl State {
         }
         self.data.version = self.data.version.max(Version(entry.version));
         let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
+        apply.out.offline_notices = offline_notices;
         if upgrades_to_3 {
             apply.prepare_restored_cursors();
             apply.open_all_streams();
@@ -94,7 +108,7 @@ impl State {
         }
         let applied = apply.finish();
         if let Some(history) = &mut self.data.history {
-            history.absorb([log_index, crc32fast::hash(bytes).into()]);
+            history.absorb([log_index, (*checksum).into()]);
             // These reveal a replica that got another result from the same entries.
             history.absorb([self.data.last_id, self.data.sessions.len() as u64, self.index.payloads.usage.bytes]);
         }
@@ -123,6 +137,7 @@ impl State {
             mismatches: Vec::new(),
             stream_notices: Vec::new(),
             losses: None,
+            offline_notices: OfflineNotices::Report,
         };
         Apply {
             data: &mut self.data,
@@ -170,6 +185,7 @@ struct Output {
     stream_notices: Vec<(Process, StreamNotice)>,
     /// `None` while nobody subscribes to their events.
     losses: Option<Losses>,
+    offline_notices: OfflineNotices,
 }
 
 impl Apply<'_> {
@@ -230,6 +246,7 @@ impl Apply<'_> {
             self.budget = self.data.policy.work_per_entry.max(1) as usize;
             self.change(work);
         }
+        self.index.announce_bindings();
         let Output { mut effects, woken, mismatches, stream_notices, .. } = self.out;
         effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
         Applied { effects, mismatches, stream_notices }

@@ -8,6 +8,7 @@ use std::num::NonZeroU16;
 use ciqadamq_core::QueueSettings;
 use serde::{Deserialize, Serialize};
 
+use crate::paged::PagedMap;
 use crate::session::{Role, Share};
 use crate::state::Data;
 use crate::stream::next_in;
@@ -99,7 +100,7 @@ pub struct RestoreProgress {
     /// Whether it has ended.
     pub is_done: bool,
     /// The new identifier and the size of each content. Each holds one reference until the end.
-    pub(crate) payloads: BTreeMap<PayloadId, (PayloadId, u32)>,
+    pub(crate) payloads: PagedMap<PayloadId, (PayloadId, u32)>,
 }
 
 impl State {
@@ -274,7 +275,7 @@ fn is_system(topic: &str) -> bool {
 fn save_queue(share: &Share) -> Vec<SavedExtra> {
     let Some(queue) = &share.queue else { return Vec::new() };
     let mut keys = queue.bindings.iter().cloned();
-    let mut messages = share.backlog.items().iter().cloned();
+    let mut messages = share.backlog.items().iter();
     let parts = keys.len().max(messages.len()).div_ceil(EXTRA_LEN_MAX).max(1);
     let part = |_| {
         let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
@@ -301,6 +302,6 @@ fn save(mut session: Session) -> SavedSession {
         subscriptions,
         in_flight,
         queue,
-        inbound,
+        inbound: inbound.into_inner(),
     }
 }

@@ -136,6 +136,16 @@ impl Delivery {
 }
 
 impl Extra {
+    pub(crate) fn of_ids(ids: Box<[u32]>) -> Self {
+        Self { ids, ..Self::default() }
+    }
+
+    /// The Subscription Identifiers, if it holds nothing else.
+    pub(crate) fn only_ids(&self) -> Option<&[u32]> {
+        let Self { ids, source: None, affinity: None, event: None } = self else { return None };
+        Some(ids)
+    }
+
     /// `None` if every field is empty.
     fn boxed(
         ids: Box<[u32]>,

@@ -3,17 +3,19 @@
 //! Checksums are the job of the storage and the transport.
 
 mod snapshot;
+mod streams;
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use self::snapshot::Body;
+use self::streams::{Bytes, Input, Output};
 use crate::rebuild::complete;
 use crate::state::{Data, Index};
-use crate::{Change, Entry, LATEST_VERSION, RaftGroupId, Record, State, VersionedEntry};
+use crate::{Blob, Change, Entry, LATEST_VERSION, RaftGroupId, Record, State, VersionedEntry};
 
 /// The format of [`Entry`] and [`Record`]. See [`LATEST_VERSION`] for the current one.
 pub const FORMAT_VERSION: u16 = 1;
@@ -70,12 +72,17 @@ impl Record {
 impl VersionedEntry {
     /// Encodes the entry for the log, in its version.
     pub fn encode(&self, group: RaftGroupId) -> Result<Vec<u8>, EncodingError> {
+        self.encode_into(group, Vec::new())
+    }
+
+    fn encode_into(&self, group: RaftGroupId, output: Vec<u8>) -> Result<Vec<u8>, EncodingError> {
         let Self { version, leader, time, limits, changes } = self;
-        match *version {
-            FORMAT_VERSION => encode(ENTRY, *version, group, (leader, time, limits, records(changes)?)),
-            2..=LATEST_VERSION => encode(ENTRY, *version, group, (leader, time, limits, within(*version, changes)?)),
-            unknown => Err(EncodingError::Version(unknown)),
-        }
+        let head = (ENTRY, version, group, leader, time, limits);
+        Ok(match *version {
+            FORMAT_VERSION => postcard::serialize_with_flavor(&(head, records(changes)?), Bytes(output))?,
+            2..=LATEST_VERSION => postcard::serialize_with_flavor(&(head, within(*version, changes)?), Bytes(output))?,
+            unknown => return Err(EncodingError::Version(unknown)),
+        })
     }
 
     /// Decodes an entry of this group.
@@ -93,6 +100,34 @@ impl VersionedEntry {
     /// The version of an encoded entry.
     pub fn version_of(group: RaftGroupId, bytes: &[u8]) -> Result<u16, EncodingError> {
         split(ENTRY, group, bytes).map(|(version, _)| version)
+    }
+}
+
+/// An entry and the checksum of its bytes. Preparing it needs no access to the state.
+#[derive(Debug)]
+pub struct PreparedEntry {
+    pub(crate) entry: VersionedEntry,
+    pub(crate) checksum: u32,
+}
+
+impl PreparedEntry {
+    /// Decodes an entry of this group.
+    pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
+        Ok(Self { entry: VersionedEntry::decode(group, bytes)?, checksum: crc32fast::hash(bytes) })
+    }
+
+    /// Encodes an entry of about `len` bytes. Also returns what [`Self::decode`] would make of them.
+    pub fn encode(entry: VersionedEntry, group: RaftGroupId, len: usize) -> Result<(Self, Blob), EncodingError> {
+        /// Covers the head of the entry, and the identities of each change.
+        const SLACK_BYTES: usize = 64;
+        let bytes = entry.encode_into(group, Vec::with_capacity(len + SLACK_BYTES * (entry.changes.len() + 1)))?;
+        let prepared = match entry.version {
+            // Its encoding leaves the identities out.
+            FORMAT_VERSION => Self::decode(group, &bytes)?,
+            _ => Self { entry, checksum: crc32fast::hash(&bytes) },
+        };
+        debug_assert!(VersionedEntry::decode(group, &bytes).is_ok_and(|decoded| decoded == prepared.entry));
+        Ok((prepared, Blob(bytes.into())))
     }
 }
 
@@ -128,15 +163,26 @@ impl State {
         encode(SNAPSHOT, self.version(), group, Body(&self.data))
     }
 
-    /// A copy to encode while this state changes. Taking it costs the same for any number of sessions.
+    /// A copy to encode while this state changes. Taking it copies one pointer for about a hundred sessions.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot(self.data.clone())
     }
 
     /// Decodes a snapshot of this group. Call [`crate::Node::installed`] if it replaces a running replica.
-    pub fn decode(group: RaftGroupId, bytes: &[u8]) -> Result<Self, EncodingError> {
-        let (version, body) = split(SNAPSHOT, group, bytes)?;
-        let mut data = snapshot::decode(version, body)?;
+    pub fn decode(group: RaftGroupId, mut bytes: &[u8]) -> Result<Self, EncodingError> {
+        Self::decode_input(group, Input::new(&mut bytes, &mut None))
+    }
+
+    /// The same from a stream. An [`EncodingError`] has the kind `InvalidData`.
+    pub fn read(group: RaftGroupId, mut source: impl Read) -> io::Result<Self> {
+        let mut failure = None;
+        let decoded = Self::decode_input(group, Input::new(&mut source, &mut failure));
+        failure.map_or(Ok(()), Err)?;
+        decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+
+    fn decode_input(group: RaftGroupId, input: Input<'_>) -> Result<Self, EncodingError> {
+        let mut data = snapshot::decode(group, input)?;
         complete(&mut data).ok_or(EncodingError::Damaged("a shared subscription has no group"))?;
         Ok(Snapshot(data).into_state())
     }
@@ -162,31 +208,6 @@ impl Snapshot {
     }
 }
 
-/// Keeps the error of a failed write, which postcard's own writer discards. A full disk must be told from a broken one.
-struct Output<'a, W> {
-    output: W,
-    failure: &'a mut Option<io::Error>,
-}
-
-impl<W: Write> postcard::ser_flavors::Flavor for Output<'_, W> {
-    type Output = ();
-
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.try_extend(&[byte])
-    }
-
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.output.write_all(bytes).map_err(|error| {
-            *self.failure = Some(error);
-            postcard::Error::SerializeBufferFull
-        })
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
-}
-
 /// Fails if a change needs a later version.
 fn within(version: u16, changes: &[Change]) -> Result<&[Change], EncodingError> {
     let is_known = changes.iter().all(|change| change.version() <= version);
@@ -207,13 +228,14 @@ fn encode(tag: Tag, version: u16, group: RaftGroupId, body: impl Serialize) -> R
 fn split(tag: Tag, group: RaftGroupId, bytes: &[u8]) -> Result<(u16, &[u8]), EncodingError> {
     let bytes = bytes.strip_prefix(&tag).ok_or(EncodingError::Damaged("wrong tag"))?;
     let ((version, found), body) = postcard::take_from_bytes::<(u16, RaftGroupId)>(bytes)?;
+    check_header(group, version, found).map(|()| (version, body))
+}
+
+fn check_header(group: RaftGroupId, version: u16, found: RaftGroupId) -> Result<(), EncodingError> {
     if !(FORMAT_VERSION..=LATEST_VERSION).contains(&version) {
         return Err(EncodingError::Version(version));
     }
-    if found != group {
-        return Err(EncodingError::Group(found));
-    }
-    Ok((version, body))
+    if found == group { Ok(()) } else { Err(EncodingError::Group(found)) }
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, EncodingError> {

@@ -1,5 +1,7 @@
 //! Checks what must hold after every entry. Tests call it, and applying an entry does not.
 
+use std::borrow::Borrow;
+
 use thiserror::Error;
 
 use crate::payloads::{COPY_BYTES, WHOLE};
@@ -75,7 +77,7 @@ impl State {
 fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
     let name = || format!("the session {}", session.client_id);
     let sent = recount(session.in_flight().map(|(_, delivery)| delivery), session.window.load(), name)?;
-    recount(session.backlog.items(), session.backlog.load(), name)?;
+    recount(session.backlog.items().iter(), session.backlog.load(), name)?;
     // A subscription gets all its Retained Messages, and a lost connection returns what it had not sent.
     let waiting = sum(session.backlog.items().iter().filter(|delivery| !delivery.retain));
     let window = window_max(limits).messages.min(u16::MAX.into());
@@ -86,7 +88,7 @@ fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
 
 fn check_share(share: &Share, limits: &Limits) -> Result<(), Violation> {
     let name = || format!("the group or queue {:?}", share.key);
-    let load = recount(share.backlog.items(), share.backlog.load(), name)?;
+    let load = recount(share.backlog.items().iter(), share.backlog.load(), name)?;
     let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
     ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;
     ensure_within(share.queue.is_none() || share.kind().is_backend || leaves_room(&share.backlog, limits), name, load)
@@ -104,16 +106,16 @@ fn leaves_room(backlog: &Backlog, limits: &Limits) -> bool {
     sum(own()).share(limits) <= WHOLE / 4 * 3 + WHOLE / 16 + 2 * largest
 }
 
-fn recount<'a>(
-    all: impl IntoIterator<Item = &'a Delivery>,
+fn recount(
+    all: impl Iterator<Item: Borrow<Delivery>>,
     counted: Usage,
     name: impl Fn() -> String,
 ) -> Result<Usage, Violation> {
     if sum(all) == counted { Ok(counted) } else { Err(Violation::Miscounted(name())) }
 }
 
-fn sum<'a>(all: impl IntoIterator<Item = &'a Delivery>) -> Usage {
-    all.into_iter().fold(Usage::default(), |sum, delivery| sum + Usage::of(delivery.size))
+fn sum(all: impl Iterator<Item: Borrow<Delivery>>) -> Usage {
+    all.fold(Usage::default(), |sum, delivery| sum + Usage::of(delivery.borrow().size))
 }
 
 fn ensure_within(is_within: bool, name: impl Fn() -> String, load: Usage) -> Result<(), Violation> {

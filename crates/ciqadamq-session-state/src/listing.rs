@@ -1,9 +1,14 @@
-//! Queries for the operator's listings. Applying an entry uses none of them.
+//! Queries for the operator's listings, and the keys of the indexes by name.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use crate::ranking::QueueId;
 use crate::{Delivery, Millis, PayloadId, Retained, Session, SessionId, State, SubscriptionKey, Usage, retained};
+
+/// The most queues of one size class that a listing sorts.
+const SORTED_MAX: usize = 1024;
 
 /// A queue that holds messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,9 +74,18 @@ impl State {
         all.map(move |(topic, retained)| (topic, retained.filter(|retained| retained.delivery.expires_at > now)))
     }
 
-    /// The queues with waiting messages, largest first.
+    /// The queues with waiting messages, largest first. If over a thousand differ by less than a quarter, their order
+    /// is approximate.
     pub fn largest_queues(&self) -> impl Iterator<Item = QueueSummary<'_>> {
-        self.index.counts.ranking.by_size.iter().rev().filter_map(|(_, id)| self.summarize(id))
+        let mut ranked = self.index.counts.ranking.by_size.iter().rev().peekable();
+        let next_group = move || {
+            let (size_class, _) = *ranked.peek()?;
+            let similar = std::iter::from_fn(|| ranked.next_if(|(class, _)| class == size_class));
+            let mut group: Vec<_> = similar.take(SORTED_MAX).filter_map(|(_, id)| self.summarize(id)).collect();
+            group.sort_by_key(|queue| Reverse(queue.load.weight()));
+            Some(group)
+        };
+        std::iter::from_fn(next_group).flatten()
     }
 
     /// At most `limit` of them, the one that has waited longest first.
@@ -84,7 +98,7 @@ impl State {
     }
 
     /// The messages that wait in a group, oldest first.
-    pub fn group_backlog(&self, key: &SubscriptionKey) -> Option<impl ExactSizeIterator<Item = &Delivery> + use<'_>> {
+    pub fn group_backlog(&self, key: &SubscriptionKey) -> Option<impl ExactSizeIterator<Item = Delivery> + use<'_>> {
         Some(self.data.shares.get(self.index.shares.get(key)?)?.backlog.items().iter())
     }
 
@@ -131,14 +145,27 @@ impl State {
     }
 
     fn candidates(&self, name: &str) -> impl Iterator<Item = &Session> {
-        let keys = self.index.owners.range((hash(name), SessionId(0))..(hash(name), SessionId(u64::MAX)));
-        keys.filter_map(|(_, id)| self.session_by_id(*id))
+        with_hash_of(&self.index.owners, name).filter_map(|id| self.session_by_id(id))
     }
 }
 
 /// Indexes a session by its userid, or by its user name if it has none. A hash takes less memory than the name.
 pub(crate) fn owner_key(session: &Session) -> (u64, SessionId) {
     (hash(session.owner.userid.as_ref().unwrap_or(&session.owner.username)), session.id)
+}
+
+/// Indexes a session that has a userid by its user name.
+pub(crate) fn user_key(session: &Session) -> Option<(u64, SessionId)> {
+    session.owner.user().map(|user| (hash(user), session.id))
+}
+
+/// The sessions that may have this name.
+pub(crate) fn with_hash_of<'a>(
+    index: &'a BTreeSet<(u64, SessionId)>,
+    name: &str,
+) -> impl Iterator<Item = SessionId> + use<'a> {
+    let hash = hash(name);
+    index.range((hash, SessionId(0))..(hash, SessionId(u64::MAX))).map(|(_, id)| *id)
 }
 
 fn hash(name: &str) -> u64 {

@@ -1,17 +1,18 @@
 //! The unreplicated half: one process's connections and proposals.
 
 mod outbound;
+mod outbox;
 mod proposer;
 mod queues;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
+use std::sync::{Mutex, mpsc};
 
 use thiserror::Error;
 
-pub use self::outbound::Outbound;
-use self::outbound::Progress;
+pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
 use self::proposer::{Proposer, Purpose};
 use crate::{
     Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
@@ -72,8 +73,10 @@ pub struct Node {
     /// Connections whose `Attach` is pending and whose clients still wait.
     attaching: BTreeSet<ConnectionId>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Connections with acknowledgements that have not been proposed.
-    unflushed: BTreeSet<ConnectionId>,
+    /// Connections with acknowledgements that have not been proposed. The mutex only keeps the node `Sync`.
+    unflushed: Mutex<mpsc::Receiver<ConnectionId>>,
+    /// Each outbox gets a copy.
+    note_unflushed: mpsc::Sender<ConnectionId>,
     due_wills: BTreeSet<Box<str>>,
     proposed_wills: BTreeSet<Epoch>,
     is_rejoining: bool,
@@ -92,7 +95,13 @@ struct Connection {
     /// The time from the client's last packet to the end of the connection.
     idle_millis: u32,
     has_reported_loss: bool,
-    progress: Progress,
+    outbox: Outbox,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.outbox.progress().is_open = false;
+    }
 }
 
 impl Connection {
@@ -104,14 +113,16 @@ impl Connection {
 impl Node {
     /// A process without connections. It registers itself through [`Node::poll_records`].
     pub fn new(process: Process, config: NodeConfig) -> Self {
-        let (attaching, connections, unflushed, due_wills, proposed_wills) = Default::default();
+        let (attaching, connections, due_wills, proposed_wills) = Default::default();
+        let (note_unflushed, unflushed) = mpsc::channel();
         let proposer = Proposer::new(process, config);
         Self {
             process,
             proposer,
             attaching,
             connections,
-            unflushed,
+            unflushed: Mutex::new(unflushed),
+            note_unflushed,
             due_wills,
             proposed_wills,
             is_rejoining: false,
@@ -198,10 +209,12 @@ impl Node {
     /// Reports the end of a connection at any stage. One that was never accepted leaves no Will.
     pub fn detach(&mut self, id: ConnectionId, mut detach: Detach) {
         self.attaching.remove(&id);
+        // Another thread may be using the outbox, and must add nothing after the flush.
+        self.connections.get(&id).inspect(|connection| connection.outbox.progress().is_open = false);
         self.flush(id);
         if let Some(connection) = self.connections.remove(&id) {
             detach.publish_will &= connection.is_accepted;
-            let unsent = connection.progress.unsent;
+            let unsent = connection.outbox.progress().unsent;
             let Connection { has_successor, idle_millis, .. } = connection;
             if idle_millis > 0 {
                 let leave = Leave { detach, unsent, has_successor, idle_millis };
@@ -426,7 +439,7 @@ impl Node {
                         has_successor: false,
                         idle_millis: 0,
                         has_reported_loss: false,
-                        progress: Progress::default(),
+                        outbox: Outbox::new((self.process, id), handle, self.note_unflushed.clone()),
                     };
                     self.connections.insert(id, connection);
                 }
@@ -455,7 +468,8 @@ impl Node {
                 self.due_wills.insert(session.client_id.clone());
                 return;
             }
-            (connection.is_accepted, connection.progress) = (true, Progress::resume(session));
+            connection.is_accepted = true;
+            connection.outbox.open(session);
             let (is_present, barrier) = (connection.is_present, state.data.last_will_index);
             events.push(Event::Accepted { connection: id, is_present, barrier });
         }

@@ -1,8 +1,10 @@
 //! Reference counts of the content that the driver stores.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::ops::{Add, AddAssign, SubAssign};
+
+use ahash::RandomState;
 
 use crate::queue::MESSAGE_OVERHEAD;
 use crate::{Limits, PayloadId};
@@ -40,9 +42,10 @@ impl Usage {
 
     /// Its part of the store, by messages or by bytes, whichever is larger. A store without limits has no parts.
     pub(crate) fn share(self, limits: &Limits) -> u64 {
-        let part = |used: u64, limit: u64| {
-            let part = (u128::from(used) * u128::from(WHOLE)).checked_div(limit.into()).unwrap_or(0);
-            u64::try_from(part).unwrap_or(u64::MAX)
+        let part = |used: u64, limit: u64| match used.checked_mul(WHOLE) {
+            _ if limit == 0 => 0,
+            Some(scaled) => scaled / limit,
+            None => u64::try_from(u128::from(used) * u128::from(WHOLE) / u128::from(limit)).unwrap_or(u64::MAX),
         };
         part(self.messages, limits.store_messages).max(part(self.bytes, limits.store_bytes))
     }
@@ -69,38 +72,55 @@ impl SubAssign for Usage {
     }
 }
 
-/// Neighbouring identifiers share a block, which takes a third of the memory of an entry for each.
-const BLOCK_IDS: u64 = 64;
+/// Neighbouring identifiers share a block, in which each takes eight bytes.
+const BLOCK_IDS: u64 = u64::BITS as u64;
+/// A table of this many blocks is not worth shrinking.
+const SMALL_TABLE: usize = 64;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Payloads {
-    /// By identifier divided by [`BLOCK_IDS`]. Each is sorted, and none is empty.
-    blocks: BTreeMap<u64, Vec<Count>>,
+    /// By identifier divided by [`BLOCK_IDS`]. None is empty.
+    blocks: HashMap<u64, Block, RandomState>,
     pub(crate) usage: Usage,
     /// The references to each content after its first.
     copies: u64,
 }
 
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Block {
+    /// One bit for each identifier.
+    present: u64,
+    /// One for each bit that is set.
+    counts: Vec<Count>,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 struct Count {
-    /// The identifier within its block.
-    offset: u8,
     references: u32,
     size: u32,
+}
+
+impl Block {
+    /// The position of an identifier's count, or the place for it.
+    fn find(&self, bit: u64) -> Result<usize, usize> {
+        let at = (self.present & (bit - 1)).count_ones() as usize;
+        if self.present & bit == 0 { Err(at) } else { Ok(at) }
+    }
 }
 
 impl Payloads {
     /// Adds a reference. Content of size 0, such as an unpublished Will, does not count as a message.
     pub(crate) fn hold(&mut self, id: PayloadId, size: u32) {
-        let (block, offset) = split(id);
-        let block = self.blocks.entry(block).or_default();
-        match block.binary_search_by_key(&offset, |count| count.offset) {
+        let (number, bit) = split(id);
+        let block = self.blocks.entry(number).or_default();
+        match block.find(bit) {
             Ok(at) => {
-                block[at].references += 1;
+                block.counts[at].references += 1;
                 self.copies += 1;
             }
             Err(at) => {
-                block.insert(at, Count { offset, references: 1, size });
+                block.present |= bit;
+                block.counts.insert(at, Count { references: 1, size });
                 self.usage.messages += u64::from(size > 0);
                 self.usage.bytes += u64::from(size);
             }
@@ -109,43 +129,51 @@ impl Payloads {
 
     /// Removes a reference, and returns whether it was the last.
     pub(crate) fn release(&mut self, id: PayloadId) -> bool {
-        let (block, offset) = split(id);
-        let Entry::Occupied(mut entry) = self.blocks.entry(block) else { return false };
+        let (number, bit) = split(id);
+        let Entry::Occupied(mut entry) = self.blocks.entry(number) else { return false };
         let block = entry.get_mut();
-        let Ok(at) = block.binary_search_by_key(&offset, |count| count.offset) else { return false };
-        if block[at].references > 1 {
-            block[at].references -= 1;
+        let Ok(at) = block.find(bit) else { return false };
+        if block.counts[at].references > 1 {
+            block.counts[at].references -= 1;
             self.copies -= 1;
             return false;
         }
-        let size = block.remove(at).size;
+        block.present &= !bit;
+        let size = block.counts.remove(at).size;
         self.usage.messages -= u64::from(size > 0);
         self.usage.bytes -= u64::from(size);
-        if block.is_empty() {
+        if block.counts.is_empty() {
             entry.remove();
-        } else if block.len() <= block.capacity() / 8 {
-            block.shrink_to_fit();
+            if self.blocks.capacity() > SMALL_TABLE.max(8 * self.blocks.len()) {
+                self.blocks.shrink_to(2 * self.blocks.len());
+            }
+        } else if 2 * block.counts.len().max(2) < block.counts.capacity() {
+            block.counts.shrink_to_fit();
         }
         true
     }
 
     pub(crate) fn contains(&self, id: PayloadId) -> bool {
-        let (block, offset) = split(id);
-        self.blocks.get(&block).is_some_and(|block| block.binary_search_by_key(&offset, |count| count.offset).is_ok())
+        let (number, bit) = split(id);
+        self.blocks.get(&number).is_some_and(|block| block.present & bit != 0)
     }
 
     pub(crate) fn copies(&self) -> u64 {
         self.copies
     }
 
+    /// In ascending order.
     pub(crate) fn ids(&self) -> impl Iterator<Item = PayloadId> {
-        let blocks = self.blocks.iter();
-        blocks.flat_map(|(block, all)| {
-            all.iter().map(move |count| PayloadId(block * BLOCK_IDS + u64::from(count.offset)))
+        let mut blocks: Vec<_> = self.blocks.iter().map(|(number, block)| (*number, block.present)).collect();
+        blocks.sort_unstable();
+        blocks.into_iter().flat_map(|(number, present)| {
+            let offsets = (0..BLOCK_IDS).filter(move |offset| present >> offset & 1 == 1);
+            offsets.map(move |offset| PayloadId(number * BLOCK_IDS + offset))
         })
     }
 }
 
-fn split(id: PayloadId) -> (u64, u8) {
-    (id.0 / BLOCK_IDS, (id.0 % BLOCK_IDS) as u8)
+/// The number of an identifier's block, and its bit there.
+fn split(id: PayloadId) -> (u64, u64) {
+    (id.0 / BLOCK_IDS, 1 << (id.0 % BLOCK_IDS))
 }

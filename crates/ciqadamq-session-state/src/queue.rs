@@ -6,6 +6,8 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use crate::delivery::Class;
+use crate::packed::Packed;
+use crate::sparse::{Sparse, impl_empty};
 use crate::{Delivery, Millis, PayloadId, QoS, Usage};
 
 /// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
@@ -15,57 +17,42 @@ const CYCLE: u64 = PACKET_IDS as u64;
 pub(crate) const SWEEP_INTERVAL: Millis = 1000;
 /// Bytes that each message adds to a queue's size, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: u64 = 320;
+/// In the order of dropping.
+const CLASSES: [Class; 3] = [Class::AtMostOnce, Class::Fanout, Class::Private];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Backlog {
-    items: VecDeque<Delivery>,
+pub(crate) struct Backlog(Sparse<Waiting>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Waiting {
+    items: Packed,
     bytes: u64,
     sweep_at: Option<Millis>,
-    #[serde(skip)]
-    searched: Searched,
 }
 
-/// For QoS 0 and for fan-out: how many of the first messages are known to be of another class. It changes no result.
-#[derive(Debug, Clone, Copy, Default)]
-struct Searched([u32; 2]);
-
-impl PartialEq for Searched {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Searched {}
+impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None });
 
 impl Backlog {
-    pub(crate) fn items(&self) -> &VecDeque<Delivery> {
-        &self.items
+    pub(crate) fn items(&self) -> &Packed {
+        &self.0.items
     }
 
     pub(crate) fn deadline(&self) -> Millis {
-        self.sweep_at.unwrap_or(Millis::MAX)
+        self.0.sweep_at.unwrap_or(Millis::MAX)
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.0.bytes
     }
 
     pub(crate) fn load(&self) -> Usage {
-        Usage { messages: self.items.len() as u64, bytes: self.bytes }
+        Usage { messages: self.items().len() as u64, bytes: self.bytes() }
     }
 
     /// Removes the oldest message of the lowest class, unless that class is above `class_max`.
     pub(crate) fn drop_one(&mut self, class_max: Class) -> Option<Delivery> {
-        for class in [Class::AtMostOnce, Class::Fanout].into_iter().filter(|class| *class <= class_max) {
-            let searched = &mut self.searched.0[class as usize];
-            let others = self.items.range(*searched as usize..).take_while(|queued| queued.class() != class).count();
-            *searched += others as u32;
-            let at = *searched as usize;
-            if at < self.items.len() {
-                return self.remove(at);
-            }
-        }
-        if class_max == Class::Private { self.pop() } else { None }
+        let mut classes = CLASSES.into_iter().filter(|class| *class <= class_max);
+        self.remove(classes.find_map(|class| self.items().first_of(class))?)
     }
 
     /// Removes messages in the order of [`Self::drop_one`] for as long as what is left meets a condition.
@@ -75,8 +62,8 @@ impl Backlog {
             return Vec::new();
         }
         let mut counts = [0_usize; 3];
-        for class in [Class::AtMostOnce, Class::Fanout, Class::Private] {
-            for queued in self.items.iter().filter(|queued| queued.class() == class) {
+        for class in CLASSES {
+            for queued in self.items().iter().filter(|queued| queued.class() == class) {
                 if !is_too_much(load) {
                     break;
                 }
@@ -94,19 +81,16 @@ impl Backlog {
 
     /// Inserts a message regardless of the limit.
     pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
-        if self.items.len() == self.items.capacity() {
-            // Doubling would waste up to half the memory of many short queues.
-            self.items.reserve_exact(self.items.len() / 8 + 1);
-        }
-        self.bytes += u64::from(delivery.size);
-        self.sweep_at = Some(self.deadline().min(delivery.expires_at));
-        self.items.insert(at, delivery);
-        self.searched.0 = self.searched.0.map(|searched| searched.min(at as u32));
+        let sweep_at = self.deadline().min(delivery.expires_at);
+        let waiting = &mut *self.0;
+        waiting.bytes += u64::from(delivery.size);
+        waiting.sweep_at = Some(sweep_at);
+        waiting.items.insert(at, delivery);
     }
 
-    /// Inserts a message at its place in the order of publication, regardless of the limit.
+    /// Inserts a message before the first one that is not older, regardless of the limit.
     pub(crate) fn insert_in_order(&mut self, delivery: Delivery) {
-        self.insert(self.items.partition_point(|queued| queued.payload < delivery.payload), delivery);
+        self.insert(self.items().place_of(delivery.payload), delivery);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
@@ -114,10 +98,10 @@ impl Backlog {
     }
 
     fn remove(&mut self, at: usize) -> Option<Delivery> {
-        let delivery = self.items.remove(at)?;
-        self.bytes -= u64::from(delivery.size);
-        self.searched.0 = self.searched.0.map(|searched| searched - u32::from(at < searched as usize));
-        if self.items.is_empty() {
+        let waiting = self.0.allocated()?;
+        let delivery = waiting.items.remove(at)?;
+        waiting.bytes -= u64::from(delivery.size);
+        if waiting.items.is_empty() {
             *self = Self::default();
         }
         Some(delivery)
@@ -125,14 +109,14 @@ impl Backlog {
 
     /// Removes the oldest messages until `len` are left.
     pub(crate) fn truncate(&mut self, len: usize) -> Vec<Delivery> {
-        (len..self.items.len()).filter_map(|_| self.pop()).collect()
+        (len..self.items().len()).filter_map(|_| self.pop()).collect()
     }
 
     /// Removes the messages that meet a condition, oldest first.
     pub(crate) fn extract(&mut self, mut condition: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let mut removed = Vec::new();
-        for delivery in std::mem::take(self).items {
-            if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items.len(), delivery) }
+        for delivery in std::mem::take(self).items().iter() {
+            if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items().len(), delivery) }
         }
         removed
     }
@@ -142,7 +126,9 @@ impl Backlog {
             return Vec::new();
         }
         let expired = self.extract(|delivery| delivery.expires_at <= now);
-        self.sweep_at = self.sweep_at.map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
+        if let Some(waiting) = self.0.allocated() {
+            waiting.sweep_at = waiting.sweep_at.map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
+        }
         expired
     }
 }
@@ -165,17 +151,24 @@ impl Slot {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
+    sent: Sparse<Sent>,
+    end: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Sent {
     slots: VecDeque<Slot>,
     bytes: u64,
-    end: u64,
     /// The slots that came from groups.
     #[serde(skip)]
     shared: usize,
 }
 
+impl_empty!(Sent = Sent { slots: VecDeque::new(), bytes: 0, shared: 0 });
+
 impl Window {
     pub(crate) fn slots(&self) -> &VecDeque<Slot> {
-        &self.slots
+        &self.sent.slots
     }
 
     /// The position of the next message.
@@ -184,31 +177,34 @@ impl Window {
     }
 
     pub(crate) fn has_room(&self, len_max: NonZeroU16, bytes_max: u64) -> bool {
-        let is_id_free = self.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE);
-        is_id_free && self.slots.len() < len_max.get().into() && self.bytes <= bytes_max
+        let is_id_free = self.sent.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE);
+        is_id_free && self.sent.slots.len() < len_max.get().into() && self.sent.bytes <= bytes_max
     }
 
     pub(crate) fn load(&self) -> Usage {
-        Usage { messages: self.slots.len() as u64, bytes: self.bytes }
+        Usage { messages: self.sent.slots.len() as u64, bytes: self.sent.bytes }
     }
 
     /// The oldest slot that still has its content.
     pub(crate) fn oldest_message(&self) -> Option<&Slot> {
-        self.slots.iter().find(|slot| slot.delivery.size > 0)
+        self.sent.slots.iter().find(|slot| slot.delivery.size > 0)
     }
 
     pub(crate) fn shared(&self) -> usize {
-        self.shared
+        self.sent.shared
     }
 
     pub(crate) fn count_shared(&mut self) {
-        self.shared = self.slots.iter().filter(|slot| slot.delivery.source().is_some()).count();
+        if let Some(sent) = self.sent.allocated() {
+            sent.shared = sent.slots.iter().filter(|slot| slot.delivery.source().is_some()).count();
+        }
     }
 
     pub(crate) fn push(&mut self, delivery: Delivery) {
-        self.shared += usize::from(delivery.source().is_some());
-        self.bytes += u64::from(delivery.size);
-        self.slots.push_back(Slot { position: self.end, delivery, is_received: false });
+        let sent = &mut *self.sent;
+        sent.shared += usize::from(delivery.source().is_some());
+        sent.bytes += u64::from(delivery.size);
+        sent.slots.push_back(Slot { position: self.end, delivery, is_received: false });
         self.end += 1;
     }
 
@@ -218,58 +214,61 @@ impl Window {
     }
 
     pub(crate) fn first_from(&self, position: u64) -> Option<&Slot> {
-        self.slots.get(self.slots.partition_point(|slot| slot.position < position))
+        self.sent.slots.get(self.sent.slots.partition_point(|slot| slot.position < position))
     }
 
     pub(crate) fn get(&self, position: u64) -> Option<&Slot> {
-        self.slots.get(self.index(position)?)
+        self.sent.slots.get(self.index(position)?)
     }
 
     pub(crate) fn find(&self, id: NonZeroU16) -> Option<&Slot> {
         // Only an imported window can span more than one cycle.
-        let mut positions = (position_of(id, self.slots.front()?.position)..self.end).step_by(PACKET_IDS.into());
+        let mut positions = (position_of(id, self.sent.slots.front()?.position)..self.end).step_by(PACKET_IDS.into());
         positions.find_map(|position| self.get(position)).filter(|slot| slot.packet_id() == id)
     }
 
     pub(crate) fn mark_received(&mut self, position: u64) {
         if let Some(index) = self.index(position) {
-            self.slots[index].is_received = self.slots[index].delivery.qos == QoS::ExactlyOnce;
+            self.sent.slots[index].is_received = self.sent.slots[index].delivery.qos == QoS::ExactlyOnce;
         }
     }
 
     /// Leaves only the PUBREL of a QoS 2 exchange to be sent, and returns the content that `empty` has replaced.
     pub(crate) fn skip_to_release(&mut self, position: u64, empty: PayloadId) -> Option<PayloadId> {
         let index = self.index(position)?;
-        let slot = &mut self.slots[index];
+        let slot = &mut self.sent.slots[index];
         let replacement = Delivery { payload: empty, size: 0, is_fanout: false, extra: None, ..slot.delivery };
         let replaced = std::mem::replace(&mut slot.delivery, replacement);
         slot.is_received = true;
-        self.bytes -= u64::from(replaced.size);
-        self.shared -= usize::from(replaced.source().is_some());
+        self.sent.bytes -= u64::from(replaced.size);
+        self.sent.shared -= usize::from(replaced.source().is_some());
         Some(replaced.payload)
     }
 
     pub(crate) fn settle(&mut self, position: u64) -> Option<Delivery> {
-        let Slot { delivery, .. } = self.slots.remove(self.index(position)?)?;
-        self.bytes -= u64::from(delivery.size);
-        self.shared -= usize::from(delivery.source().is_some());
-        if self.slots.is_empty() {
-            self.slots.shrink_to_fit();
+        let index = self.index(position)?;
+        let sent = &mut *self.sent;
+        let Slot { delivery, .. } = sent.slots.remove(index)?;
+        sent.bytes -= u64::from(delivery.size);
+        sent.shared -= usize::from(delivery.source().is_some());
+        if sent.slots.is_empty() {
+            self.sent = Sparse::default();
         }
         Some(delivery)
     }
 
     /// Removes the slots that meet a condition, oldest first.
     pub(crate) fn extract(&mut self, condition: impl FnMut(&Slot) -> bool) -> VecDeque<Slot> {
-        let removed: VecDeque<Slot>;
-        (removed, self.slots) = std::mem::take(&mut self.slots).into_iter().partition(condition);
-        self.bytes -= removed.iter().map(|slot| u64::from(slot.delivery.size)).sum::<u64>();
+        let Sent { slots, bytes, .. } = std::mem::take(&mut self.sent).into_inner();
+        let (removed, slots): (VecDeque<Slot>, _) = slots.into_iter().partition(condition);
+        let bytes = bytes - removed.iter().map(|slot| u64::from(slot.delivery.size)).sum::<u64>();
+        self.sent = Sent { slots, bytes, shared: 0 }.into();
         self.count_shared();
         removed
     }
 
     fn index(&self, position: u64) -> Option<usize> {
-        self.slots.binary_search_by_key(&position, |slot| slot.position).ok()
+        self.sent.slots.binary_search_by_key(&position, |slot| slot.position).ok()
     }
 }
 

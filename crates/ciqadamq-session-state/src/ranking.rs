@@ -1,6 +1,9 @@
 //! The queues by size and by age, and the one that a full store takes from next.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+
+use ahash::RandomState;
 
 use crate::payloads::WHOLE;
 use crate::room::FAIR_SHARE;
@@ -46,7 +49,7 @@ pub(crate) struct Holding {
 pub(crate) struct Ranking {
     /// `None` before version 4.
     limits: Option<Limits>,
-    /// All queues that hold messages, by weight.
+    /// All queues that hold messages, by [`size_class`]. Only listings read it.
     pub(crate) by_size: BTreeSet<(u64, QueueId)>,
     /// Those of devices and streams by age, and their sum.
     pub(crate) by_age: BTreeSet<(PayloadId, QueueId)>,
@@ -58,7 +61,7 @@ pub(crate) struct Ranking {
     pub(crate) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
     backend_load: Usage,
     /// By user key.
-    user_loads: BTreeMap<u64, Usage>,
+    user_loads: HashMap<u64, Usage, RandomState>,
     /// The users with more than a fair share, by their share.
     greedy_users: BTreeSet<(u64, u64)>,
     /// Each user's queues by age.
@@ -67,11 +70,19 @@ pub(crate) struct Ranking {
     pub(crate) offline_queues: BTreeSet<(u64, SessionId)>,
 }
 
-/// Whether a queue enters the ranking or leaves it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
-    Enter,
-    Leave,
+/// The keys of one queue in the sets of the [`Ranking`], and its part of the sums. A new message changes few of them.
+#[derive(Default)]
+struct Places {
+    by_size: Option<u64>,
+    by_age: Option<PayloadId>,
+    device_load: Usage,
+    backlogs: Option<u64>,
+    backend: Option<u64>,
+    backend_by_age: Option<PayloadId>,
+    backend_load: Usage,
+    user_load: Option<(u64, Usage)>,
+    by_user: Option<(u64, PayloadId)>,
+    offline_queues: Option<u64>,
 }
 
 impl Holding {
@@ -127,9 +138,30 @@ impl Ranking {
         };
         let before = before.and_then(significant);
         let after = after.and_then(significant);
-        if before != after {
-            before.inspect(|holding| self.step(Step::Leave, id, holding));
-            after.inspect(|holding| self.step(Step::Enter, id, holding));
+        if before == after {
+            return;
+        }
+        let before = before.map_or_else(Places::default, |holding| self.places(&holding));
+        let after = after.map_or_else(Places::default, |holding| self.places(&holding));
+        relocate(&mut self.by_size, before.by_size, after.by_size, |size| (size, id.clone()));
+        relocate(&mut self.by_age, before.by_age, after.by_age, |age| (age, id.clone()));
+        relocate(&mut self.backlogs, before.backlogs, after.backlogs, |share| (share, id.clone()));
+        relocate(&mut self.backend, before.backend, after.backend, |share| (share, id.clone()));
+        relocate(&mut self.backend_by_age, before.backend_by_age, after.backend_by_age, |age| (age, id.clone()));
+        relocate(&mut self.by_user, before.by_user, after.by_user, |(user, age)| (user, age, id.clone()));
+        if let QueueId::Session(id) = id {
+            relocate(&mut self.offline_queues, before.offline_queues, after.offline_queues, |weight| (weight, *id));
+        }
+        self.device_load += after.device_load;
+        self.device_load -= before.device_load;
+        self.backend_load += after.backend_load;
+        self.backend_load -= before.backend_load;
+        match (before.user_load, after.user_load) {
+            (Some((user, removed)), Some((same, added))) if user == same => self.change_user(user, removed, added),
+            (before, after) => {
+                before.inspect(|(user, removed)| self.change_user(*user, *removed, Usage::default()));
+                after.inspect(|(user, added)| self.change_user(*user, Usage::default(), *added));
+            }
         }
     }
 
@@ -158,69 +190,73 @@ impl Ranking {
         is_confirmed && self.backend_load.share(limits) > WHOLE / 2
     }
 
-    fn step(&mut self, step: Step, id: &QueueId, holding: &Holding) {
-        let Holding { load, age, .. } = *holding;
-        if load.messages > 0 {
-            step.set(&mut self.by_size, (load.weight(), id.clone()));
-            let by_age = if holding.is_backend { &mut self.backend_by_age } else { &mut self.by_age };
-            step.set(by_age, (age, id.clone()));
-        }
-        let Some(limits) = self.limits else {
-            if let (QueueId::Session(id), weight @ 1..) = (id, holding.offline_weight) {
-                step.set(&mut self.offline_queues, (weight, *id));
-            }
-            return;
+    fn places(&self, holding: &Holding) -> Places {
+        let Holding { load, age, is_backend, .. } = *holding;
+        let has_messages = load.messages > 0;
+        let mut places = Places {
+            by_size: has_messages.then(|| size_class(load.weight())),
+            by_age: (has_messages && !is_backend).then_some(age),
+            backend_by_age: (has_messages && is_backend).then_some(age),
+            ..Places::default()
         };
-        let share = load.share(&limits);
-        if holding.is_backend {
-            if load.messages > 0 {
-                step.sum(&mut self.backend_load, load);
-                step.set(&mut self.backend, (share, id.clone()));
-            }
-            return;
+        let Some(limits) = &self.limits else {
+            places.offline_queues = Some(holding.offline_weight).filter(|weight| *weight > 0);
+            return places;
+        };
+        let share = load.share(limits);
+        if is_backend {
+            places.backend_load = load;
+            places.backend = has_messages.then_some(share);
+            return places;
         }
-        step.sum(&mut self.device_load, load);
+        places.device_load = load;
         let length = u64::from(limits.queue_messages.max(1)) * u64::from(holding.lengths.max(1));
         let is_backlog = load.messages > length || load.weight() > limits.queue_bytes || share >= FAIR_SHARE;
-        if is_backlog && load.messages > 0 {
-            step.set(&mut self.backlogs, (share, id.clone()));
-        }
-        if let Some(user) = holding.user {
-            let oldest = if load.messages > 0 { age } else { holding.sent_age };
-            step.set(&mut self.by_user, (user, oldest, id.clone()));
-            self.step_user(step, user, load + holding.sent, &limits);
-        }
+        places.backlogs = (is_backlog && has_messages).then_some(share);
+        let oldest = if has_messages { age } else { holding.sent_age };
+        places.by_user = holding.user.map(|user| (user, oldest));
+        places.user_load = holding.user.map(|user| (user, load + holding.sent));
+        places
     }
 
-    fn step_user(&mut self, step: Step, user: u64, load: Usage, limits: &Limits) {
-        let sum = self.user_loads.entry(user).or_default();
-        let before = sum.share(limits);
-        step.sum(sum, load);
-        let after = sum.share(limits);
+    fn change_user(&mut self, user: u64, removed: Usage, added: Usage) {
+        let Some(limits) = &self.limits else { return };
+        let mut entry = match self.user_loads.entry(user) {
+            Entry::Occupied(entry) => entry,
+            vacant => vacant.insert_entry(Usage::default()),
+        };
+        let sum = entry.get_mut();
+        let greedy_share = |sum: &Usage| Some(sum.share(limits)).filter(|share| *share >= FAIR_SHARE);
+        let before = greedy_share(sum);
+        *sum += added;
+        *sum -= removed;
+        relocate(&mut self.greedy_users, before, greedy_share(sum), |share| (share, user));
         if sum.messages == 0 {
-            self.user_loads.remove(&user);
-        }
-        if before >= FAIR_SHARE {
-            self.greedy_users.remove(&(before, user));
-        }
-        if after >= FAIR_SHARE {
-            self.greedy_users.insert((after, user));
+            entry.remove();
         }
     }
 }
 
-impl Step {
-    fn set<T: Ord>(self, set: &mut BTreeSet<T>, value: T) {
-        match self {
-            Self::Enter => set.insert(value),
-            Self::Leave => set.remove(&value),
-        };
-    }
+/// Rounds a weight down to its three highest bits, so that a growing queue seldom moves.
+fn size_class(weight: u64) -> u64 {
+    let shift = weight.checked_ilog2().unwrap_or(0).saturating_sub(2);
+    weight >> shift << shift
+}
 
-    fn sum(self, sum: &mut Usage, load: Usage) {
-        match self {
-            Self::Enter => *sum += load,
-            Self::Leave => *sum -= load,
-        }
+/// Moves an element from one key to another. `None` means that it is not in the set.
+fn relocate<K: PartialEq, T: Ord>(
+    set: &mut BTreeSet<T>,
+    before: Option<K>,
+    after: Option<K>,
+    element: impl Fn(K) -> T,
+) {
+    if before == after {
+        return;
+    }
+    if let Some(key) = before {
+        set.remove(&element(key));
+    }
+    if let Some(key) = after {
+        set.insert(element(key));
     }
 }

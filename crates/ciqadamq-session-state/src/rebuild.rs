@@ -1,9 +1,10 @@
 //! Derives what a snapshot leaves out: some fields of the data, and the indexes.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use crate::routes::Subscriber;
-use crate::session::Share;
+use crate::session::{Scheduled, Share};
 use crate::state::{Data, Index, Timer, timer_at};
 use crate::stream::Readers;
 use crate::totals::Counts;
@@ -31,7 +32,7 @@ pub(crate) fn complete(data: &mut Data) -> Option<()> {
         }
         session.derive_user_key();
         session.window.count_shared();
-        session.timer = timer_at(session.deadline());
+        session.timer = Scheduled(session.deadline());
         let subscriptions = std::mem::take(&mut session.subscriptions);
         for subscription in &subscriptions {
             if subscription.key.share.is_some() {
@@ -85,6 +86,7 @@ impl Index {
         for (user, absence) in data.absences.iter() {
             index.add_absence(user, *absence);
         }
+        index.announce_bindings();
         index
     }
 
@@ -98,7 +100,7 @@ impl Index {
             self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
         }
         self.timers.extend(share.timer.map(|at| (at, Timer::Share(id))));
-        self.hold_all(share.backlog.items());
+        self.hold_all(share.backlog.items().iter());
     }
 
     fn add_stored_session(&mut self, session: &Session) {
@@ -108,9 +110,13 @@ impl Index {
             self.presence.add_device(userid);
         }
         self.list_session(session);
-        self.timers.extend(session.timer.map(|at| (at, Timer::Session(session.id))));
-        for subscription in session.subscriptions.iter().filter(|subscription| subscription.key.share.is_none()) {
+        self.timers.extend(timer_at(session.timer.0).map(|at| (at, Timer::Session(session.id))));
+        for subscription in &session.subscriptions {
             let filter = &subscription.key.filter;
+            if subscription.key.share.is_some() {
+                self.routes.add_member(filter, session.is_persistent);
+                continue;
+            }
             match self.readers.get_mut(filter).filter(|_| session.is_persistent) {
                 Some(readers) => readers.insert(session),
                 None => {
@@ -118,11 +124,12 @@ impl Index {
                 }
             }
         }
-        self.hold_all(session.in_flight().map(|(_, delivery)| delivery).chain(session.backlog.items()));
-        session.will.inspect(|(payload, _)| self.payloads.hold(*payload, 0));
+        self.hold_all(session.in_flight().map(|(_, delivery)| delivery));
+        self.hold_all(session.backlog.items().iter());
+        session.will.as_ref().inspect(|will| self.payloads.hold(will.payload, 0));
     }
 
-    fn hold_all<'a>(&mut self, all: impl IntoIterator<Item = &'a Delivery>) {
-        all.into_iter().for_each(|delivery| self.payloads.hold(delivery.payload, delivery.size));
+    fn hold_all(&mut self, all: impl Iterator<Item: Borrow<Delivery>>) {
+        all.for_each(|delivery| self.payloads.hold(delivery.borrow().payload, delivery.borrow().size));
     }
 }

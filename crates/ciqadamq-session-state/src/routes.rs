@@ -1,12 +1,18 @@
-//! The subscription index: one ordered map, searched like a trie by probing for prefixes.
+//! The subscription index: the subscribers of each filter, and a trie that finds the filters of a topic.
 
+mod estimator;
 mod subscribers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use ciqadamq_core::filter_matches;
+use hashbrown::HashTable;
 
+use self::estimator::Path;
+pub use self::estimator::{Estimate, Estimator};
 use self::subscribers::Subscribers;
 use crate::{EVENT_PREFIX, Options, QoS, SessionId, ShareId};
 
@@ -63,34 +69,105 @@ pub(crate) enum Subscriber {
     Clean(SessionId),
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Routes {
-    /// By filter. None is without subscribers.
-    all: BTreeMap<Box<str>, Subscribers>,
-    /// The number of filters that start with [`EVENT_PREFIX`].
-    event_filters: usize,
+impl Subscriber {
+    /// A group counts through its members.
+    fn estimate(self, options: &Options) -> Estimate {
+        match self {
+            Self::Persistent(_) => {
+                let is_durable = options.qos != QoS::AtMostOnce && !options.no_local;
+                Estimate { unshared: 1, durable: is_durable.into(), ..Estimate::default() }
+            }
+            Self::Stream => Estimate { streams: 1, ..Estimate::default() },
+            Self::Share(_) | Self::Clean(_) => Estimate::default(),
+        }
+    }
 }
 
+#[derive(Debug, Default)]
+pub(crate) struct Routes {
+    /// None is without subscribers. The order differs between replicas.
+    all: HashTable<Filter>,
+    estimator: Estimator,
+    /// The number of filters that start with [`EVENT_PREFIX`], by their second level.
+    event_filters: BTreeMap<Box<str>, usize>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Filter {
+    path: Path,
+    text: Box<str>,
+    subscribers: Subscribers,
+}
+
+impl PartialEq for Routes {
+    fn eq(&self, other: &Self) -> bool {
+        self.all.len() == other.all.len()
+            && self.all.iter().all(|filter| other.get(&filter.text) == Some(filter))
+            && self.estimator.has_same_content(&other.estimator)
+            && self.event_filters == other.event_filters
+    }
+}
+
+impl Eq for Routes {}
+
 impl Routes {
+    pub(crate) fn estimator(&self) -> &Estimator {
+        &self.estimator
+    }
+
     pub(crate) fn insert(&mut self, filter: &str, subscriber: Subscriber, options: Options) {
-        if let Some(subscribers) = self.all.get_mut(filter) {
-            return subscribers.insert(subscriber, options);
+        let path = Path::of(filter);
+        let mut trie = self.estimator.write();
+        let mut replaced = None;
+        if let Some(Filter { subscribers, .. }) = self.all.find_mut(path.0, |known| *known.text == *filter) {
+            replaced = subscribers.get(subscriber).map(|options| subscriber.estimate(options));
+            subscribers.insert(subscriber, options);
+        } else {
+            let new = Filter { path, text: filter.into(), subscribers: Subscribers::of(subscriber, options) };
+            self.all.insert_unique(path.0, new, |known| known.path.0);
+            trie.add_filter(filter);
+            event_level(filter).inspect(|level| *self.event_filters.entry((*level).into()).or_default() += 1);
         }
-        self.event_filters += usize::from(filter.starts_with(EVENT_PREFIX));
-        self.all.insert(filter.into(), Subscribers::of(subscriber, options));
+        trie.change_estimate(path, replaced.unwrap_or_default(), subscriber.estimate(&options));
     }
 
     pub(crate) fn remove(&mut self, filter: &str, subscriber: Subscriber) {
-        let Some(subscribers) = self.all.get_mut(filter) else { return };
+        let path = Path::of(filter);
+        let Ok(mut entry) = self.all.find_entry(path.0, |known| *known.text == *filter) else { return };
+        let subscribers = &mut entry.get_mut().subscribers;
+        let Some(options) = subscribers.get(subscriber) else { return };
+        let mut trie = self.estimator.write();
+        trie.change_estimate(path, subscriber.estimate(options), Estimate::default());
         subscribers.remove(subscriber);
-        if subscribers.iter().next().is_none() {
-            self.all.remove(filter);
-            self.event_filters -= usize::from(filter.starts_with(EVENT_PREFIX));
+        if subscribers.iter().next().is_some() {
+            return;
+        }
+        entry.remove();
+        trie.remove_filter(filter);
+        if let Some(level) = event_level(filter)
+            && let Some(count) = self.event_filters.get_mut(level)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.event_filters.remove(level);
+            }
         }
     }
 
+    /// Counts a new member of a group with this filter.
+    pub(crate) fn add_member(&mut self, filter: &str, is_persistent: bool) {
+        self.estimator.write().change_estimate(Path::of(filter), Estimate::default(), member_estimate(is_persistent));
+    }
+
+    pub(crate) fn remove_member(&mut self, filter: &str, is_persistent: bool) {
+        self.estimator.write().change_estimate(Path::of(filter), member_estimate(is_persistent), Estimate::default());
+    }
+
+    /// Sorted.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &str> {
-        self.all.keys().map(|filter| &**filter)
+        let mut filters: Vec<_> = self.all.iter().map(|filter| &*filter.text).collect();
+        filters.sort_unstable();
+        filters.into_iter()
     }
 
     pub(crate) fn filter_count(&self) -> usize {
@@ -103,15 +180,14 @@ impl Routes {
     }
 
     pub(crate) fn has_event_filters(&self) -> bool {
-        self.event_filters > 0
+        !self.event_filters.is_empty()
     }
 
     /// Whether a filter may match the events with this second level.
     pub(crate) fn has_event_filter(&self, level: &str) -> bool {
         [level, "+", "#"].into_iter().any(|level| {
-            let prefix = [EVENT_PREFIX, level].concat();
-            let first = self.all.range::<str, _>((Included(prefix.as_str()), Unbounded)).next();
-            first.is_some_and(|(filter, _)| filter.starts_with(&prefix))
+            let first = self.event_filters.range::<str, _>((Included(level), Unbounded)).next();
+            first.is_some_and(|(known, _)| known.starts_with(level))
         })
     }
 
@@ -132,7 +208,7 @@ impl Routes {
 
     /// The subscribers of exactly this filter.
     pub(crate) fn of(&self, filter: &str) -> impl Iterator<Item = (Subscriber, &Options)> + use<'_> {
-        self.all.get(filter).into_iter().flat_map(Subscribers::iter)
+        self.get(filter).into_iter().flat_map(|filter| filter.subscribers.iter())
     }
 
     /// The persistent ones among them.
@@ -165,53 +241,54 @@ impl Routes {
         matches
     }
 
-    /// Visits the filters that match a topic. Their order decides that of a session's copies, so it must not change.
-    ///
-    /// Both wildcards sort before letters and digits, so the first filters with a prefix usually tell whether one follows it.
-    fn visit_matching<'a>(&'a self, topic: &str, mut visit: impl FnMut(&'a str, &'a Subscribers)) {
-        let mut prefix = String::with_capacity(topic.len() + 2);
-        // The length of a prefix, the level that extends it, and the rest of the topic.
-        let mut stack = vec![(0, None, Some(topic))];
-        while let Some((len, level, rest)) = stack.pop() {
-            prefix.truncate(len);
-            prefix.extend(level.into_iter().flat_map(|level| [level, "/"]));
-            let len = prefix.len();
-            let later = self.all.range::<str, _>((Included(prefix.as_str()), Unbounded));
-            let mut below = later.take_while(|(filter, _)| filter.starts_with(&prefix)).peekable();
-            let mut first = below.next();
-            if let Some((filter, subscribers)) = first.filter(|_| rest.is_some() && below.peek().is_none()) {
-                // One comparison replaces a search at each further level.
-                if filter_matches(filter, topic) {
-                    visit(filter, subscribers);
-                }
-                continue;
-            }
-            // MQTT-4.7.2-1
-            let allows_wildcard = !(len == 0 && topic.starts_with('$'));
-            let next_byte = |filter: &str| filter.as_bytes().get(len).copied();
-            let everything = match first {
-                Some((filter, _)) if filter[len..] == *"#" => std::mem::replace(&mut first, below.next()),
-                Some((filter, _)) if next_byte(filter) <= Some(b'#') => self.all.get_key_value(&*format!("{prefix}#")),
-                _ => None,
-            };
-            if let Some((filter, subscribers)) = everything.filter(|_| allows_wildcard) {
-                visit(filter, subscribers);
-            }
-            let Some(((first, _), rest)) = first.zip(rest) else { continue };
-            let (level, rest) = rest.split_once('/').map_or((rest, None), |(level, rest)| (level, Some(rest)));
-            let may_have_plus = allows_wildcard && level != "+" && next_byte(first) <= Some(b'+');
-            for level in [level].into_iter().chain(may_have_plus.then_some("+")) {
-                if rest.is_none() {
-                    prefix.truncate(len);
-                    prefix.push_str(level);
-                    if let Some((filter, subscribers)) = self.all.get_key_value(prefix.as_str()) {
-                        visit(filter, subscribers);
-                    }
-                }
-                stack.push((len, Some(level), rest));
-            }
-        }
+    fn get(&self, filter: &str) -> Option<&Filter> {
+        self.all.find(Path::of(filter).0, |known| *known.text == *filter)
     }
+
+    /// Visits the filters that match a topic, in the order of [`ranks`]. No hash affects the result.
+    fn visit_matching<'a>(&'a self, topic: &str, mut visit: impl FnMut(&'a str, &'a Subscribers)) {
+        // Most topics match one filter, which needs no list.
+        let mut last = None;
+        let mut others = Vec::new();
+        self.estimator.read().search(topic, |path| {
+            for filter in self.all.iter_hash(path.0) {
+                if filter.path == path && filter_matches(&filter.text, topic) {
+                    others.extend(last.replace(filter));
+                }
+            }
+        });
+        if !others.is_empty() {
+            others.extend(last.take());
+            others.sort_unstable_by(|a, b| ranks(&a.text).cmp(ranks(&b.text)));
+            others.dedup_by(|a, b| std::ptr::eq(*a, *b));
+        }
+        others.into_iter().chain(last).for_each(|filter| visit(&filter.text, &filter.subscribers));
+    }
+}
+
+/// Orders the filters that match one topic. That decides the order of a session's copies, so it must not change.
+fn ranks(filter: &str) -> impl Iterator<Item = u8> {
+    let mut levels = filter.as_bytes().split(|byte| *byte == b'/').peekable();
+    std::iter::from_fn(move || {
+        let level = levels.next()?;
+        let is_last = levels.peek().is_none();
+        Some(match level {
+            b"#" => 0,
+            b"+" if is_last => 2,
+            b"+" => 3,
+            _ if is_last => 1,
+            _ => 4,
+        })
+    })
+}
+
+fn member_estimate(is_persistent: bool) -> Estimate {
+    Estimate { shared: 1, durable: is_persistent.into(), ..Estimate::default() }
+}
+
+/// The second level of a filter that starts with [`EVENT_PREFIX`].
+fn event_level(filter: &str) -> Option<&str> {
+    filter.strip_prefix(EVENT_PREFIX)?.split('/').next()
 }
 
 /// Turns matching subscriptions into copies. The MQTT 5 subscriptions of one session share a copy.
@@ -227,56 +304,4 @@ pub(crate) fn merge(mut subscriptions: Vec<(SessionId, &Options)>) -> Vec<Recipi
         recipient
     });
     copies.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use ciqadamq_core::is_valid_filter;
-
-    use super::*;
-
-    /// All paths of one to three of these levels.
-    fn paths(levels: &[&str]) -> Vec<String> {
-        let extend = |paths: &Vec<String>| {
-            Some(paths.iter().flat_map(|path| levels.iter().map(move |level| format!("{path}/{level}"))).collect())
-        };
-        std::iter::successors(Some(levels.iter().map(ToString::to_string).collect()), extend)
-            .take(3)
-            .flatten()
-            .collect()
-    }
-
-    fn visited(routes: &Routes, topic: &str) -> Vec<String> {
-        let mut filters = Vec::new();
-        routes.visit_matching(topic, |filter, _| filters.push(filter.to_owned()));
-        filters
-    }
-
-    fn with_filters<'a>(filters: impl Iterator<Item = &'a String>) -> Routes {
-        let mut routes = Routes::default();
-        filters.for_each(|filter| routes.insert(filter, Subscriber::Stream, Options::default()));
-        routes
-    }
-
-    /// The levels sort before, between and after the wildcards.
-    #[test]
-    fn the_search_finds_exactly_the_matching_filters() {
-        let mut filters = paths(&["", "!", "#", "$", "+", "a"]);
-        filters.retain(|filter| is_valid_filter(filter).is_ok());
-        for step in 1..40 {
-            let routes = with_filters(filters.iter().skip(step / 2).step_by(step));
-            for topic in paths(&["", "!", "$", "a"]).iter().filter(|topic| !topic.is_empty()) {
-                let mut found = visited(&routes, topic);
-                found.sort();
-                assert_eq!(found, Vec::from_iter(routes.filters().filter(|filter| filter_matches(filter, topic))));
-            }
-        }
-    }
-
-    #[test]
-    fn the_order_of_filters_is_that_of_version_1() {
-        let order =
-            ["#", "+/#", "+/b", "+/+", "+/+/#", "+/b/#", "a/#", "a/b", "a/+", "a/+/#", "a/b/#"].map(String::from);
-        assert_eq!(visited(&with_filters(order.iter()), "a/b"), order);
-    }
 }

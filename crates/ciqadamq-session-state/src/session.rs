@@ -11,6 +11,7 @@ use crate::named_queue::NamedQueue;
 use crate::queue::{Backlog, Slot, Window};
 use crate::room::QueueKind;
 use crate::routes::{Subscriber, merge};
+use crate::sparse::{Sparse, impl_empty};
 use crate::stream::{Broadcast, Reader};
 use crate::types::after;
 use crate::{
@@ -44,12 +45,11 @@ pub struct Session {
     /// Sorted by key.
     pub subscriptions: Vec<Subscription>,
     pub(crate) link: Option<Box<Link>>,
-    /// The content and the Will Delay Interval.
-    pub(crate) will: Option<(PayloadId, u32)>,
+    pub(crate) will: Option<Box<StoredWill>>,
     pub(crate) backlog: Backlog,
     pub(crate) window: Window,
     /// Fingerprints of the client's unreleased QoS 2 messages.
-    pub(crate) inbound: BTreeMap<NonZeroU16, u32>,
+    pub(crate) inbound: Sparse<BTreeMap<NonZeroU16, u32>>,
     /// Its place in all its streams. Version 3 encodes this and the next field apart from the others.
     #[serde(skip)]
     pub(crate) cursor: PayloadId,
@@ -63,9 +63,32 @@ pub struct Session {
     #[serde(skip)]
     pub(crate) user_key: u64,
     #[serde(skip)]
-    pub(crate) shares: BTreeSet<ShareId>,
+    pub(crate) shares: Sparse<BTreeSet<ShareId>>,
     #[serde(skip)]
-    pub(crate) timer: Option<Millis>,
+    pub(crate) timer: Scheduled,
+}
+
+// With its reference counts, a session then fits the allocator's size class of 256 bytes.
+const _: () = assert!(size_of::<Session>() <= 240);
+
+impl_empty!(BTreeMap<NonZeroU16, u32> = BTreeMap::new());
+impl_empty!(BTreeSet<ShareId> = BTreeSet::new());
+
+/// A Will that is not due yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredWill {
+    pub(crate) payload: PayloadId,
+    pub(crate) delay_secs: u32,
+}
+
+/// The time of a session's timer, or `Millis::MAX` if it has none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Scheduled(pub(crate) Millis);
+
+impl Default for Scheduled {
+    fn default() -> Self {
+        Self(Millis::MAX)
+    }
 }
 
 /// What has been learnt about a session since its latest login.
@@ -195,7 +218,7 @@ impl Session {
     }
 
     pub(crate) fn will_at(&self) -> Millis {
-        self.will.map_or(Millis::MAX, |(_, delay_secs)| self.offline_for(delay_secs))
+        self.will.as_ref().map_or(Millis::MAX, |will| self.offline_for(will.delay_secs))
     }
 
     pub(crate) fn deadline(&self) -> Millis {

@@ -13,15 +13,15 @@ use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
 use crate::presence::{Absence, PresenceIndex};
 use crate::routes::{Routes, Subscriber};
-use crate::session::Share;
+use crate::session::{Scheduled, Share};
 use crate::stream::{Readers, Streams};
 use crate::table::{Set, Table};
 use crate::totals::Counts;
 use crate::tracked::Tracked;
 use crate::versioned::History;
 use crate::{
-    ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, GroupSummary, Handle, ImportPhase, Limits,
-    Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained, Route, Session,
+    ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator, GroupSummary, Handle, ImportPhase,
+    Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained, Route, Session,
     SessionId, ShareId, SubscriptionKey, Totals, Usage, listing, retained,
 };
 
@@ -35,7 +35,7 @@ pub struct State {
     pub(crate) index: Index,
 }
 
-/// The contents of a snapshot. A copy takes no time that depends on the number of sessions.
+/// The contents of a snapshot. A copy shares the sessions and their messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Data {
     pub(crate) applied: u64,
@@ -123,7 +123,8 @@ pub(crate) struct Departure {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     pub(crate) clients: BTreeMap<Box<str>, SessionId>,
-    pub(crate) users: BTreeSet<(Box<str>, SessionId)>,
+    /// See [`listing::user_key`].
+    pub(crate) users: BTreeSet<(u64, SessionId)>,
     /// See [`listing::owner_key`].
     pub(crate) owners: BTreeSet<(u64, SessionId)>,
     pub(crate) shares: BTreeMap<SubscriptionKey, ShareId>,
@@ -245,7 +246,7 @@ impl State {
 
     /// The sessions of a user that has a userid.
     pub fn sessions_of(&self, username: &str) -> impl Iterator<Item = &Session> {
-        self.index.sessions_of(username).filter_map(|id| self.session_by_id(id))
+        self.index.sessions_of(&self.data, username)
     }
 
     /// The Topic Filters that have subscribers, each once.
@@ -337,6 +338,11 @@ impl State {
         self.index.matches(&self.data, topic, publisher)
     }
 
+    /// A view of the subscriptions that follows this state, and can be read while an entry is applied.
+    pub fn estimator(&self) -> Estimator {
+        self.index.routes.estimator().clone()
+    }
+
     /// The group of a Shared Subscription.
     pub fn share(&self, key: &SubscriptionKey) -> Option<ShareId> {
         self.index.shares.get(key).copied()
@@ -372,6 +378,11 @@ impl State {
     /// The content that must accompany a snapshot of this state, in ascending order.
     pub fn payloads(&self) -> impl Iterator<Item = PayloadId> {
         self.index.payloads.ids()
+    }
+
+    /// Whether this is one of [`Self::payloads`].
+    pub fn has_payload(&self, id: PayloadId) -> bool {
+        self.index.payloads.contains(id)
     }
 
     /// The use of the store.
@@ -496,7 +507,7 @@ impl Index {
     pub(crate) fn list_session(&mut self, session: &Session) {
         self.clients.insert(session.client_id.clone(), session.id);
         self.owners.insert(listing::owner_key(session));
-        self.users.extend(session.owner.user().map(|user| (user.into(), session.id)));
+        self.users.extend(listing::user_key(session));
         self.connections.extend(session.connection().map(|(process, _)| ((process, session.epoch), session.id)));
     }
 
@@ -518,12 +529,19 @@ impl Index {
     pub(crate) fn remove_session(&mut self, session: &mut Session) {
         self.clients.remove(&session.client_id);
         self.owners.remove(&listing::owner_key(session));
-        self.users.remove(&(session.owner.username.clone(), session.id));
-        self.set_timer(Timer::Session(session.id), Millis::MAX, &mut session.timer);
+        listing::user_key(session).inspect(|key| _ = self.users.remove(key));
+        self.schedule_at(session, Millis::MAX);
     }
 
-    pub(crate) fn sessions_of(&self, username: &str) -> impl Iterator<Item = SessionId> {
-        self.users.range((username.into(), SessionId(0))..(username.into(), SessionId(u64::MAX))).map(|(_, id)| *id)
+    /// Oldest first.
+    pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
+        let candidates = listing::with_hash_of(&self.users, username).filter_map(|id| data.sessions.get(&id));
+        candidates.filter(move |session| *session.owner.username == *username)
+    }
+
+    /// Tells the [`Estimator`] whether a named queue may get a message that is published to a topic.
+    pub(crate) fn announce_bindings(&self) {
+        self.routes.estimator().set_has_bindings(self.bindings.len() > 0);
     }
 
     pub(crate) fn add_retained(&mut self, topic: &str, retained: &Retained) {
@@ -562,7 +580,14 @@ impl Index {
     }
 
     pub(crate) fn schedule(&mut self, session: &mut Session) {
-        self.set_timer(Timer::Session(session.id), session.deadline(), &mut session.timer);
+        self.schedule_at(session, session.deadline());
+    }
+
+    fn schedule_at(&mut self, session: &mut Session, at: Millis) {
+        let Scheduled(before) = std::mem::replace(&mut session.timer, Scheduled(at));
+        if before != at {
+            self.set_timer(Timer::Session(session.id), at, &mut timer_at(before));
+        }
     }
 
     pub(crate) fn set_timer(&mut self, timer: Timer, at: Millis, current: &mut Option<Millis>) {

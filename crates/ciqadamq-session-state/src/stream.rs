@@ -177,7 +177,7 @@ impl State {
     /// The messages that wait behind a session's window, in the order of delivery.
     pub fn waiting(&self, session: &Session) -> Vec<Delivery> {
         let unread = self.data.streams.unread(session, session.stream_limit(self.data.queue_messages));
-        interleave(session.backlog.items().iter().cloned(), unread)
+        interleave(session.backlog.items().iter(), unread)
     }
 
     /// Their number, at a cost that does not depend on it. A message counts once for each stream that holds it.

@@ -1,25 +1,22 @@
-//! An ordered map that is copied in constant time, so that a snapshot can be encoded while entries are applied.
+//! The collections of the state. Their copies share all that has not changed since.
 
 use std::borrow::Borrow;
-use std::fmt;
-use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::ordmap::RangedIter;
-use imbl::shared_ptr::DefaultSharedPtr;
-use imbl::{OrdMap, OrdSet};
-use serde::de::{MapAccess, Visitor};
-use serde::ser::{SerializeMap as _, SerializeSeq as _};
+use imbl::OrdSet;
+use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::paged::PagedMap;
 
 /// Copies share each value until one of them changes it. The encoding is that of a `BTreeMap`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Table<K: Ord, V>(OrdMap<K, Arc<V>>);
+pub(crate) struct Table<K: Ord, V>(PagedMap<K, Arc<V>>);
 
 impl<K: Ord, V> Default for Table<K, V> {
     fn default() -> Self {
-        Self(OrdMap::new())
+        Self(PagedMap::default())
     }
 }
 
@@ -29,14 +26,14 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.len() == 0
     }
 
     pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
     {
-        self.0.contains_key(key)
+        self.0.get(key).is_some()
     }
 
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -50,7 +47,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.get_key_value(key).map(|(key, value)| (key, &**value))
+        self.0.get_entry(key).map(|(key, value)| (key, &**value))
     }
 
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
@@ -76,7 +73,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
-        self.0.keys()
+        self.0.iter().map(|(key, _)| key)
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
@@ -90,55 +87,28 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let range: RangedIter<'a, K, Arc<V>, DefaultSharedPtr> = self.0.range::<_, Q>((start, Bound::Unbounded));
-        range.map(|(key, value)| (key, &**value))
+        self.0.range_from(start).map(|(key, value)| (key, &**value))
     }
 
     /// Visits the values in order.
     pub(crate) fn for_each_mut(&mut self, mut visit: impl FnMut(&K, &mut V)) {
-        for key in self.keys().cloned().collect::<Vec<_>>() {
-            if let Some(value) = self.get_mut(&key) {
-                visit(&key, value);
-            }
-        }
+        self.0.iter_mut().for_each(|(key, value)| visit(key, Arc::make_mut(value)));
     }
 
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
-        self.0.into_iter().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
+        self.0.into_entries().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
     }
 }
 
 impl<K: Ord + Serialize, V: Serialize> Serialize for Table<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (key, value) in &self.0 {
-            map.serialize_entry(key, &**value)?;
-        }
-        map.end()
+        self.0.serialize(serializer)
     }
 }
 
 impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for Table<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Entries(PhantomData))
-    }
-}
-
-struct Entries<K, V>(PhantomData<(K, V)>);
-
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de> for Entries<K, V> {
-    type Value = Table<K, V>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a map")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
-        let mut table = Table::default();
-        while let Some((key, value)) = entries.next_entry()? {
-            table.insert(key, value);
-        }
-        Ok(table)
+        PagedMap::deserialize(deserializer).map(Self)
     }
 }
 

@@ -77,15 +77,11 @@ impl Counts {
     }
 
     pub(crate) fn update(&mut self, data: &mut Data) {
-        while let Some(difference) = data.sessions.pop_difference() {
-            self.change_session(difference);
-        }
-        while let Some(Difference { key, before, after }) = data.shares.pop_difference() {
+        data.sessions.take_differences(|difference| self.change_session(difference));
+        data.shares.take_differences(|Difference { key, before, after }| {
             self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
-        }
-        while let Some(difference) = data.streams.by_filter.pop_difference() {
-            self.change_stream(difference);
-        }
+        });
+        data.streams.by_filter.take_differences(|difference| self.change_stream(difference));
     }
 
     fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {

@@ -1,7 +1,7 @@
 //! A table that notes which values may have changed, so that the counts over it cannot miss a change.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Deref;
 
@@ -20,8 +20,42 @@ pub(crate) trait Counted: Clone {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tracked<K: Ord, V: Counted> {
     table: Table<K, V>,
-    /// What each changed value was last counted as.
-    changed: BTreeMap<K, Option<V::Tally>>,
+    changed: Changed<K, V::Tally>,
+}
+
+/// A list of this many keys is searched without an index.
+const FEW_MAX: usize = 8;
+
+/// What each changed value was last counted as.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Changed<K, T> {
+    tallies: Vec<(K, Option<T>)>,
+    /// The keys after the first [`FEW_MAX`].
+    later: BTreeSet<K>,
+}
+
+impl<K, T> Default for Changed<K, T> {
+    fn default() -> Self {
+        Self { tallies: Vec::new(), later: BTreeSet::new() }
+    }
+}
+
+impl<K: Ord + Clone, T> Changed<K, T> {
+    /// Only the first call for a key counts.
+    fn note<Q>(&mut self, key: &Q, tally: impl FnOnce() -> Option<T>)
+    where
+        K: Borrow<Q>,
+        Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
+    {
+        if self.tallies.iter().take(FEW_MAX).any(|(known, _)| known.borrow() == key) || self.later.contains(key) {
+            return;
+        }
+        let key: K = key.to_owned().into();
+        if self.tallies.len() >= FEW_MAX {
+            self.later.insert(key.clone());
+        }
+        self.tallies.push((key, tally()));
+    }
 }
 
 /// A value's tally before and after a change. `None` if it did not exist.
@@ -38,15 +72,13 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
     {
         let value = self.table.get_mut(key)?;
-        if !self.changed.contains_key(key) {
-            self.changed.insert(key.to_owned().into(), Some(value.tally()));
-        }
+        self.changed.note(key, || Some(value.tally()));
         Some(value)
     }
 
     /// Adds a value that is not in the table.
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        self.changed.entry(key.clone()).or_insert(None);
+        self.changed.note::<K>(&key, || None);
         self.table.insert(key, value);
     }
 
@@ -56,7 +88,7 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
     {
         let value = self.table.remove(key)?;
-        self.changed.entry(key.to_owned().into()).or_insert_with(|| Some(value.tally()));
+        self.changed.note(key, || Some(value.tally()));
         Some(value)
     }
 
@@ -65,21 +97,26 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         &mut self.table
     }
 
-    /// The next value whose tally has changed. The caller corrects the counts.
-    pub(crate) fn pop_difference(&mut self) -> Option<Difference<K, V::Tally>> {
-        loop {
-            let (key, before) = self.changed.pop_first()?;
+    /// Visits the values whose tallies have changed since the last call, in no order. The caller corrects the counts.
+    pub(crate) fn take_differences(&mut self, mut visit: impl FnMut(Difference<K, V::Tally>)) {
+        if self.changed.tallies.is_empty() {
+            return;
+        }
+        for (key, before) in self.changed.tallies.drain(..) {
             let after = self.table.get(&key).map(Counted::tally);
             if before != after {
-                return Some(Difference { key, before, after });
+                visit(Difference { key, before, after });
             }
+        }
+        if !self.changed.later.is_empty() {
+            self.changed = Changed::default();
         }
     }
 }
 
 impl<K: Ord, V: Counted> Default for Tracked<K, V> {
     fn default() -> Self {
-        Self { table: Table::default(), changed: BTreeMap::new() }
+        Self { table: Table::default(), changed: Changed::default() }
     }
 }
 
@@ -99,6 +136,6 @@ impl<K: Ord + Serialize, V: Counted + Serialize> Serialize for Tracked<K, V> {
 
 impl<'de, K: Ord + Clone + Deserialize<'de>, V: Counted + Deserialize<'de>> Deserialize<'de> for Tracked<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Table::deserialize(deserializer).map(|table| Self { table, changed: BTreeMap::new() })
+        Table::deserialize(deserializer).map(|table| Self { table, changed: Changed::default() })
     }
 }

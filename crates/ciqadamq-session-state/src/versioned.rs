@@ -99,6 +99,15 @@ pub struct Applied {
     pub stream_notices: Vec<(Process, StreamNotice)>,
 }
 
+/// Whether applying an entry reports each [`crate::Notice::QueuedOffline`]. The state is the same either way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OfflineNotices {
+    /// It does.
+    Report,
+    /// It saves that work.
+    Omit,
+}
+
 /// The part of the state that exists from version 2 on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {

@@ -28,7 +28,7 @@ pub(super) async fn read(
     connections.calls().refresh().await;
     let found = replica.read(|state| {
         let backlog = state.group_backlog(key)?;
-        Some((backlog.len(), to_read(replica, backlog.cloned(), query)))
+        Some((backlog.len(), to_read(replica, backlog, query)))
     });
     let Some((total, stored)) = found else { return Ok(None) };
     load_page(connections, total, &stored, query).await.map(Some)

@@ -4,10 +4,10 @@ use std::num::NonZeroU16;
 
 use super::{Apply, Outcome, Quota};
 use crate::room::window_max;
-use crate::session::{Link, Role, Standing};
+use crate::session::{Link, Role, Standing, StoredWill};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Owner, Refusal, Reply, Session, SessionId,
-    SessionIdentity,
+    SessionIdentity, Will,
 };
 
 impl Apply<'_> {
@@ -51,8 +51,8 @@ impl Apply<'_> {
         session.keeps_backlog = false;
         session.standing = Standing { role, ..Standing::default() };
         // Resuming cancels a Will whose delay has not passed (MQTT-3.1.3-9).
-        self.out.unused.extend(session.will.map(|(payload, _)| payload));
-        session.will = attach.will.as_ref().map(|will| (self.store(&will.content, 0), will.delay_secs));
+        self.out.unused.extend(session.will.take().map(|will| will.payload));
+        session.will = attach.will.as_ref().map(|will| self.store_will(will));
         (session.epoch, session.attach_epoch, session.node) = (epoch, epoch, process.node);
         (session.owner, session.details) = (attach.owner.clone(), attach.details.clone());
         (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
@@ -71,7 +71,7 @@ impl Apply<'_> {
             identity,
             receive_max,
         }));
-        for id in &session.shares {
+        for id in session.shares.iter() {
             if let Some(share) = self.data.shares.get_mut(id) {
                 share.note_login(&session);
             }
@@ -86,6 +86,10 @@ impl Apply<'_> {
             self.device_connected(userid);
         }
         Ok(Reply::Attached { handle, is_present })
+    }
+
+    pub(super) fn store_will(&mut self, will: &Will) -> Box<StoredWill> {
+        Box::new(StoredWill { payload: self.store(&will.content, 0), delay_secs: will.delay_secs })
     }
 
     pub(super) fn is_revoked(&self, owner: &Owner) -> bool {
@@ -126,9 +130,10 @@ impl Apply<'_> {
     fn make_room(&mut self, attach: &Attach) -> Result<(), Refusal> {
         let Some(user) = attach.owner.user().filter(|_| attach.sessions_max > 0) else { return Ok(()) };
         let (max, node) = (attach.sessions_max as usize, self.out.origin.node);
-        let is_here = |id: &SessionId| self.data.sessions.get(id).is_some_and(|session| session.node == node);
-        self.evict(self.index.sessions_of(user).filter(is_here).collect(), max)?;
-        self.evict(self.index.sessions_of(user).collect(), max.saturating_mul(self.data.members.len()))
+        let here = self.index.sessions_of(self.data, user).filter(|session| session.node == node);
+        self.evict(here.map(|session| session.id).collect(), max)?;
+        let all = self.index.sessions_of(self.data, user).map(|session| session.id).collect();
+        self.evict(all, max.saturating_mul(self.data.members.len()))
     }
 
     /// Leaves fewer than `max` of these sessions. Expired ones go first, then the longest offline empty ones.

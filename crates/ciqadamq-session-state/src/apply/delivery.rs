@@ -10,7 +10,9 @@ use crate::room::{Room, window_max};
 use crate::session::Share;
 use crate::state::Timer;
 use crate::stream::{Streams, next_in};
-use crate::{Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, Recipient, Session, SessionId, ShareId};
+use crate::{
+    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, Recipient, Session, SessionId, ShareId,
+};
 
 impl Apply<'_> {
     pub(super) fn enqueue(&mut self, id: SessionId, delivery: Delivery, room: &Room) {
@@ -21,7 +23,7 @@ impl Apply<'_> {
             return self.out.offer(session, delivery, self.now);
         }
         if session.link.is_none() {
-            self.out.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
+            self.out.note_offline(session, &delivery);
         } else if session.backlog.items().is_empty() {
             // The node may widen the window.
             self.out.wake(session);
@@ -156,6 +158,12 @@ pub(super) fn is_behind(streams: &Streams, session: &Session) -> bool {
 }
 
 impl Output {
+    fn note_offline(&mut self, session: &Session, delivery: &Delivery) {
+        if self.offline_notices == OfflineNotices::Report {
+            self.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
+        }
+    }
+
     pub(super) fn offer(&mut self, session: &mut Session, delivery: Delivery, now: Millis) {
         if delivery.expires_at <= now {
             return self.discard(Some(&session.client_id), [delivery], DropReason::Expired);

@@ -205,7 +205,7 @@ impl Apply<'_> {
 
 /// Whether a session has a message that is at most as new as this one.
 fn holds_up_to(session: &Session, last: PayloadId) -> bool {
-    let oldest = session.in_flight().map(|(_, sent)| sent).chain(session.backlog.items()).next();
+    let oldest = session.in_flight().map(|(_, sent)| sent).chain(session.backlog.items().front()).next();
     oldest.is_some_and(|oldest| oldest.payload <= last)
 }
 

@@ -136,8 +136,8 @@ impl Apply<'_> {
             expiry_secs: stored.expiry_secs,
             created_at: stored.created_at,
             since: stored.disconnected_at.unwrap_or(self.now),
-            will: will.map(|will| (self.store(&will.content, 0), will.delay_secs)),
-            inbound: stored.inbound.clone(),
+            will: will.map(|will| self.store_will(will)),
+            inbound: stored.inbound.clone().into(),
             ..Session::default()
         };
         self.import_queue(&mut session, &stored.queue);

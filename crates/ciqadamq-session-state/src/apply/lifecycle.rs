@@ -23,7 +23,7 @@ impl Apply<'_> {
         let detach = leave.detach;
         self.unlink(id, leave, self.now);
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        self.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|(payload, _)| payload));
+        self.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|will| will.payload));
         if session.expiry_secs > 0 {
             session.expiry_secs = detach.expiry_secs.unwrap_or(session.expiry_secs);
         }
@@ -74,9 +74,9 @@ impl Apply<'_> {
         session.keeps_backlog = lags;
         if self.data.wills.contains_key(&session.client_id) {
             // The connection was still waiting for its predecessor's Will, so it was never accepted.
-            self.out.unused.extend(session.will.take().map(|(payload, _)| payload));
+            self.out.unused.extend(session.will.take().map(|will| will.payload));
         }
-        for share in &session.shares {
+        for share in session.shares.iter() {
             if let Some(share) = self.data.shares.get_mut(share) {
                 share.online.remove(&id);
             }
@@ -117,7 +117,7 @@ impl Apply<'_> {
         let Some(mut session) = self.data.sessions.remove(&id) else { return };
         self.index.remove_session(&mut session);
         let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
-        self.out.unused.extend(will.map(|(payload, _)| payload));
+        self.out.unused.extend(will.map(|will| will.payload));
         self.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
         let left = window.extract(|_| true).into_iter().map(|slot| slot.delivery).chain(backlog.truncate(0));
         self.out.discard(Some(&client_id), left, DropReason::Ended);
@@ -133,7 +133,7 @@ impl Apply<'_> {
         self.data.revocations.insert(username.into(), (floor, until));
         self.index.timers.insert((until, Timer::Revocation(username.into())));
 
-        for id in self.index.sessions_of(username).collect::<Vec<_>>() {
+        for id in self.index.sessions_of(self.data, username).map(|session| session.id).collect::<Vec<_>>() {
             if self.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
                 self.end(id, EndReason::Revoked, false);
             }
@@ -205,8 +205,8 @@ impl Apply<'_> {
     /// Whether a loss would be reported, and the session has QoS 1 or 2 messages of its own that its client has not got.
     fn has_unacknowledged(&self, id: SessionId) -> bool {
         let Some(session) = self.data.sessions.get(&id).filter(|_| self.out.losses.is_some()) else { return false };
-        let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| &slot.delivery);
-        let mut own = sent.chain(session.backlog.items()).filter(|delivery| !delivery.is_shared());
+        let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| slot.delivery.clone());
+        let mut own = sent.chain(session.backlog.items().iter()).filter(|delivery| !delivery.is_shared());
         let mut streams = session.acknowledged_filters().filter_map(|filter| self.data.streams.by_filter.get(filter));
         own.any(|delivery| delivery.qos != QoS::AtMostOnce)
             || streams.any(|stream| stream.lanes[1].after(session.cursor).len() > 0)
@@ -214,7 +214,7 @@ impl Apply<'_> {
 
     fn make_will_due(&mut self, id: SessionId) {
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        let Some((payload, _)) = session.will.take() else { return };
+        let Some(payload) = session.will.take().map(|will| will.payload) else { return };
         self.index.schedule(session);
         let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: self.now };
         let client_id = session.client_id.clone();

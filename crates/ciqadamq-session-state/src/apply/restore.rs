@@ -81,7 +81,7 @@ impl Apply<'_> {
             return;
         };
         session.standing.role = Role::User;
-        for id in &session.shares {
+        for id in session.shares.iter() {
             if let Some(share) = self.data.shares.get_mut(id) {
                 share.note_login(session);
             }
@@ -145,7 +145,7 @@ impl Apply<'_> {
                 progress.items += 1;
             }
             Restore::End(_) => {
-                self.out.unused.extend(std::mem::take(&mut progress.payloads).into_values().map(|(id, _)| id));
+                self.out.unused.extend(std::mem::take(&mut progress.payloads).values().map(|(id, _)| *id));
                 progress.is_done = true;
             }
         }
@@ -162,7 +162,9 @@ impl Apply<'_> {
         match item {
             Saved::Content(_, size, _) if !self.has_room_to_restore(size) => return Err(Refusal::StoreFull),
             Saved::Content(id, size, content) => {
-                progress.payloads.entry(id).or_insert_with(|| (self.store(&content, size), size));
+                if progress.payloads.get(&id).is_none() {
+                    progress.payloads.insert(id, (self.store(&content, size), size));
+                }
             }
             Saved::Session(session) if self.holder(&session.client_id).is_some() => return Err(Refusal::Conflict),
             Saved::Session(session) => self.restore_session(*session),
@@ -203,7 +205,7 @@ impl Apply<'_> {
             expiry_secs: saved.expiry_secs,
             created_at: saved.created_at,
             since: saved.since,
-            inbound: saved.inbound,
+            inbound: saved.inbound.into(),
             // The streams' messages are restored later, under identifiers that are lower than this one.
             cursor: PayloadId(if self.data.has_version_3() { id.0 } else { 0 }),
             ..Session::default()

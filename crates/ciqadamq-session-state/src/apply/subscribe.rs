@@ -79,6 +79,9 @@ impl Apply<'_> {
             self.data.shares.insert(share_id, Share::new(key.clone()));
         }
         let Some(share) = self.data.shares.get_mut(&share_id) else { return };
+        if !share.members.contains_key(&id) {
+            self.index.routes.add_member(&key.filter, session.is_persistent);
+        }
         share.add(share_id, session, *options);
         share.ends_at = Millis::MAX;
         self.index.routes.insert(&key.filter, Subscriber::Share(share_id), Options::default());
@@ -98,6 +101,7 @@ impl Apply<'_> {
         {
             session.shares.remove(&share_id);
             share.members.remove(&id);
+            self.index.routes.remove_member(&key.filter, session.is_persistent);
             share.online.remove(&id);
             share.users.remove(&id);
             if share.members.is_empty() {

@@ -13,8 +13,8 @@ impl Apply<'_> {
 
         let affected = self.data.sessions.values().filter(|session| {
             session.in_flight().any(|(_, delivery)| is_lost(delivery))
-                || session.backlog.items().iter().any(is_lost)
-                || session.will.is_some_and(|(payload, _)| lost.contains(&payload))
+                || session.backlog.items().iter().any(|delivery| is_lost(&delivery))
+                || session.will.as_ref().is_some_and(|will| lost.contains(&will.payload))
         });
         for id in affected.map(|session| session.id).collect::<Vec<_>>() {
             self.drop_from_session(id, &lost);
@@ -43,10 +43,10 @@ impl Apply<'_> {
     fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
-        let will = session.will.take_if(|(payload, _)| lost.contains(payload));
+        let will = session.will.take_if(|will| lost.contains(&will.payload));
         let queued = session.backlog.extract(is_lost);
         let sent = session.window.extract(|slot| is_lost(&slot.delivery) && slot.delivery.qos != QoS::ExactlyOnce);
-        self.out.unused.extend(will.map(|(payload, _)| payload));
+        self.out.unused.extend(will.map(|will| will.payload));
         self.out.unused.extend(queued.iter().map(|delivery| delivery.payload));
         self.out.unused.extend(sent.iter().map(|slot| slot.delivery.payload));
 

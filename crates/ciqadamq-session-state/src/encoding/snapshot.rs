@@ -7,12 +7,13 @@ use serde::de::DeserializeOwned;
 use serde::ser::{SerializeSeq as _, SerializeTuple as _};
 use serde::{Serialize, Serializer};
 
-use super::EncodingError;
+use super::streams::Input;
+use super::{EncodingError, SNAPSHOT, Tag, check_header};
 use crate::named_queue::NamedQueue;
 use crate::session::Standing;
 use crate::state::{Data, Version};
 use crate::stream::StreamLoss;
-use crate::{Delayed, Owner, PayloadId, Session, SessionId, ShareId};
+use crate::{Delayed, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
 
 const DISAGREEMENT: EncodingError = EncodingError::Damaged("the parts of a snapshot disagree");
 
@@ -25,7 +26,7 @@ pub(super) struct Body<'a>(pub(super) &'a Data);
 /// One value for each session, in their order.
 struct EachSession<'a, T>(&'a Data, fn(&Session) -> T);
 
-struct Reader<'a>(&'a [u8]);
+struct Reader<'a>(postcard::Deserializer<'a, Input<'a>>);
 
 impl Serialize for Body<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -45,8 +46,14 @@ impl Serialize for Body<'_> {
     }
 }
 
-pub(super) fn decode(version: u16, body: &[u8]) -> Result<Data, EncodingError> {
-    let mut reader = Reader(body);
+/// Reads the header too.
+pub(super) fn decode(group: RaftGroupId, input: Input<'_>) -> Result<Data, EncodingError> {
+    let mut reader = Reader(postcard::Deserializer::from_flavor(input));
+    if reader.next::<Tag>() != Ok(SNAPSHOT) {
+        return Err(EncodingError::Damaged("wrong tag"));
+    }
+    let (version, found) = reader.next()?;
+    check_header(group, version, found)?;
     let mut data: Data = reader.next()?;
     data.version = Version(version);
     if version >= 2 {
@@ -58,7 +65,7 @@ pub(super) fn decode(version: u16, body: &[u8]) -> Result<Data, EncodingError> {
     if version >= 4 {
         read_version_4(&mut reader, &mut data)?;
     }
-    if reader.0.is_empty() { Ok(data) } else { Err(EncodingError::Damaged("trailing bytes")) }
+    if reader.0.finalize()? { Err(EncodingError::Damaged("trailing bytes")) } else { Ok(data) }
 }
 
 /// It begins with a flag that is always set.
@@ -136,9 +143,7 @@ impl<T: Serialize> Serialize for EachSession<'_, T> {
 
 impl Reader<'_> {
     fn next<T: DeserializeOwned>(&mut self) -> Result<T, EncodingError> {
-        let (value, rest) = postcard::take_from_bytes(self.0)?;
-        self.0 = rest;
-        Ok(value)
+        Ok(T::deserialize(&mut self.0)?)
     }
 
     fn each_session<T: DeserializeOwned + Default>(

@@ -3,7 +3,7 @@
 use ciqadamq_core::{QueueRequest, Settlement};
 
 use super::proposer::Purpose;
-use super::{Node, ProposeError};
+use super::{Connection, Node, ProposeError};
 use crate::{ConnectionId, Delivery, Flow, Handle, Identities, KeyedMessage, Operation, QueueCommand, ShareId, State};
 
 impl Node {
@@ -23,18 +23,19 @@ impl Node {
     pub fn poll_assigned(&mut self, state: &State, id: ConnectionId) -> Option<(u64, Option<ShareId>, Delivery)> {
         let connection = self.connections.get_mut(&id).filter(|connection| connection.is_accepted)?;
         let session = state.data.attached(connection.handle, (self.process, id))?;
-        let slot = session.window.first_from(connection.progress.unsent)?;
-        connection.progress.unsent = slot.position + 1;
+        let mut progress = connection.outbox.progress();
+        let slot = session.window.first_from(progress.unsent)?;
+        progress.unsent = slot.position + 1;
         Some((slot.position, slot.delivery.source().map(|source| source.share), slot.delivery.clone()))
     }
 
     /// Ends assignments. Needs version 3.
     pub fn settle(&mut self, id: ConnectionId, positions: &[u64], settlement: Settlement) {
-        let Some(flow) = self.flow(id) else { return };
         if settlement == Settlement::Remove {
-            flow.removed.extend(positions);
+            self.change_flow(id, |flow| flow.removed.extend(positions));
         } else {
-            flow.returned.extend(positions.iter().map(|position| (*position, settlement == Settlement::Requeue)));
+            let returned = positions.iter().map(|position| (*position, settlement == Settlement::Requeue));
+            self.change_flow(id, |flow| flow.returned.extend(returned));
             self.has_urgent_acks = true;
         }
     }
@@ -42,9 +43,7 @@ impl Node {
     /// Lets a queue assign messages until it has assigned this many to the connection in all. Needs version 3.
     pub fn set_credit(&mut self, state: &State, id: ConnectionId, queue: ShareId, limit: u64) {
         let Some(session) = self.connections.get(&id).map(|connection| connection.handle.session) else { return };
-        if let Some(flow) = self.flow(id) {
-            flow.limits.insert(queue, limit);
-        }
+        self.change_flow(id, |flow| flow.limits.extend([(queue, limit)]));
         let member = state.data.queue(queue).and_then(|queue| queue.members.get(&session));
         // The new credit can wait for a batch while half of it is in force already.
         self.has_urgent_acks |= member.is_some_and(|member| {
@@ -52,10 +51,10 @@ impl Node {
         });
     }
 
-    fn flow(&mut self, id: ConnectionId) -> Option<&mut Flow> {
-        let connection = self.connections.get_mut(&id)?;
-        self.unflushed.insert(id);
-        Some(connection.progress.flow.get_or_insert_default())
+    fn change_flow(&mut self, id: ConnectionId, change: impl FnOnce(&mut Flow)) {
+        if let Some(Connection { outbox, .. }) = self.connections.get(&id) {
+            change(outbox.unproposed(&mut outbox.progress()).flow.get_or_insert_default());
+        }
     }
 
     pub(super) fn operate(

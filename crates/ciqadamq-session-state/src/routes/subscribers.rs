@@ -19,6 +19,13 @@ impl Subscribers {
         Self::Few(vec![(subscriber, options)])
     }
 
+    pub(super) fn get(&self, subscriber: Subscriber) -> Option<&Options> {
+        match self {
+            Self::Few(all) => all.iter().find(|(known, _)| *known == subscriber).map(|(_, options)| options),
+            Self::Many(all) => all.get(&subscriber),
+        }
+    }
+
     pub(super) fn insert(&mut self, subscriber: Subscriber, options: Options) {
         match self {
             Self::Many(all) => drop(all.insert(subscriber, options)),

@@ -4,6 +4,7 @@ mod admission;
 mod delayed;
 mod groups;
 mod losses;
+mod outbox;
 mod presence;
 mod push;
 mod store;

@@ -86,8 +86,8 @@ impl Apply<'_> {
                 continue;
             };
             let digest = |delivery: &Delivery| self.data.migration.digests.get(&delivery.payload);
-            let held = holder.in_flight().map(|(_, sent)| sent).chain(holder.backlog.items());
-            let held: BTreeSet<_> = held.filter_map(digest).collect();
+            let held = holder.in_flight().map(|(_, sent)| sent.clone()).chain(holder.backlog.items().iter());
+            let held: BTreeSet<_> = held.filter_map(|delivery| digest(&delivery)).collect();
             let is_new = |delivery: &Delivery| digest(delivery).is_none_or(|digest| !held.contains(digest));
             queue.retain(is_new);
             letters.retain(|waiting| is_winner && !waiting.is_repeat || is_new(&waiting.delivery));

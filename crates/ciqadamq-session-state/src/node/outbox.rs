@@ -1,0 +1,241 @@
+//! One connection's progress through its session's window. It has a lock of its own, so connections send in parallel.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+
+use crate::stream::next_in;
+use crate::{Ack, ConnectionId, Decline, Delivery, Flow, Handle, PayloadId, Process, QoS, Request, Session, State};
+
+const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
+
+/// A packet to write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outbound {
+    /// PUBLISH. If the driver discards it as expired or too large, it calls [`OutboxGuard::declined`].
+    Publish {
+        /// The message.
+        delivery: Delivery,
+        /// `None` at QoS 0.
+        packet_id: Option<NonZeroU16>,
+        /// An earlier connection may have sent it. At QoS 2 it must then be sent even if it has expired.
+        dup: bool,
+    },
+    /// PUBREL.
+    Release(NonZeroU16),
+}
+
+/// Sends a connection's messages and takes its acknowledgements, without access to its [`crate::Node`].
+#[derive(Debug, Clone)]
+pub struct Outbox(Arc<Shared>);
+
+/// An [`Outbox`] and the replica that it reads. The driver must not call the node while it holds this.
+#[derive(Debug)]
+pub struct OutboxGuard<'a> {
+    outbox: &'a Outbox,
+    progress: MutexGuard<'a, Progress>,
+    state: &'a State,
+    session: &'a Session,
+    urgency: Option<Urgency>,
+}
+
+/// When the driver should poll the node for what an [`OutboxGuard`] has collected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// It can wait for other proposals.
+    Soon,
+    /// Messages wait for its commit.
+    Now,
+}
+
+#[derive(Debug)]
+struct Shared {
+    connection: (Process, ConnectionId),
+    handle: Handle,
+    progress: Mutex<Progress>,
+    /// Tells the node that there is something to propose.
+    unflushed: mpsc::Sender<ConnectionId>,
+}
+
+/// By window position.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The node has accepted the connection, and has not closed it.
+    pub(super) is_open: bool,
+    pub(super) unsent: u64,
+    /// The last requested `Bind`.
+    binding: u64,
+    /// The last requested `Widen`.
+    widening: Option<NonZeroU16>,
+    /// Exchanges that need a PUBREL once their PUBREC is committed.
+    releases: BTreeSet<u64>,
+    /// `Some` once the node has been told of it.
+    pub(super) unproposed: Option<Unproposed>,
+}
+
+/// What the node has yet to propose for a connection.
+#[derive(Debug, Default)]
+pub(super) struct Unproposed {
+    pub(super) requests: Vec<Request>,
+    pub(super) acks: BTreeMap<u64, Ack>,
+    pub(super) declined: Vec<(u64, Decline)>,
+    /// About named queues.
+    pub(super) flow: Option<Box<Flow>>,
+}
+
+impl Outbox {
+    pub(super) fn new(
+        connection: (Process, ConnectionId),
+        handle: Handle,
+        unflushed: mpsc::Sender<ConnectionId>,
+    ) -> Self {
+        Self(Arc::new(Shared { connection, handle, progress: Mutex::default(), unflushed }))
+    }
+
+    /// `None` once the connection has lost its session.
+    pub fn lock<'a>(&'a self, state: &'a State) -> Option<OutboxGuard<'a>> {
+        self.lock_at_any_stage(state).filter(|guard| guard.progress.is_open)
+    }
+
+    pub(super) fn lock_at_any_stage<'a>(&'a self, state: &'a State) -> Option<OutboxGuard<'a>> {
+        let session = state.data.attached(self.0.handle, self.0.connection)?;
+        Some(OutboxGuard { outbox: self, progress: self.progress(), state, session, urgency: None })
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins with the PUBRELs that an earlier connection has left (MQTT-4.4.0-1).
+    pub(super) fn open(&self, session: &Session) {
+        let received = session.window.slots().iter().filter(|slot| slot.is_received);
+        let releases = received.map(|slot| slot.position).collect();
+        *self.progress() = Progress { is_open: true, releases, ..Progress::default() };
+    }
+
+    /// The node proposes it with its next batch.
+    pub(super) fn unproposed<'a>(&self, progress: &'a mut Progress) -> &'a mut Unproposed {
+        progress.unproposed.get_or_insert_with(|| {
+            // Without a node, nothing can be proposed.
+            self.0.unflushed.send(self.0.connection.1).ok();
+            Unproposed::default()
+        })
+    }
+}
+
+impl OutboxGuard<'_> {
+    /// `None` if the calls so far have left nothing new to propose.
+    pub fn urgency(&self) -> Option<Urgency> {
+        self.urgency
+    }
+
+    /// The next packet. `has_quota` says whether Receive Maximum allows another QoS 1 or 2 PUBLISH.
+    ///
+    /// Call it after [`crate::Event::Ready`], and when the socket or the quota has room again.
+    pub fn poll_send(&mut self, has_quota: bool) -> Option<Outbound> {
+        let window = &self.session.window;
+        let link = self.session.link.as_ref()?;
+        let progress = &mut *self.progress;
+        while let Some(slot) = progress.releases.first().map(|position| window.get(*position))
+            && slot.is_none_or(|slot| slot.is_received)
+        {
+            progress.releases.pop_first();
+            if let Some(slot) = slot {
+                return Some(Outbound::Release(slot.packet_id()));
+            }
+        }
+        let mut slot = window.first_from(progress.unsent)?;
+        // The client may have acknowledged a message before this connection could send it again.
+        while slot.is_received
+            || progress.unproposed.as_ref().is_some_and(|unproposed| unproposed.acks.contains_key(&slot.position))
+            || progress.releases.contains(&slot.position)
+        {
+            progress.unsent = slot.position + 1;
+            slot = window.first_from(progress.unsent)?;
+        }
+        let packet_id = (slot.delivery.qos != QoS::AtMostOnce).then(|| slot.packet_id());
+        if packet_id.is_some() && !has_quota {
+            return None;
+        }
+        if link.must_bind(slot) {
+            if progress.binding <= slot.position {
+                progress.binding = window.end();
+                self.unproposed(Urgency::Now).requests.push(Request::Bind(window.end()));
+            }
+            return None;
+        }
+        progress.unsent = slot.position + 1;
+        if packet_id.is_none() {
+            self.unproposed(Urgency::Soon).acks.insert(slot.position, Ack::Settled);
+        }
+        Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
+    }
+
+    /// The oldest message that the connection has yet to send, in its window or behind it.
+    pub fn next_payload(&self) -> Option<PayloadId> {
+        let session = self.session;
+        if let Some(slot) = session.window.first_from(self.progress.unsent) {
+            return Some(slot.delivery.payload);
+        }
+        let lanes = self.state.data.streams.unread_lanes(session);
+        let unread = next_in(&lanes, session.cursor).map(|broadcast| &broadcast.delivery);
+        session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload).min()
+    }
+
+    /// Quadruples a full window, up to `max`, if the connection has sent all of it.
+    ///
+    /// Call it when the client could take more. A stalled client thus keeps a small window, and its messages stay in
+    /// the backlog, where overflow and expiry can reach them.
+    pub fn widen(&mut self, max: NonZeroU16) {
+        let Session { link: Some(link), window, .. } = self.session else { return };
+        let is_used_up =
+            window.slots().len() >= link.window.get().into() && window.first_from(self.progress.unsent).is_none();
+        let wider = link.window.saturating_mul(WIDENING).min(max);
+        if is_used_up && wider > link.window && self.progress.widening.replace(wider) != Some(wider) {
+            self.unproposed(Urgency::Now).requests.push(Request::Widen(wider));
+        }
+    }
+
+    /// PUBREC. Returns whether the exchange exists; if so, [`Self::poll_send`] yields PUBREL after the commit.
+    pub fn received(&mut self, packet_id: NonZeroU16) -> bool {
+        self.acknowledge(packet_id, QoS::ExactlyOnce, Ack::Received).is_some()
+    }
+
+    /// Ends an exchange of this QoS, and returns its message if it exists. See [`Ack::Settled`].
+    pub fn settled(&mut self, packet_id: NonZeroU16, qos: QoS) -> Option<Delivery> {
+        self.acknowledge(packet_id, qos, Ack::Settled)
+    }
+
+    /// Ends an exchange without the client's acknowledgement, and returns its message if it exists.
+    pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
+        let delivery = self.settled(packet_id, qos)?;
+        let position = self.session.window.find(packet_id)?.position;
+        // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
+        if self.state.data.has_version_4() && position < self.progress.unsent {
+            let unproposed = self.unproposed(Urgency::Soon);
+            unproposed.acks.remove(&position);
+            unproposed.declined.push((position, decline));
+        }
+        Some(delivery)
+    }
+
+    fn acknowledge(&mut self, packet_id: NonZeroU16, qos: QoS, ack: Ack) -> Option<Delivery> {
+        let Self { state, session, .. } = *self;
+        let unsent = self.progress.unsent.max(session.link.as_ref()?.start);
+        let slot = session.window.find(packet_id).filter(|slot| slot.delivery.qos == qos && slot.position < unsent)?;
+        match ack {
+            Ack::Received => self.progress.releases.insert(slot.position),
+            Ack::Settled => self.progress.releases.remove(&slot.position),
+        };
+        let group = slot.delivery.source().and_then(|source| state.data.shares.get(&source.share));
+        let has_backlog = group.is_some_and(|group| !group.backlog.items().is_empty());
+        let acks = &mut self.unproposed(if has_backlog { Urgency::Now } else { Urgency::Soon }).acks;
+        acks.entry(slot.position).and_modify(|known| *known = ack.max(*known)).or_insert(ack);
+        Some(slot.delivery.clone())
+    }
+
+    fn unproposed(&mut self, urgency: Urgency) -> &mut Unproposed {
+        self.urgency = self.urgency.max(Some(urgency));
+        self.outbox.unproposed(&mut self.progress)
+    }
+}

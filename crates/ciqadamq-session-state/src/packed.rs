@@ -1,0 +1,215 @@
+//! A sequence of deliveries that takes about ten bytes for each.
+//!
+//! Replicas divide equal sequences into different chunks, so no result may depend on that division.
+
+mod chunk;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use self::chunk::{CHUNK_LEN, Chunk};
+use crate::delivery::Class;
+use crate::exact::Exact;
+use crate::{Delivery, PayloadId};
+
+/// The encoding is that of a `Vec`.
+#[derive(Clone, Default)]
+pub(crate) struct Packed {
+    /// Unpacked, because most decisions need only this one.
+    front: Option<Delivery>,
+    /// The others. A snapshot shares the chunks that have not changed since. None is empty.
+    chunks: VecDeque<Arc<Chunk>>,
+    by_class: [u32; 3],
+    /// No message is newer.
+    newest: PayloadId,
+}
+
+impl Packed {
+    pub(crate) const fn new() -> Self {
+        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: PayloadId(0) }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_class.iter().map(|count| *count as usize).sum()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.front.is_none()
+    }
+
+    pub(crate) fn front(&self) -> Option<&Delivery> {
+        self.front.as_ref()
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = Delivery> + use<'_> {
+        Exact::new(self.front.iter().cloned().chain(self.chunks.iter().flat_map(|chunk| chunk.iter())), self.len())
+    }
+
+    /// The position of the first message of a class.
+    pub(crate) fn first_of(&self, class: Class) -> Option<usize> {
+        if self.by_class[class as usize] == 0 {
+            return None;
+        }
+        self.position(|chunk| chunk.may_have(class), |delivery| delivery.class() == class)
+    }
+
+    /// The position of the first message that is not older than this one, or the end.
+    pub(crate) fn place_of(&self, payload: PayloadId) -> usize {
+        if payload > self.newest {
+            return self.len();
+        }
+        self.position(|chunk| chunk.newest() >= payload, |delivery| delivery.payload >= payload).unwrap_or(self.len())
+    }
+
+    /// A position beyond the end appends.
+    pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
+        let is_last = at >= self.len();
+        self.by_class[delivery.class() as usize] += 1;
+        self.newest = self.newest.max(delivery.payload);
+        match (&mut self.front, at.checked_sub(1)) {
+            (None, _) => self.front = Some(delivery),
+            _ if is_last => self.append(delivery),
+            (Some(front), None) => {
+                let second = std::mem::replace(front, delivery);
+                self.insert_packed(0, second);
+            }
+            (Some(_), Some(at)) => self.insert_packed(at, delivery),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, at: usize) -> Option<Delivery> {
+        let removed = match at.checked_sub(1) {
+            None => {
+                let second = self.pop_packed();
+                std::mem::replace(&mut self.front, second)?
+            }
+            Some(at) => {
+                let (chunk, at) = self.locate(at)?;
+                self.repack(chunk, |all| all.remove(at))
+            }
+        };
+        self.by_class[removed.class() as usize] -= 1;
+        Some(removed)
+    }
+
+    fn append(&mut self, delivery: Delivery) {
+        match self.chunks.back_mut().filter(|last| last.has_room()) {
+            Some(last) => Arc::make_mut(last).push(delivery),
+            None => {
+                if self.chunks.is_empty() {
+                    self.chunks.reserve_exact(1);
+                }
+                self.chunks.push_back(Arc::new(Chunk::of([delivery])));
+            }
+        }
+    }
+
+    fn insert_packed(&mut self, at: usize, delivery: Delivery) {
+        match self.locate(at) {
+            Some((chunk, at)) => self.repack(chunk, |all| all.insert(at, delivery)),
+            None => self.append(delivery),
+        }
+    }
+
+    fn pop_packed(&mut self) -> Option<Delivery> {
+        let first = Arc::make_mut(self.chunks.front_mut()?);
+        let delivery = first.pop();
+        if first.len() == 0 {
+            self.chunks.pop_front();
+        }
+        delivery
+    }
+
+    /// The chunk of a position among the packed messages, and the position within it.
+    fn locate(&self, mut at: usize) -> Option<(usize, usize)> {
+        for (number, chunk) in self.chunks.iter().enumerate() {
+            if at < chunk.len() {
+                return Some((number, at));
+            }
+            at -= chunk.len();
+        }
+        None
+    }
+
+    /// Adds one message to a chunk, or removes one.
+    fn repack<T>(&mut self, number: usize, change: impl FnOnce(&mut Vec<Delivery>) -> T) -> T {
+        let mut all: Vec<_> = self.chunks[number].iter().collect();
+        let result = change(&mut all);
+        if all.len() > CHUNK_LEN {
+            self.chunks.insert(number + 1, Arc::new(Chunk::of(all.split_off(CHUNK_LEN / 2))));
+        }
+        if all.is_empty() {
+            self.chunks.remove(number);
+        } else {
+            self.chunks[number] = Arc::new(Chunk::of(all));
+        }
+        result
+    }
+
+    /// `may_have` must accept every chunk that has a match.
+    fn position(&self, may_have: impl Fn(&Chunk) -> bool, is_match: impl Fn(&Delivery) -> bool) -> Option<usize> {
+        if is_match(self.front.as_ref()?) {
+            return Some(0);
+        }
+        let mut before = 1;
+        for chunk in &self.chunks {
+            if may_have(chunk)
+                && let Some(at) = chunk.iter().position(|delivery| is_match(&delivery))
+            {
+                return Some(before + at);
+            }
+            before += chunk.len();
+        }
+        None
+    }
+}
+
+impl PartialEq for Packed {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_class == other.by_class && self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Packed {}
+
+impl fmt::Debug for Packed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl Serialize for Packed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for Packed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Deliveries)
+    }
+}
+
+struct Deliveries;
+
+impl<'de> Visitor<'de> for Deliveries {
+    type Value = Packed;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a sequence of deliveries")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut deliveries: A) -> Result<Packed, A::Error> {
+        let mut packed = Packed::new();
+        while let Some(delivery) = deliveries.next_element()? {
+            packed.insert(usize::MAX, delivery);
+        }
+        Ok(packed)
+    }
+}
