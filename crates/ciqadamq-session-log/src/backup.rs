@@ -6,6 +6,7 @@ use std::io;
 use async_trait::async_trait;
 use ciqadamq_session_state::{Command, Operation, PayloadId, State};
 
+use crate::store::Payloads;
 use crate::{Payload, SessionLog};
 
 /// Proposes commands through this node's [`crate::Driver`].
@@ -23,10 +24,26 @@ pub trait Commits: Send + Sync {
     }
 }
 
+/// The content that a copy of the replica refers to.
+pub struct CapturedPayloads(Payloads);
+
+impl CapturedPayloads {
+    /// `None` if the copy does not refer to it.
+    pub fn get(&self, id: PayloadId) -> Option<Payload> {
+        self.0.get(id)
+    }
+}
+
 impl SessionLog {
     /// A copy of the replica at one index, and handles to its content. Blocks, but entries do not wait for it.
     pub fn capture(&self) -> io::Result<(State, BTreeMap<PayloadId, Payload>)> {
         let (_, snapshot, payloads) = self.group.replica.copy();
-        Ok((snapshot.into_state(), payloads.live().collect()))
+        Ok((snapshot.into_state(), payloads.into_live().collect()))
+    }
+
+    /// The same without a handle for each message, which would take as much memory as the replica.
+    pub fn capture_shared(&self) -> (State, CapturedPayloads) {
+        let (_, snapshot, payloads) = self.group.replica.copy();
+        (snapshot.into_state(), CapturedPayloads(payloads))
     }
 }

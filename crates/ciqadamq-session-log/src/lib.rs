@@ -5,6 +5,7 @@ mod backup;
 mod clock;
 mod config;
 mod digests;
+mod driver;
 mod error;
 mod group;
 pub mod inspect;
@@ -18,13 +19,13 @@ mod stopwatch;
 mod store;
 mod types;
 
-pub use backup::Commits;
+pub use backup::{CapturedPayloads, Commits};
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use ciqadamq_consensus::simulation;
 pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, Policies, WallClock};
+pub use driver::{Batch, Changes, Driver};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
-pub use replica::{Batch, Changes, Driver};
 pub use store::Payload;

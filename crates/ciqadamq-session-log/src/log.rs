@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_consensus::RaftGauges;
 use ciqadamq_core::{ClusterPart, ClusterVersion, Health, MembersError, NodeId, RaftView};
-use ciqadamq_session_state::{Millis, PayloadId, Process, State};
+use ciqadamq_session_state::{Estimate, Millis, PayloadId, Process, State};
 use parking_lot::{Mutex, RwLockReadGuard};
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -131,6 +131,21 @@ impl SessionLog {
     /// The replica. No entry is applied while the guard is held, and a thread must not take it twice.
     pub fn state(&self) -> RwLockReadGuard<'_, State> {
         self.group.replica.state.read()
+    }
+
+    /// See [`ciqadamq_session_state::Estimator::estimate`]. Does not lock the state.
+    pub fn estimate(&self, topic: &str) -> Option<Estimate> {
+        self.group.replica.estimator.read().estimate(topic)
+    }
+
+    /// [`State::version`]. Takes no lock.
+    pub fn version(&self) -> u16 {
+        self.group.replica.version()
+    }
+
+    /// [`State::is_full`] under this node's limits. Takes no lock.
+    pub fn is_full(&self) -> bool {
+        self.group.replica.is_full()
     }
 
     /// Content that the state refers to. Does not lock the state.

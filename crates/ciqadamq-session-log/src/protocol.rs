@@ -54,7 +54,10 @@ pub(crate) enum SnapshotStep {
     /// The reply is the index of the receiver's checkpoint.
     Begin,
     Payloads(Vec<(PayloadId, Blob)>),
+    /// With the end of the encoded state.
     Finish(Coverage, Blob),
+    /// An earlier piece of the encoded state. Needs cluster version 4.
+    State(Blob),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -2,100 +2,33 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use ciqadamq_core::{LogBudget, NodeId};
-use ciqadamq_session_state::{Change, Effects, Millis, Process, Record, Snapshot, State, StreamNotice};
+use ciqadamq_session_state::{
+    Blob, Estimator, Limits, Millis, OfflineNotices, PreparedEntry, Process, Snapshot, State,
+};
 use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
 use prometheus::IntCounter;
 use tokio::sync::{Notify, watch};
 
+use crate::Driver;
 use crate::digests::{Digest, Digests};
 use crate::lease::Lease;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
-use crate::store::{Payloads, Run, Store};
+use crate::store::{Disk, Payloads, Step, Store};
 use crate::types::{Applied, Entry, GROUP, LogId, weight};
 
 /// The approximate space that an ended session frees in the next checkpoint.
 const SESSION_BYTES: u64 = 128;
 const TERM_STARTS_MAX: usize = 16;
 
-/// Records for the leader.
-#[derive(Debug, Default)]
-pub struct Batch {
-    /// May be empty.
-    pub records: Vec<Record>,
-    /// Whether a single node syncs them before it applies them. A cluster always does.
-    pub needs_sync: bool,
-}
-
-/// A [`Batch`] whose records name the sessions that they are meant for.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct Changes {
-    /// May be empty.
-    pub changes: Vec<Change>,
-    /// See [`Batch::needs_sync`].
-    pub needs_sync: bool,
-}
-
-impl Changes {
-    /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
-    pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
-        Self { changes, needs_sync }
-    }
-}
-
-impl From<Batch> for Changes {
-    fn from(batch: Batch) -> Self {
-        Self::new(batch.records.into_iter().map(Into::into).collect(), batch.needs_sync)
-    }
-}
-
-impl From<Changes> for Batch {
-    fn from(Changes { changes, needs_sync }: Changes) -> Self {
-        Self { records: changes.iter().filter_map(Change::record).cloned().collect(), needs_sync }
-    }
-}
-
-/// The source of proposals and the consumer of effects. Its locks come after the state's, and it must not block.
-pub trait Driver: Send + Sync {
-    /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
-    /// apply and every 100 ms, but only while there is a leader and no earlier batch is on its way.
-    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch;
-
-    /// The log calls this in place of [`Self::poll_records`]. Implement it so that replicas can check identities.
-    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
-        self.poll_records(state, bytes_max).into()
-    }
-
-    /// The records that have not been applied may be lost, and must be polled again.
-    fn retry(&self);
-
-    /// An entry was applied. The state is write-locked, and both stored and released payloads are readable.
-    /// `is_durable` is `false` if a single node could not write the entry.
-    fn applied(&self, state: &State, effects: Effects, is_durable: bool);
-
-    /// Precedes [`Self::applied`] if the entry has changed streams in a way that this process reports.
-    fn streamed(&self, _state: &State, _notices: Vec<StreamNotice>) {}
-
-    /// Whether it is behind with the effects of earlier entries. The leader then lets nothing expire, which would add more.
-    fn is_busy(&self) -> bool {
-        false
-    }
-
-    /// A snapshot replaced the state, which is write-locked.
-    fn installed(&self, state: &State);
-
-    /// The same after the whole store was replaced. The new state need not continue the history of the old one.
-    fn replaced(&self, state: &State) {
-        self.installed(state);
-    }
-}
+/// An entry that this node has encoded as the leader, so that it need not decode it.
+pub(crate) type Proposed = (PreparedEntry, Blob);
 
 /// The locks are in lock order.
 pub(crate) struct Replica {
@@ -123,7 +56,12 @@ pub(crate) struct Replica {
     /// The first applied entry of each recent term. They outlast the log, which is purged.
     pub(crate) term_starts: Mutex<VecDeque<LogId>>,
     pub(crate) applies: Stopwatch,
-    /// [`State::has_work`], [`State::version`] and [`State::time`], readable without the lock.
+    /// That of the state. Only a snapshot replaces it.
+    pub(crate) estimator: RwLock<Estimator>,
+    proposed: Mutex<Vec<Weak<Proposed>>>,
+    limits: Limits,
+    /// The results of the methods of [`State`] with these names, readable without the lock.
+    is_full: AtomicBool,
     has_work: AtomicBool,
     version: AtomicU16,
     time: AtomicI64,
@@ -133,7 +71,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(process: Process, image: Image, mismatches: IntCounter) -> Self {
+    pub(crate) fn new(process: Process, image: Image, limits: Limits, mismatches: IntCounter) -> Self {
         let replica = Self {
             process,
             position: Mutex::default(),
@@ -152,6 +90,10 @@ impl Replica {
             digests: Mutex::default(),
             term_starts: Mutex::default(),
             applies: Stopwatch::default(),
+            estimator: RwLock::default(),
+            proposed: Mutex::default(),
+            limits,
+            is_full: AtomicBool::new(false),
             has_work: AtomicBool::new(false),
             version: AtomicU16::new(0),
             time: AtomicI64::new(Millis::MIN),
@@ -177,7 +119,7 @@ impl Replica {
                     position.last_membership = StoredMembership::new(Some(id), members)
                 }
                 EntryPayload::Normal(data) => {
-                    self.apply_one(id.index, &data.bytes.0, store.is_durable(id.index))?;
+                    self.apply_one(id.index, &data.bytes, store.is_durable(id.index))?;
                 }
             }
             if position.last_log_id.replace(id).is_none_or(|last| last.leader_id != id.leader_id) {
@@ -190,10 +132,27 @@ impl Replica {
         Ok(())
     }
 
-    fn apply_one(&self, index: u64, entry: &[u8], is_durable: bool) -> io::Result<()> {
+    /// Keeps an entry for [`Self::apply`] for as long as the caller holds it.
+    pub(crate) fn note_proposed(&self, entry: &Arc<Proposed>) {
+        let mut proposed = self.proposed.lock();
+        proposed.retain(|entry| entry.strong_count() > 0);
+        proposed.push(Arc::downgrade(entry));
+    }
+
+    fn prepare(&self, bytes: &Blob) -> io::Result<Arc<Proposed>> {
+        let own = self.proposed.lock().iter().filter_map(Weak::upgrade).find(|own| Arc::ptr_eq(&own.1.0, &bytes.0));
+        let decode =
+            || Ok(Arc::new((PreparedEntry::decode(GROUP, &bytes.0).map_err(io::Error::other)?, bytes.clone())));
+        own.map_or_else(decode, Ok)
+    }
+
+    /// Holds the state's lock only while it changes the state and tells the driver.
+    fn apply_one(&self, index: u64, bytes: &Blob, is_durable: bool) -> io::Result<()> {
+        let prepared = self.prepare(bytes)?;
+        let notices = self.driver().map_or(OfflineNotices::Report, |driver| driver.offline_notices());
         let mut state = self.state.write();
         let sessions = state.session_count();
-        let applied = state.apply_encoded(index, GROUP, entry).map_err(io::Error::other)?;
+        let applied = state.apply_prepared(index, GROUP, &prepared.0, notices).map_err(io::Error::other)?;
         applied.mismatches.iter().for_each(|proposer| self.report_mismatch(proposer.node));
         if self.note_history(&state) < state.version() {
             tracing::info!(version = state.version(), index, "the session log has a new cluster version");
@@ -210,9 +169,10 @@ impl Replica {
             }
             driver.applied(&state, effects, is_durable);
         }
+        let ended = sessions.saturating_sub(state.session_count()) as u64;
+        drop(state);
         let mut payloads = self.payloads.write();
         let freed: u64 = released.into_iter().map(|id| payloads.release(id)).sum();
-        let ended = sessions.saturating_sub(state.session_count()) as u64;
         self.garbage_bytes.fetch_add(freed + ended * SESSION_BYTES, Relaxed);
         Ok(())
     }
@@ -222,6 +182,7 @@ impl Replica {
         if let Some(value) = state.digest() {
             self.digests.lock().push(Digest { index: state.applied(), value });
         }
+        self.is_full.store(state.is_full(&self.limits), Relaxed);
         self.has_work.store(state.has_work(), Relaxed);
         self.time.store(state.time().unwrap_or(Millis::MIN), Relaxed);
         self.version.swap(state.version(), SeqCst)
@@ -242,6 +203,7 @@ impl Replica {
         let mut state = self.state.write();
         std::mem::swap(&mut *state, &mut image.state);
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
+        *self.estimator.write() = state.estimator();
         self.generation.fetch_add(1, SeqCst);
         *self.digests.lock() = Digests::default();
         self.term_starts.lock().clear();
@@ -269,14 +231,6 @@ impl Replica {
         (position.clone(), self.snapshot(), self.payloads.read().clone())
     }
 
-    /// The encoded state and its payloads, for another node.
-    pub(crate) fn capture(&self) -> io::Result<(Applied, Vec<u8>, Run)> {
-        let (applied, snapshot, payloads) = self.copy();
-        let mut state = Vec::new();
-        snapshot.write(GROUP, &mut state)?;
-        Ok((applied, state, payloads.live().collect()))
-    }
-
     /// Writes a checkpoint from copies, so that entries do not wait for it.
     pub(crate) fn checkpoint(&self, store: &Store) -> io::Result<()> {
         let position = self.position.lock();
@@ -285,12 +239,7 @@ impl Replica {
             let snapshot = self.snapshot();
             let payloads = self.payloads.write().begin();
             drop(position);
-            let steps = payloads.plan();
-            let (numbers, written) =
-                checkpoint::write_segments(disk, steps).inspect_err(|_| self.payloads.write().abort())?;
-            // The new segments are used even if the commit fails, so that a retry does not write them again.
-            let replaced = self.payloads.write().commit(&numbers, written);
-            drop(replaced);
+            let numbers = self.write_segments(disk, payloads.plan())?;
             let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &numbers)?;
             self.state_bytes.store(state_bytes, Relaxed);
             self.garbage_bytes.fetch_add(self.payloads.read().garbage_bytes(), Relaxed);
@@ -299,6 +248,23 @@ impl Replica {
         self.garbage_bytes.fetch_sub(garbage, Relaxed);
         self.checkpoints.fetch_add(1, Relaxed);
         Ok(())
+    }
+
+    /// Moves the payloads from memory to segments. A restart ignores those until a checkpoint lists them.
+    pub(crate) fn flush_payloads(&self, store: &Store) -> io::Result<()> {
+        let Some(disk) = &store.disk else { return Ok(()) };
+        let payloads = self.payloads.write().begin();
+        self.write_segments(disk, payloads.plan_flush()).map(drop)
+    }
+
+    /// Returns the numbers of all segments. The new ones are used even if the checkpoint then fails, so that a retry
+    /// does not write them again.
+    fn write_segments(&self, disk: &Arc<Disk>, steps: Vec<Step>) -> io::Result<Vec<u64>> {
+        let (numbers, written) =
+            checkpoint::write_segments(disk, steps).inspect_err(|_| self.payloads.write().abort())?;
+        let replaced = self.payloads.write().commit(&numbers, written);
+        drop(replaced);
+        Ok(numbers)
     }
 
     pub(crate) async fn reach(&self, index: u64) {
@@ -322,6 +288,10 @@ impl Replica {
 
     pub(crate) fn is_live(&self, process: Process) -> bool {
         self.state.read().live_processes().any(|live| live == process)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed)
     }
 
     pub(crate) fn has_work(&self) -> bool {

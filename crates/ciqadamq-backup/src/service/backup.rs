@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::{AUDIT, User, UserDirectory, UserQuery};
-use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{Millis, Owner, PayloadId, Saved, SavedExtra, State};
+use ciqadamq_session_log::CapturedPayloads;
+use ciqadamq_session_state::{Millis, Owner, Saved, SavedExtra, State};
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -24,7 +24,7 @@ impl Backup {
     pub(super) async fn take(&Context { deps, by, peer }: &Context<'_>) -> anyhow::Result<Self> {
         let (log, directory, logs_retained) = (deps.log.clone(), deps.directory.clone(), deps.logs_retained);
         deps.commits.catch_up().await?;
-        let (state, payloads) = spawn_blocking(move || log.capture()).await??;
+        let (state, payloads) = spawn_blocking(move || log.capture_shared()).await?;
         ensure!(!state.is_restoring(), "a restore is not complete; finish it first");
         // The users come second, so that they are at least as new as every login in the state.
         directory.up_to_date().await?;
@@ -49,7 +49,7 @@ impl Backup {
 
     fn new(
         state: State,
-        mut payloads: BTreeMap<PayloadId, Payload>,
+        payloads: CapturedPayloads,
         users: Vec<Arc<User>>,
         logs_retained: bool,
         created_at: Millis,
@@ -98,7 +98,7 @@ impl Backup {
             Ok(Record::User(SavedUser { username, userid, password: password.portable(), superuser, admin, disabled }))
         });
         let contents = sizes.into_iter().map(move |(id, size)| {
-            let content = payloads.remove(&id).context("a stored message is missing")?.read()?;
+            let content = payloads.get(id).context("a stored message is missing")?.read()?;
             anyhow::Ok(Record::Item(Saved::Content(id, size, content)))
         });
         let items = items.iter().zip(is_kept).filter_map(|(item, is_kept)| is_kept.then_some(Record::Item(item)));

@@ -212,9 +212,9 @@ impl Group {
         Ok(())
     }
 
-    /// Repeats blocking work until it succeeds, and reports a fault meanwhile.
-    async fn repeat(self: &Arc<Self>, work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static) {
-        loop {
+    /// Repeats blocking work until it succeeds or the log is closed, and reports a fault meanwhile.
+    pub(super) async fn repeat(self: &Arc<Self>, work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static) {
+        while !self.is_closed.load(SeqCst) {
             let (group, work) = (self.clone(), work.clone());
             let Err(error) = blocking(move || work(&group)).await else { return };
             self.store().faults.set(Cause::Raft, Some(Fault::from(&error)));

@@ -1,15 +1,15 @@
-//! Background work on the store: syncing, rotation, checkpoints and purging.
+//! Background work on the store: syncing, rotation, checkpoints, purging and verification.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::runtime::{blocking, spawn_blocking};
 use ciqadamq_consensus::{Metrics, matched_index};
 use tokio::time::{Instant, sleep};
 
 use super::{Group, TICK};
-use crate::store::{Cause, Store};
+use crate::store::{Cause, SEGMENT_BYTES, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -65,8 +65,12 @@ impl Group {
             let is_needed = self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint);
             if garbage >= self.threshold(&store) || (is_idle && is_worthwhile) || is_needed {
                 store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone()).await);
+            } else if self.needs_flush(&store) {
+                let (replica, flushed) = (self.replica.clone(), store.clone());
+                store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);
             }
             self.purge(&store, &mut held).await;
+            self.verify_segment().await;
         }
     }
 
@@ -75,6 +79,20 @@ impl Group {
         let store = self.store();
         let is_behind = self.replica.garbage_bytes.load(Relaxed) > self.backlog_bytes_max(&store);
         store.has_room() && (!is_behind || store.faults.has(Cause::Checkpoint))
+    }
+
+    /// Payloads leave the memory long before a checkpoint is due.
+    fn needs_flush(&self, store: &Store) -> bool {
+        let bytes_max = SEGMENT_BYTES.min(self.threshold(store) / 4);
+        store.disk.is_some() && self.replica.payloads.read().bytes_in_memory() >= bytes_max
+    }
+
+    /// Verifies one of the segments that were opened by their table of contents.
+    async fn verify_segment(&self) {
+        let Some(segment) = self.replica.payloads.write().take_unverified() else { return };
+        if let Err(error) = spawn_blocking(move || segment.verify()).await {
+            tracing::warn!(%error, "a payload file could not be verified");
+        }
     }
 
     async fn checkpoint(&self, store: Arc<Store>) -> std::io::Result<()> {

@@ -124,7 +124,7 @@ impl Group {
         }
         let process = Process { node: config.node, boot: random() };
         let group = Self {
-            replica: Arc::new(Replica::new(process, image, counters.mismatches.clone())),
+            replica: Arc::new(Replica::new(process, image, config.limits, counters.mismatches.clone())),
             config,
             clock,
             counters,

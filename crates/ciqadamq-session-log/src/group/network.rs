@@ -99,15 +99,12 @@ impl RaftNetwork<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
-        let replica = self
-            .group
-            .upgrade()
-            .ok_or_else(|| Unreachable::new(&PeerError::Unavailable("closed".into())))?
-            .replica
-            .clone();
+        let group = self.group.upgrade().ok_or_else(|| Unreachable::new(&PeerError::Unavailable("closed".into())))?;
+        let (replica, store) = (group.replica.clone(), group.store());
+        drop(group);
         let sent = tokio::select! {
             biased;
-            sent = transfer::send(&self.link, replica, snapshot.meta.last_log_id.index()) => sent,
+            sent = transfer::send(&self.link, replica, &store, snapshot.meta.last_log_id.index()) => sent,
             closed = cancel => return Err(closed.into()),
         };
         // Committed state is valid in any term. The next append finds out if the receiver has a higher vote.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
-use ciqadamq_session_state::{Blob, Change, VersionedEntry};
+use ciqadamq_session_state::{Blob, Change, PreparedEntry, VersionedEntry};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -245,10 +245,11 @@ impl Group {
             limits: self.config.limits,
             changes,
         };
-        let encode = move || Ok(Blob(entry.encode(GROUP).map_err(io::Error::other)?.into()));
-        let bytes = if bytes > ENTRY_BYTES { blocking(encode).await } else { encode() }.ok()?;
+        let encode = move || PreparedEntry::encode(entry, GROUP, bytes).map(Arc::new).map_err(io::Error::other);
+        let proposed = if bytes > ENTRY_BYTES { blocking(encode).await } else { encode() }.ok()?;
+        self.replica.note_proposed(&proposed);
         // This ends when the entry is applied or overwritten, or when the raft stops.
-        let written = raft.client_write_ff(Data { bytes, needs_sync }).await.ok()?;
+        let written = raft.client_write_ff(Data { bytes: proposed.1.clone(), needs_sync }).await.ok()?;
         let index = written.await.ok()?.ok()?.log_id.index;
         if self.replica.has_work() {
             self.duties.notify_one();

@@ -24,7 +24,7 @@ use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
 /// Calls that arrive in parts at the same time. Another one displaces the one that has waited longest.
 const SPLIT_CALLS_MAX: usize = 8;
-/// Also limits the encoded state in a snapshot.
+/// Also limits the encoded state in a snapshot before cluster version 4.
 const SPLIT_CALL_BYTES_MAX: u64 = 4 << 30;
 /// A follower takes no entries while this much waits to be applied, because openraft queues it in memory.
 const UNAPPLIED_BYTES_MAX: usize = 64 << 20;

@@ -1,6 +1,6 @@
 //! The stored snapshot: the state at one index and its payload segments. Renaming one file commits it.
 
-use std::io;
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use ciqadamq_consensus::wire::{MembersAt, Position};
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::disk::{Disk, INCOMING, PAYLOADS};
 use super::format::{self, Tag};
 use super::payloads::{Payloads, Step};
-use super::segment::{self, Missing, Payload, Segment};
-use crate::error::damaged;
+use super::segment::{self, Opening, Payload, Segment};
+use super::spool::Spool;
 use crate::types::{Applied, GROUP};
 
 pub(super) const NAME: &str = "checkpoint";
@@ -22,6 +22,12 @@ const HEADER: (Tag, u16) = (TAG, FORMAT_VERSION);
 /// The stored and sent form of [`Applied`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Coverage(Option<Position>, MembersAt);
+
+impl From<Coverage> for Applied {
+    fn from(Coverage(last, members): Coverage) -> Self {
+        Self { last_log_id: last.map(Into::into), last_membership: members.into(), ..Self::default() }
+    }
+}
 
 impl From<&Applied> for Coverage {
     fn from(applied: &Applied) -> Self {
@@ -39,34 +45,34 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    pub(crate) fn decode(Coverage(last, members): Coverage, state: &[u8], payloads: Payloads) -> io::Result<Self> {
-        let applied =
-            Applied { last_log_id: last.map(Into::into), last_membership: members.into(), ..Applied::default() };
-        Ok(Self {
-            applied,
-            state_bytes: state.len() as u64,
-            state: State::decode(GROUP, state).map_err(damaged)?,
-            payloads,
-        })
+    /// Decodes a received snapshot.
+    pub(crate) fn decode(applied: Applied, state: &Spool, payloads: Payloads) -> io::Result<Self> {
+        let image = Self { payloads, ..Self::read(applied, state.reader(), state.len())? };
+        let is_complete = image.state.payloads().eq(image.payloads.live_ids());
+        is_complete.then_some(image).ok_or_else(|| io::Error::other("the snapshot lacks payloads"))
+    }
+
+    fn read(applied: Applied, state: impl Read, state_bytes: u64) -> io::Result<Self> {
+        Ok(Self { applied, state: State::read(GROUP, state)?, state_bytes, payloads: Payloads::default() })
     }
 }
 
-/// Reads and verifies the checkpoint. Payloads that cannot be read are left out, and recorded in the disk's faults.
-pub(super) fn load(disk: &Arc<Disk>, missing: Missing) -> io::Result<Image> {
-    let Some((_, (coverage, numbers), state)) = format::load::<(Coverage, Vec<u64>)>(disk, NAME, TAG)? else {
+/// Reads the checkpoint. Payloads that are found damaged are left out, and recorded in the disk's faults.
+pub(super) fn load(disk: &Arc<Disk>, opening: Opening) -> io::Result<Image> {
+    let Some((_, (coverage, numbers), state)) = format::open::<(Coverage, Vec<u64>)>(disk, NAME, TAG)? else {
         return Ok(Image::default());
     };
-    let mut image = Image::decode(coverage, &state, Payloads::default())?;
-    drop(state);
-    let live: Vec<PayloadId> = image.state.payloads().collect();
-    let mut rest = &live[..];
+    let state_bytes = state.unread_bytes();
+    let mut image = Image::read(coverage.into(), state, state_bytes)?;
+    let mut last_id = None;
     for number in numbers {
-        let Some(segment) = Segment::open(disk, number, rest, missing)? else { continue };
-        rest = &rest[rest.partition_point(|id| Some(*id) <= segment.last_id())..];
+        let is_live = |id| Some(id) > last_id && image.state.has_payload(id);
+        let Some(segment) = Segment::open(disk, number, is_live, opening)? else { continue };
+        last_id = last_id.max(segment.last_id());
         image.payloads.push(segment);
     }
-    let mut found = image.payloads.live().map(|(id, _)| id).peekable();
-    disk.faults.unreadable.lock().extend(live.iter().filter(|id| found.next_if_eq(id).is_none()));
+    let mut found = image.payloads.live_ids().peekable();
+    disk.faults.unreadable.lock().extend(image.state.payloads().filter(|id| found.next_if_eq(id).is_none()));
     drop(found);
     Ok(image)
 }
@@ -85,8 +91,8 @@ pub(crate) fn write_segments(disk: &Arc<Disk>, steps: Vec<Step>) -> io::Result<(
         match step {
             Step::Keep(number) => numbers.push(number),
             Step::Write(run) => {
-                let mut run = run.into_iter();
-                while run.len() > 0 {
+                let mut run = run.into_live().peekable();
+                while run.peek().is_some() {
                     let segment = match Segment::write(disk, PAYLOADS, &mut run) {
                         Ok(segment) => segment,
                         Err(error) => return disk.sweep(PAYLOADS, before.into_iter()).and(Err(error)),
@@ -122,13 +128,14 @@ pub(crate) fn receive(disk: Option<&Arc<Disk>>, into: &mut Payloads, batch: Vec<
 }
 
 /// Makes a received snapshot the checkpoint.
-pub(crate) fn install(disk: &Arc<Disk>, image: &Image, state: &[u8]) -> io::Result<()> {
+pub(crate) fn install(disk: &Arc<Disk>, image: &Image, state: &Spool) -> io::Result<()> {
     let numbers = numbers(&image.payloads);
     for number in &numbers {
         disk.rename(&segment::name(INCOMING, *number), &segment::name(PAYLOADS, *number))?;
     }
     disk.sync_dir(PAYLOADS)?;
-    format::save(disk, NAME, HEADER, &(Coverage::from(&image.applied), numbers), state)
+    let value = (Coverage::from(&image.applied), numbers);
+    format::save_with(disk, NAME, HEADER, &value, |output| io::copy(&mut state.reader(), output).map(drop)).map(drop)
 }
 
 fn numbers(payloads: &Payloads) -> Vec<u64> {

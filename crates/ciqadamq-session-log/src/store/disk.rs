@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -221,6 +222,32 @@ impl DiskFile {
             self.disk.faults.note_damage(text.clone());
         }
         damaged(text)
+    }
+}
+
+/// Reads a part of a file from its start to its end.
+pub(super) struct FileReader {
+    file: Arc<DiskFile>,
+    unread: Range<u64>,
+}
+
+impl FileReader {
+    pub(super) fn new(file: Arc<DiskFile>, unread: Range<u64>) -> Self {
+        Self { file, unread }
+    }
+
+    pub(super) fn unread_bytes(&self) -> u64 {
+        self.unread.end.saturating_sub(self.unread.start)
+    }
+}
+
+impl Read for FileReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.unread_bytes().min(buffer.len() as u64) as usize;
+        let offset = self.unread.start;
+        read_at(&self.file.file, &mut buffer[..len], offset).map_err(|error| self.file.damaged(offset, error))?;
+        self.unread.start += len as u64;
+        Ok(len)
     }
 }
 

@@ -1,20 +1,22 @@
 //! The header of every file, and the files that are replaced as a whole.
 
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Read as _, Write};
 use std::sync::Arc;
 
 use ciqadamq_session_state::{FORMAT_VERSION, LATEST_VERSION};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::disk::{Disk, DiskFile};
+use super::disk::{Disk, DiskFile, FileReader};
 use crate::types::GROUP;
 
 const VERSION: u32 = 1;
 pub(super) const HEADER_BYTES: usize = 24;
 
 /// A large file is written in pieces of this size.
-const PIECE_BYTES: usize = 1 << 20;
+pub(super) const PIECE_BYTES: usize = 1 << 20;
+/// The value at the start of a file has at most this size. It lists over 400,000 segments.
+const VALUE_BYTES_MAX: u64 = 4 << 20;
 /// It is also synced after this many bytes, because a sync of the log may have to wait for all unwritten data.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 
@@ -113,17 +115,36 @@ pub(super) fn load<T: DeserializeOwned>(
     name: &str,
     tag: Tag,
 ) -> io::Result<Option<(u16, T, Vec<u8>)>> {
+    let Some((version, value, mut reader)) = open(disk, name, tag)? else { return Ok(None) };
+    let mut raw = Vec::new();
+    reader.read_to_end(&mut raw)?;
+    Ok(Some((version, value, raw)))
+}
+
+/// The same for raw bytes that are too many to hold in memory. It verifies them first.
+pub(super) fn open<T: DeserializeOwned>(
+    disk: &Arc<Disk>,
+    name: &str,
+    tag: Tag,
+) -> io::Result<Option<(u16, T, FileReader)>> {
     if !disk.path.join(name).try_exists()? {
         return Ok(None);
     }
     let file = disk.open(name.into())?;
     let version = check_header(&file, tag)?;
-    let mut bytes = file.read_all()?;
-    let body = bytes.get(HEADER_BYTES + 4..).filter(|body| crc32fast::hash(body) == u32_at(&bytes, HEADER_BYTES));
-    let body = body.ok_or_else(|| file.damaged(0, "wrong checksum"))?;
-    let (value, raw) = postcard::take_from_bytes(body).map_err(|error| file.damaged(0, error))?;
-    bytes.drain(..bytes.len() - raw.len());
-    Ok(Some((version, value, bytes)))
+    let start = HEADER_BYTES as u64 + 4;
+    let end = file.len()?;
+    let mut checksum = crc32fast::Hasher::new();
+    for offset in (start..end).step_by(PIECE_BYTES) {
+        checksum.update(&file.read(offset, PIECE_BYTES.min((end - offset) as usize))?);
+    }
+    if end < start || checksum.finalize() != u32_at(&file.read(HEADER_BYTES as u64, 4)?, 0) {
+        return Err(file.damaged(0, "wrong checksum"));
+    }
+    let head = file.read(start, VALUE_BYTES_MAX.min(end - start) as usize)?;
+    let (value, rest) = postcard::take_from_bytes(&head).map_err(|error| file.damaged(0, error))?;
+    let raw_start = start + (head.len() - rest.len()) as u64;
+    Ok(Some((version, value, FileReader::new(Arc::new(file), raw_start..end))))
 }
 
 pub(super) fn checksum(first: &[u8], second: &[u8]) -> u32 {

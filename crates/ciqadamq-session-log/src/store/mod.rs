@@ -5,10 +5,12 @@ mod disk;
 mod entries;
 mod format;
 mod frames;
+mod fresh;
 mod payloads;
 mod raft;
 mod remains;
 mod segment;
+mod spool;
 mod wal;
 
 use std::io;
@@ -21,14 +23,16 @@ use openraft::{EntryPayload, LogIdOptionExt};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::checkpoint::Image;
-pub(crate) use self::disk::{Cause, Divergence, INCOMING, set_aside};
-use self::disk::{Disk, Faults};
+use self::disk::Faults;
+pub(crate) use self::disk::{Cause, Disk, Divergence, INCOMING, set_aside};
 use self::entries::Entries;
 use self::frames::Frame;
-pub(crate) use self::payloads::{Payloads, Run};
+pub(crate) use self::payloads::{Payloads, Step};
 pub(crate) use self::remains::Remains;
-use self::segment::Missing;
+use self::segment::Opening;
 pub use self::segment::Payload;
+pub(crate) use self::segment::SEGMENT_BYTES;
+pub(crate) use self::spool::Spool;
 use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
 use crate::stopwatch::Stopwatch;
@@ -96,7 +100,7 @@ impl Store {
             entries.evict();
             entries.last().index().unwrap_or(0)
         })?;
-        let image = checkpoint::load(&disk, Missing::Refuse)?;
+        let image = checkpoint::load(&disk, Opening::Quick)?;
         let covered = image.applied.last_log_id;
         check_continuity(replayed.meta.purged, entries, covered)?;
         let (wal, meta) = Wal::open(disk.clone(), replayed, self.config.is_clustered)?;
@@ -110,6 +114,15 @@ impl Store {
         self.written = entries.last().index().unwrap_or(0).into();
         (self.identity, self.vote) = (meta.identity.into(), meta.vote.into());
         (self.disk, self.wal, self.checkpoint) = (Some(disk), Some(wal), image.applied.clone().into());
+        Ok(image)
+    }
+
+    /// Reads the stored checkpoint again. The raft must be stopped, and applies the later entries when it starts.
+    pub(crate) fn reload(&self) -> io::Result<Image> {
+        let Some(disk) = &self.disk else { return Err(io::ErrorKind::Unsupported.into()) };
+        let image = checkpoint::load(disk, Opening::Quick)?;
+        *self.checkpoint.lock() = image.applied.clone();
+        image.applied.last_log_id.inspect(|covered| self.entries.lock().purge(*covered));
         Ok(image)
     }
 

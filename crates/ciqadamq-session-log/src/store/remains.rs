@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::entries::Entries;
 use super::frames::{Frame, LogFile};
 use super::payloads::Step;
-use super::segment::Missing;
+use super::segment::Opening;
 use super::wal::Meta;
 use super::{Store, check_continuity};
 use crate::error::is_damage;
@@ -50,9 +50,9 @@ impl Remains {
             result => result.map(|()| true),
         };
         let mut image = Image::default();
-        let mut has_checkpoint = note(checkpoint::load(&disk, Missing::Refuse).map(|loaded| image = loaded))?;
+        let mut has_checkpoint = note(checkpoint::load(&disk, Opening::Verified).map(|loaded| image = loaded))?;
         if !has_checkpoint {
-            has_checkpoint = checkpoint::load(&disk, Missing::Skip).map(|loaded| image = loaded).is_ok();
+            has_checkpoint = checkpoint::load(&disk, Opening::Salvage).map(|loaded| image = loaded).is_ok();
         }
         let mut meta = None;
         note(Meta::load(&disk).map(|loaded| meta = loaded))?;
@@ -110,7 +110,7 @@ impl Remains {
         store.require_version(self.image.state.version())?;
         let mut next = self.image.applied.last_log_id.next_index();
         if let Some(disk) = store.disk.as_ref().filter(|_| next > 0) {
-            let payloads = std::mem::take(&mut self.image.payloads).live().collect();
+            let payloads = std::mem::take(&mut self.image.payloads);
             let (numbers, _) = checkpoint::write_segments(disk, vec![Step::Write(payloads)])?;
             checkpoint::commit(disk, &self.image.applied, &self.image.state.snapshot(), &numbers)?;
         }
@@ -127,8 +127,7 @@ impl Remains {
 
 /// The state after the entries.
 fn replay(image: &Image, entries: &Entries) -> io::Result<State> {
-    let copy = image.state.encode(GROUP).and_then(|bytes| State::decode(GROUP, &bytes));
-    let mut state = copy.map_err(io::Error::other)?;
+    let mut state = image.state.snapshot().into_state();
     for slot in entries.slots(0..u64::MAX, usize::MAX) {
         let entry = slot.read()?;
         if let EntryPayload::Normal(data) = entry.payload {

@@ -1,19 +1,24 @@
 //! Immutable files of payloads.
 
+mod index;
+mod records;
+
 use std::io;
 use std::sync::Arc;
 
 use ciqadamq_consensus::runtime::random;
 use ciqadamq_session_state::{Blob, PayloadId};
 
+use self::index::{Index, Slot};
 use super::disk::{Disk, DiskFile, PAYLOADS};
-use super::format::{HEADER_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
+use super::format::{HEADER_BYTES, PIECE_BYTES, Tag, check_header, header};
 use crate::error::is_damage;
 
 const TAG: Tag = b"CQLP";
-const HEAD_BYTES: usize = 16;
 /// A segment takes no further payload at this size.
-const SEGMENT_BYTES: usize = 16 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
+/// A smaller segment has no table of contents, and is merged with a neighbour, which limits the number of files.
+const SMALL_BYTES: u64 = 1 << 20;
 
 /// A handle to stored content. It stays valid after the content is released or its segment is compacted.
 #[derive(Clone)]
@@ -40,7 +45,7 @@ impl Payload {
             Place::Memory(blob) => Ok(blob.clone()),
             Place::File(file, slot) => {
                 let read = file.read(slot.offset.into(), slot.len as usize).and_then(|record| {
-                    let content = content(&record).filter(|_| u64_at(&record, 0) == slot.id.0);
+                    let content = records::content(&record, slot.id);
                     content.map(Blob::from).ok_or_else(|| file.damaged(slot.offset.into(), "wrong checksum"))
                 });
                 read.inspect_err(|_| file.disk.faults.unreadable.lock().extend([slot.id]))
@@ -53,31 +58,28 @@ impl Payload {
     }
 }
 
-#[derive(Clone, Copy)]
-struct Slot {
-    id: PayloadId,
-    offset: u32,
-    /// Includes the head. 0 once the payload is released.
-    len: u32,
-}
-
-/// A file and its index, in ascending order of identifiers.
+/// A file and its index.
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub(super) number: u64,
+    /// Without the table of contents.
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
+    /// This process has written the payloads, or has compared them with their checksums.
+    pub(super) is_verified: bool,
     file: Arc<DiskFile>,
-    /// Shared with the copy that a checkpoint reads, until a payload is released.
-    slots: Arc<[Slot]>,
+    index: Index,
 }
 
-/// What to do about a segment that cannot be read at all.
+/// How to open the segments of a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missing {
-    /// The cause may be a mistake that the operator can undo.
-    Refuse,
-    Skip,
+pub(super) enum Opening {
+    /// Reads only the table of contents of a segment that has one. [`Segment::verify`] follows later.
+    Quick,
+    /// Verifies every payload. Like `Quick` it refuses a missing file, whose cause the operator may be able to undo.
+    Verified,
+    /// The same, but skips a segment that cannot be read at all.
+    Salvage,
 }
 
 pub(super) fn name(dir: &str, number: u64) -> String {
@@ -91,108 +93,119 @@ impl Segment {
         dir: &str,
         payloads: impl Iterator<Item = (PayloadId, Payload)>,
     ) -> io::Result<Self> {
-        let (mut bytes, mut slots) = (header(TAG), Vec::new());
+        let number = random();
+        let mut file = disk.create(name(dir, number))?;
+        let mut slots = Vec::new();
+        let mut piece = header(TAG);
+        let mut written = 0;
         for (id, payload) in payloads {
-            let offset = bytes.len();
+            if piece.len() >= PIECE_BYTES {
+                file.write(&piece, written)?;
+                written += piece.len() as u64;
+                piece.clear();
+            }
+            let start = piece.len();
             match payload.0 {
-                Place::Memory(Blob(content)) => {
-                    bytes.extend_from_slice(&id.0.to_le_bytes());
-                    bytes.extend_from_slice(&(content.len() as u32).to_le_bytes());
-                    bytes.extend_from_slice(&checksum(&id.0.to_le_bytes(), &content).to_le_bytes());
-                    bytes.extend_from_slice(&content);
-                }
+                Place::Memory(Blob(content)) => records::push(&mut piece, id, &content),
                 // The record keeps its checksum, so damage neither stops a checkpoint nor is hidden by it.
                 Place::File(file, slot) => {
                     let record = file.read(slot.offset.into(), slot.len as usize);
-                    bytes.append(&mut record.inspect_err(|_| file.disk.faults.unreadable.lock().extend([id]))?);
+                    piece.append(&mut record.inspect_err(|_| file.disk.faults.unreadable.lock().extend([id]))?);
                 }
             }
-            slots.push(Slot { id, offset: offset as u32, len: (bytes.len() - offset) as u32 });
-            if bytes.len() >= SEGMENT_BYTES {
+            slots.push(Slot { id, offset: (written + start as u64) as u32, len: (piece.len() - start) as u32 });
+            if written + piece.len() as u64 >= SEGMENT_BYTES {
                 break;
             }
         }
-        let number = random();
-        let mut file = disk.create(name(dir, number))?;
-        file.write(&bytes, 0)?;
+        let bytes = written + piece.len() as u64;
+        if bytes >= SMALL_BYTES {
+            records::push_contents(&mut piece, number, &slots);
+        }
+        file.write(&piece, written)?;
         file.sync()?;
         // A received segment is moved before anything reads it.
         file.name = name(PAYLOADS, number);
-        Ok(Self::new(number, file, bytes.len(), slots))
+        Ok(Self::new(number, file, bytes, &slots))
     }
 
-    /// Indexes the intact payloads that are in `live`, which is sorted. `None` if the file was skipped.
+    /// Indexes the live payloads that are not known to be damaged. `None` if the file was skipped.
     pub(super) fn open(
         disk: &Arc<Disk>,
         number: u64,
-        live: &[PayloadId],
-        missing: Missing,
+        is_live: impl Fn(PayloadId) -> bool,
+        opening: Opening,
     ) -> io::Result<Option<Self>> {
-        let (file, bytes) =
-            match disk.open(name(PAYLOADS, number)).and_then(|file| file.read_all().map(|all| (file, all))) {
-                Err(error) if is_damage(&error) && missing == Missing::Skip => return Ok(None),
-                opened => opened?,
-            };
+        match disk.open(name(PAYLOADS, number)).and_then(|file| Self::index(file, number, is_live, opening)) {
+            Err(error) if is_damage(&error) && opening == Opening::Salvage => Ok(None),
+            opened => opened.map(Some),
+        }
+    }
+
+    /// Reads the whole file, and records the payloads that are damaged in the disk's faults.
+    pub(crate) fn verify(&self) {
+        let bytes = self.file.read_all().unwrap_or_default();
+        for slot in self.index.live() {
+            let record = bytes.get(slot.offset as usize..).and_then(|rest| rest.get(..slot.len as usize));
+            if record.and_then(|record| records::content(record, slot.id)).is_none() {
+                // The file may be unreadable only in part. A failed read records itself.
+                drop(self.payload(slot).read());
+            }
+        }
+    }
+
+    pub(super) fn is_small(&self) -> bool {
+        self.bytes < SMALL_BYTES
+    }
+
+    pub(super) fn last_id(&self) -> Option<PayloadId> {
+        self.index.last_id()
+    }
+
+    pub(super) fn get(&self, id: PayloadId) -> Option<Payload> {
+        self.index.get(id).map(|slot| self.payload(slot))
+    }
+
+    pub(super) fn live_ids(&self) -> impl Iterator<Item = PayloadId> {
+        self.index.live().map(|slot| slot.id)
+    }
+
+    pub(super) fn into_live(self) -> impl Iterator<Item = (PayloadId, Payload)> {
+        self.index.live().map(move |slot| (slot.id, self.payload(slot)))
+    }
+
+    /// Returns the bytes that became garbage.
+    pub(super) fn release(&mut self, id: PayloadId) -> u64 {
+        let bytes = self.index.release(id).map_or(0, |slot| slot.len.into());
+        self.live_bytes -= bytes;
+        bytes
+    }
+
+    fn index(file: DiskFile, number: u64, is_live: impl Fn(PayloadId) -> bool, opening: Opening) -> io::Result<Self> {
         // Each record has its own checksum, so only the header's version matters.
         if let Err(error) = check_header(&file, TAG)
             && !is_damage(&error)
         {
             return Err(error);
         }
-        Ok(Some(Self::new(number, file, bytes.len(), index(&bytes, live))))
-    }
-
-    pub(super) fn last_id(&self) -> Option<PayloadId> {
-        self.slots.last().map(|slot| slot.id)
-    }
-
-    pub(super) fn get(&self, id: PayloadId) -> Option<Payload> {
-        self.payload(&self.slots[self.slots.binary_search_by_key(&id, |slot| slot.id).ok()?])
-    }
-
-    pub(super) fn live(&self) -> impl Iterator<Item = (PayloadId, Payload)> {
-        self.slots.iter().filter_map(|slot| Some((slot.id, self.payload(slot)?)))
-    }
-
-    /// Returns the bytes that became garbage.
-    pub(super) fn release(&mut self, id: PayloadId) -> u64 {
-        let position = self.slots.binary_search_by_key(&id, |slot| slot.id);
-        let bytes = position.map_or(0, |at| std::mem::take(&mut Arc::make_mut(&mut self.slots)[at].len).into());
-        self.live_bytes -= bytes;
-        bytes
-    }
-
-    fn new(number: u64, file: DiskFile, bytes: usize, slots: Vec<Slot>) -> Self {
-        let live_bytes = slots.iter().map(|slot| u64::from(slot.len)).sum();
-        Self { number, bytes: bytes as u64, live_bytes, file: Arc::new(file), slots: slots.into() }
-    }
-
-    fn payload(&self, slot: &Slot) -> Option<Payload> {
-        (slot.len > 0).then(|| Payload(Place::File(self.file.clone(), *slot)))
-    }
-}
-
-/// Finds the valid records with these identifiers. After an invalid record it searches byte by byte.
-fn index(bytes: &[u8], live: &[PayloadId]) -> Vec<Slot> {
-    let mut slots: Vec<Slot> = Vec::new();
-    let mut offset = HEADER_BYTES;
-    let mut is_searching = false;
-    while let Some(head) = bytes.get(offset..offset + HEAD_BYTES) {
-        let id = PayloadId(u64_at(head, 0));
-        let len = HEAD_BYTES + u32_at(head, 8) as usize;
-        let is_live = live.binary_search(&id).is_ok();
-        let is_valid = (is_live || !is_searching) && bytes.get(offset..offset + len).and_then(content).is_some();
-        if is_valid && is_live {
-            // Content can imitate a record. The real ones that follow it then break the ascending order.
-            slots.truncate(slots.partition_point(|slot| slot.id < id));
-            slots.push(Slot { id, offset: offset as u32, len: len as u32 });
+        let len = file.len()?;
+        if opening == Opening::Quick
+            && let Some(mut slots) = records::read_contents(&file, len, number)
+        {
+            let bytes = slots.last().map_or(HEADER_BYTES as u64, |last| (last.offset + last.len).into());
+            slots.retain(|slot| is_live(slot.id));
+            return Ok(Self { is_verified: false, ..Self::new(number, file, bytes, &slots) });
         }
-        is_searching = !is_valid;
-        offset += if is_valid { len } else { 1 };
+        let slots = records::scan(&file.read_all()?, is_live);
+        Ok(Self::new(number, file, len, &slots))
     }
-    slots
-}
 
-fn content(record: &[u8]) -> Option<&[u8]> {
-    record.get(HEAD_BYTES..).filter(|content| checksum(&record[..8], content) == u32_at(record, 12))
+    fn new(number: u64, file: DiskFile, bytes: u64, slots: &[Slot]) -> Self {
+        let live_bytes = slots.iter().map(|slot| u64::from(slot.len)).sum();
+        Self { number, bytes, live_bytes, is_verified: true, file: Arc::new(file), index: Index::new(slots) }
+    }
+
+    fn payload(&self, slot: Slot) -> Payload {
+        Payload(Place::File(self.file.clone(), slot))
+    }
 }

@@ -124,6 +124,8 @@ pub struct Seen {
     pub installs: usize,
     pub was_down: bool,
     was_live: bool,
+    /// The next entry says on the first channel that it has locked the state, and waits until the second is closed.
+    pub pause: Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>,
 }
 
 pub struct TestDriver(pub Mutex<Seen>, state::Process);
@@ -140,6 +142,11 @@ impl Driver for TestDriver {
     }
 
     fn applied(&self, state: &State, effects: Effects, is_durable: bool) {
+        let pause = self.0.lock().pause.take();
+        if let Some((entered, resumed)) = pause {
+            entered.send(()).unwrap();
+            resumed.recv().unwrap_err();
+        }
         let mut seen = self.0.lock();
         assert!(std::mem::replace(&mut seen.applied, state.applied()) < state.applied(), "an entry came twice");
         let is_live = state.live_processes().any(|process| process == self.1);
@@ -182,7 +189,7 @@ impl Node {
         let log = SessionLog::open_with(config, options, health.clone()).unwrap();
         let node = state::Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1 });
         let (replies, applied, installs, was_down, was_live) = Default::default();
-        let seen = Seen { node, replies, applied, needs_sync: true, installs, was_down, was_live };
+        let seen = Seen { node, replies, applied, needs_sync: true, installs, was_down, was_live, pause: None };
         let driver = Arc::new(TestDriver(Mutex::new(seen), log.process()));
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
         runtime.block_on(log.start(driver.clone(), cluster)).unwrap();

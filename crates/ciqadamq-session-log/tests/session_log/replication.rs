@@ -1,7 +1,13 @@
 //! Entries, snapshots and the barrier in a healthy cluster.
 
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Weak, mpsc};
+
 use ciqadamq_session_log::Availability::Leased;
 use ciqadamq_session_log::Durability::Fsync;
+use ciqadamq_session_log::SessionLog;
 
 use crate::cluster::Cluster;
 use crate::node::*;
@@ -73,4 +79,42 @@ fn a_kill_at_any_step_of_a_snapshot_install_leaves_a_valid_store() {
     cluster.start(late);
     cluster.check();
     assert!(cluster[late].has("filler", &[7; 70_000]));
+}
+
+/// Both the encoded state and the late node's own are large, and the first install fails.
+#[test]
+fn a_large_snapshot_travels_in_pieces_and_replaces_an_unloaded_replica() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [leader, _, late] = cluster.roles();
+    let topic = |number: usize| format!("{number}/{}", "x".repeat(60_000));
+    cluster[leader].put(&topic(0), b"early");
+    cluster[late].checkpoint();
+    cluster[late].checkpoint();
+    cluster.kill(late);
+    (1..80).for_each(|number| assert!(cluster[leader].put(&topic(number), b"late")));
+    let log_files = files(&cluster.dir(leader).join("raft/log"));
+    eventually(|| cluster[leader].put("large", &[1; 1 << 20]) && log_files.iter().all(|file| !file.exists()));
+
+    let pause = cluster[leader].pause();
+    cluster.start(late);
+    let log = Arc::downgrade(&cluster[late].log);
+    let (sender, sizes) = mpsc::channel();
+    let has_failed = AtomicBool::new(false);
+    cluster[late].hook.set(move |operation, path| {
+        if operation == "create" && path.ends_with("checkpoint.new") && sender.send(count_retained(&log)).is_ok() {
+            return if has_failed.swap(true, SeqCst) { Ok(()) } else { Err(io::Error::other("the first one fails")) };
+        }
+        Ok(())
+    });
+    drop(pause);
+    eventually(|| cluster[late].health.is_ready());
+    cluster.check();
+    assert!(cluster[late].has(&topic(0), b"early") && (1..80).all(|number| cluster[late].has(&topic(number), b"late")));
+    // The failed install, the checkpoint of the reloaded replica that ends the fault, and the second install.
+    let is_loaded: Vec<_> = sizes.try_iter().take(3).map(|retained| retained > 0).collect();
+    assert_eq!(is_loaded, [false, true, false]);
+}
+
+fn count_retained(log: &Weak<SessionLog>) -> usize {
+    log.upgrade().map_or(0, |log| log.state().all_retained().len())
 }

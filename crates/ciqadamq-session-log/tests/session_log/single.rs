@@ -152,3 +152,21 @@ fn a_step_of_the_wall_clock_changes_neither_the_log_time_nor_expiry() {
         eventually(|| !node.reports("clock", ""));
     }
 }
+
+#[test]
+fn the_queries_of_a_publisher_do_not_wait_for_the_state() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::single(config(0, dir.path()));
+    let (entered, is_applying) = std::sync::mpsc::channel();
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    node.driver.0.lock().pause = Some((entered, resumed));
+    node.propose("a", b"1", u32::MAX);
+    is_applying.recv().unwrap();
+
+    let (sender, results) = std::sync::mpsc::channel();
+    let log = node.log.clone();
+    std::thread::spawn(move || sender.send((log.estimate("a"), log.version(), log.is_full(), log.fault().is_some())));
+    let results = results.recv_timeout(Duration::from_secs(30));
+    drop(resume);
+    assert_eq!(results, Ok((Some(Default::default()), ciqadamq_session_state::LATEST_VERSION, false, false)));
+}

@@ -92,3 +92,53 @@ fn a_held_store_keeps_the_released_header_and_an_upgraded_one_does_not() {
         assert_eq!((node.log.state().version(), state_version_in_meta()), (expected, expected as u8));
     }
 }
+
+#[test]
+fn payloads_leave_the_memory_before_a_checkpoint_and_survive_a_kill() {
+    let dir = TempDir::new().unwrap();
+    let config = LogConfig { checkpoint_bytes: 1 << 20, idle_after: Duration::from_secs(600), ..config(0, dir.path()) };
+    let node = Node::single(config.clone());
+    node.put("a", &[1; 300_000]);
+    eventually(|| node.payload("a").unwrap().cached().is_none());
+    assert!(node.has("a", &[1; 300_000]));
+    assert_eq!(node.log.status().checkpoints, 0);
+    drop(node);
+
+    let node = Node::single(config.clone());
+    assert!(node.has("a", &[1; 300_000]));
+    node.put("b", &[2; 800_000]);
+    eventually(|| node.log.status().checkpoints > 0);
+    drop(node);
+    let node = Node::single(config);
+    assert!(node.has("a", &[1; 300_000]) && node.has("b", &[2; 800_000]));
+}
+
+#[test]
+fn a_large_segment_opens_by_its_table_of_contents_and_is_verified_later() {
+    let dir = TempDir::new().unwrap();
+    let config = LogConfig { checkpoint_bytes: 1 << 20, ..config(0, dir.path()) };
+    let node = Node::single(config.clone());
+    node.put("damaged", b"flip this");
+    node.put("large", &[3; 1 << 20]);
+    eventually(|| node.log.status().checkpoints > 0);
+    drop(node);
+    let [segment] = files(&config.path.join("payloads")).try_into().unwrap();
+    let intact = fs::read(&segment).unwrap();
+
+    // Without the end of its table the segment is scanned, as one of an earlier version is.
+    fs::write(&segment, &intact[..intact.len() - 1]).unwrap();
+    let node = Node::single(config.clone());
+    assert!(node.has("damaged", b"flip this") && node.has("large", &[3; 1 << 20]));
+    assert!(!node.reports("session-store-damage", ""), "{:?}", node.health);
+    drop(node);
+
+    fs::write(&segment, intact).unwrap();
+    corrupt(&config.path.join("payloads"), b"flip this");
+    assert_eq!(inspect::check(&config).unwrap().unreadable_messages, 1);
+    let unverified = SessionLog::open(config.clone(), Arc::default()).unwrap();
+    assert!(unverified.state().payloads().all(|id| unverified.payload(id).is_some()));
+    drop(unverified);
+    let node = Node::single(config);
+    eventually(|| node.payload("damaged").is_none());
+    assert!(node.reports("session-store-damage", "") && node.has("large", &[3; 1 << 20]));
+}

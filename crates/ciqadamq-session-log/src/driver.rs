@@ -1,0 +1,81 @@
+//! The interface to the program that proposes changes and acts on their effects.
+
+use ciqadamq_session_state::{Change, Effects, OfflineNotices, Record, State, StreamNotice};
+
+/// Records for the leader.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// May be empty.
+    pub records: Vec<Record>,
+    /// Whether a single node syncs them before it applies them. A cluster always does.
+    pub needs_sync: bool,
+}
+
+/// A [`Batch`] whose records name the sessions that they are meant for.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Changes {
+    /// May be empty.
+    pub changes: Vec<Change>,
+    /// See [`Batch::needs_sync`].
+    pub needs_sync: bool,
+}
+
+impl Changes {
+    /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
+    pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
+        Self { changes, needs_sync }
+    }
+}
+
+impl From<Batch> for Changes {
+    fn from(batch: Batch) -> Self {
+        Self::new(batch.records.into_iter().map(Into::into).collect(), batch.needs_sync)
+    }
+}
+
+impl From<Changes> for Batch {
+    fn from(Changes { changes, needs_sync }: Changes) -> Self {
+        Self { records: changes.iter().filter_map(Change::record).cloned().collect(), needs_sync }
+    }
+}
+
+/// The source of proposals and the consumer of effects. Its locks come after the state's, and it must not block.
+pub trait Driver: Send + Sync {
+    /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
+    /// apply and every 100 ms, but only while there is a leader and no earlier batch is on its way.
+    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch;
+
+    /// The log calls this in place of [`Self::poll_records`]. Implement it so that replicas can check identities.
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
+        self.poll_records(state, bytes_max).into()
+    }
+
+    /// The records that have not been applied may be lost, and must be polled again.
+    fn retry(&self);
+
+    /// An entry was applied. The state is write-locked, and both stored and released payloads are readable.
+    /// `is_durable` is `false` if a single node could not write the entry.
+    fn applied(&self, state: &State, effects: Effects, is_durable: bool);
+
+    /// Precedes [`Self::applied`] if the entry has changed streams in a way that this process reports.
+    fn streamed(&self, _state: &State, _notices: Vec<StreamNotice>) {}
+
+    /// Whether its effects must include [`ciqadamq_session_state::Notice::QueuedOffline`].
+    fn offline_notices(&self) -> OfflineNotices {
+        OfflineNotices::Report
+    }
+
+    /// Whether it is behind with the effects of earlier entries. The leader then lets nothing expire, which would add more.
+    fn is_busy(&self) -> bool {
+        false
+    }
+
+    /// A snapshot replaced the state, which is write-locked.
+    fn installed(&self, state: &State);
+
+    /// The same after the whole store was replaced. The new state need not continue the history of the old one.
+    fn replaced(&self, state: &State) {
+        self.installed(state);
+    }
+}
