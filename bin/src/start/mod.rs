@@ -4,6 +4,7 @@ mod amqp;
 mod api;
 mod backup;
 mod cluster;
+mod hooks;
 mod open;
 mod plugins;
 mod rabbitmq;
@@ -70,6 +71,8 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     if let Some(gate) = &mut gate {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }
+    let running = node.scx.plugins.iter().filter(|plugin| plugin.active()).map(|plugin| plugin.key().clone());
+    connections.skip_hooks(hooks::unused(running, config.rabbitmq.compatible));
     let restored = async {
         node.users.caught_up().await;
         connections

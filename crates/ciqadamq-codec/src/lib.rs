@@ -5,11 +5,14 @@
 mod events;
 
 use std::collections::HashMap;
+use std::sync::OnceLock;
 
 use ciqadamq_session_state as state;
 use rmqtt::codec::types::Publish as Packet;
 use rmqtt::codec::v5::RetainHandling;
-use rmqtt::types::{ConnectInfo, From, Publish, QoS, SubOptionsV3, SubOptionsV5, Subscribe, SubscriptionOptions};
+use rmqtt::types::{
+    ConnectInfo, From, FromType, Id, Publish, QoS, SubOptionsV3, SubOptionsV5, Subscribe, SubscriptionOptions,
+};
 use serde::{Deserialize, Serialize};
 
 pub use self::events::event_message;
@@ -50,11 +53,45 @@ mod serde_bytes_like {
 
 /// A message with its origin and its age.
 pub fn encode_message(from: &From, publish: &Publish) -> postcard::Result<Vec<u8>> {
-    let from = postcard::to_stdvec(from)?;
-    let mut out = Vec::with_capacity(64 + from.len() + publish.topic.len() + publish.payload.len());
-    let (from, created) = (serde_bytes_like::Bytes(&from), publish.create_time);
-    postcard::to_io(&Written { version: VERSION, from, created, packet: &publish.inner }, &mut out)?;
+    write_message(&encode_origin(from)?, publish, &[])
+}
+
+fn encode_origin(from: &From) -> postcard::Result<Vec<u8>> {
+    const USUAL_BYTES: usize = 128;
+    postcard::to_io(from, Vec::with_capacity(USUAL_BYTES))
+}
+
+fn write_message(origin: &[u8], publish: &Publish, annex: &[u8]) -> postcard::Result<Vec<u8>> {
+    let out = Vec::with_capacity(64 + origin.len() + publish.topic.len() + publish.payload.len() + annex.len());
+    let from = serde_bytes_like::Bytes(origin);
+    let written = Written { version: VERSION, from, created: publish.create_time, packet: &publish.inner };
+    let mut out = postcard::to_io(&written, out)?;
+    out.extend_from_slice(annex);
     Ok(out)
+}
+
+/// Encodes the messages of one connection, and its own origin only once.
+#[derive(Default)]
+pub struct Encoder {
+    origin: OnceLock<(Id, Box<[u8]>)>,
+}
+
+impl Encoder {
+    /// The bytes of [`encode_message`], and then `annex`.
+    pub fn message(&self, from: &From, publish: &Publish, annex: &[u8]) -> postcard::Result<Vec<u8>> {
+        let is_client = matches!(from.typ(), FromType::Custom);
+        if let Some((id, origin)) = self.origin.get()
+            && is_client
+            && std::ptr::eq(&**id, &*from.id)
+        {
+            return write_message(origin, publish, annex);
+        }
+        let origin = encode_origin(from)?;
+        if is_client {
+            self.origin.get_or_init(|| (from.id.clone(), origin.as_slice().into()));
+        }
+        write_message(&origin, publish, annex)
+    }
 }
 
 /// The bytes that follow an encoded message. [`Decoder`] ignores them. AMQP keeps its properties there.
@@ -68,7 +105,7 @@ pub fn message_annex(bytes: &[u8]) -> &[u8] {
 /// Decodes messages, and shares what they have in common.
 #[derive(Default)]
 pub struct Decoder {
-    origins: HashMap<Vec<u8>, From>,
+    origins: HashMap<Vec<u8>, From, ahash::RandomState>,
 }
 
 impl Decoder {
@@ -229,7 +266,7 @@ mod tests {
 
     use rmqtt::codec::types::QoS;
     use rmqtt::codec::v5::PublishProperties;
-    use rmqtt::types::{ClientId, Id};
+    use rmqtt::types::ClientId;
 
     #[test]
     fn a_message_comes_back_as_it_was() {
@@ -252,6 +289,13 @@ mod tests {
             assert_eq!((*back.inner == packet, back.create_time, origin.id == from.id), (true, Some(123), true));
         }
         assert!(decoder.message(&bytes[..10]).is_none());
+
+        let encoder = Encoder::default();
+        let other = From::from_custom(Id::from(1, ClientId::from("d")));
+        for origin in [&from, &from, &From::from_lastwill(from.id.clone()), &other] {
+            let expected = [encode_message(origin, &publish).unwrap(), b"annex".to_vec()].concat();
+            assert_eq!(encoder.message(origin, &publish, b"annex").unwrap(), expected);
+        }
     }
 
     #[test]

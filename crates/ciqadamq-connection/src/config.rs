@@ -39,3 +39,13 @@ pub struct ConnectionOptions {
     /// The most Topic Aliases that the broker sends to one client.
     pub server_topic_aliases: u16,
 }
+
+/// What no plugin of this process handles, for [`crate::Connections::skip_hooks`]. rmqtt cannot be asked for that.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnusedHooks {
+    /// ClientKeepalive, MessageExpiryCheck, MessageDelivered, MessageAcked, and rmqtt's storage of sessions and messages.
+    pub delivery: bool,
+    /// MessagePublish for a client's PUBLISH.
+    pub publish: bool,
+}

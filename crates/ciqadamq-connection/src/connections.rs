@@ -111,6 +111,11 @@ impl Connections {
         self.env.set_options(options);
     }
 
+    /// Saves the calls of hooks that have no handler, now or later. Without this, every hook fires. Only the first call counts.
+    pub fn skip_hooks(&self, unused: crate::UnusedHooks) {
+        self.env.set_unused_hooks(unused);
+    }
+
     /// Lets rmqtt-retainer and rmqtt-message-storage keep topics such as `a/$b`, which they cannot parse.
     ///
     /// Call it after they have started, and before [`Self::register_store`] or a plugin that wraps their stores.

@@ -10,7 +10,7 @@ pub(crate) mod turns;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use ciqadamq_codec::{encode_message, from_qos, to_qos};
+use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_session_state::{self as state, Audience, Command, Identities, Retain, SessionId, SessionIdentity};
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
@@ -63,7 +63,19 @@ impl Dispatcher {
         retain: Retain,
         plan: Plan,
     ) -> Result<Box<state::Message>, Failure> {
-        let mut encoded = encode(self.env.config(), message, annex, retain, plan)?;
+        self.encode_with(&Encoder::default(), message, annex, retain, plan)
+    }
+
+    /// The same with the encoder of the message's connection.
+    pub(crate) fn encode_with(
+        &self,
+        encoder: &Encoder,
+        message: &Message,
+        annex: &[u8],
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Box<state::Message>, Failure> {
+        let mut encoded = encode(self.env.config(), encoder, message, annex, retain, plan)?;
         if self.replica.version() >= 4 {
             // The log applies the limit, which is for sessions and not for named queues.
             encoded.expiry_secs = message.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
@@ -249,13 +261,13 @@ impl Dispatcher {
 /// The log's form of a message, with this node's limit on its expiry.
 pub(crate) fn encode(
     config: &ConnectionConfig,
+    encoder: &Encoder,
     message: &Message,
     annex: &[u8],
     retain: Retain,
     plan: Plan,
 ) -> Result<Box<state::Message>, Failure> {
-    let mut content = encode_message(&message.from, &message.publish).map_err(Failure::other)?;
-    content.extend_from_slice(annex);
+    let content = encoder.message(&message.from, &message.publish, annex).map_err(Failure::other)?;
     Ok(Box::new(state::Message {
         topic: (*message.publish.topic).into(),
         qos: to_qos(message.publish.qos),

@@ -1,8 +1,8 @@
 //! What every part works with: rmqtt's context, the settings, and the places that events are reported to.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ciqadamq_core::{AUDIT, LogBudget, Principal, excerpt};
 use ciqadamq_protocol::Violation;
@@ -12,7 +12,7 @@ use rmqtt::context::ServerContext;
 use rmqtt::types::{Id, ListenerId, NodeId};
 use tracing::warn;
 
-use crate::config::{ConnectionConfig, ConnectionOptions};
+use crate::config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 use crate::delivery::message::Message;
 use crate::metrics::Metrics;
 use crate::recorder::Recorder;
@@ -35,6 +35,7 @@ pub(crate) struct Env {
     connect_log_budget: LogBudget,
     is_v311_lenient: AtomicBool,
     options: RwLock<ConnectionOptions>,
+    unused_hooks: OnceLock<UnusedHooks>,
     /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
     node_names: RwLock<Vec<String>>,
 }
@@ -51,6 +52,7 @@ impl Env {
             connect_log_budget: LogBudget::default(),
             is_v311_lenient: AtomicBool::new(false),
             options: RwLock::default(),
+            unused_hooks: OnceLock::new(),
             node_names: RwLock::default(),
         }
     }
@@ -102,6 +104,14 @@ impl Env {
 
     pub(crate) fn set_options(&self, options: ConnectionOptions) {
         *self.options.write() = options;
+    }
+
+    pub(crate) fn unused_hooks(&self) -> UnusedHooks {
+        self.unused_hooks.get().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_unused_hooks(&self, unused: UnusedHooks) {
+        self.unused_hooks.get_or_init(|| unused);
     }
 
     pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {

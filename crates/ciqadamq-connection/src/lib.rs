@@ -36,7 +36,7 @@ mod replica;
 mod sessions;
 mod store;
 
-pub use config::{ConnectionConfig, ConnectionOptions};
+pub use config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 pub use connections::{ConnectionDeps, Connections};
 pub use plugin::register;
 pub use publish::retention::RetainedBy;

@@ -11,6 +11,7 @@ mod outbound;
 mod pacer;
 mod publish;
 mod responses;
+mod send;
 mod socket;
 
 use std::future::poll_fn;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use ciqadamq_codec::Encoder;
 use ciqadamq_core::Principal;
 use ciqadamq_gate::Accepted;
 use ciqadamq_protocol::code;
@@ -61,6 +63,7 @@ struct Client {
     hooks: Arc<dyn Hook>,
     principal: Option<Arc<Principal>>,
     socket: Socket,
+    encoder: Encoder,
     pipeline: Pipeline<Response>,
     /// Once a message has failed, no later one is delivered or acknowledged. The client sends them all again, in order.
     failure: Option<Box<Close>>,

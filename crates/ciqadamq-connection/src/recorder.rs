@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 
 use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Trace, TraceBatch, excerpt};
 use ciqadamq_protocol::{Event, code};
-use rmqtt::types::{CodecPublish, ConnectInfo, Id, QoS, Reason, TopicFilter};
+use rmqtt::types::{CodecPublish, ConnectInfo, Id, Publish, QoS, Reason, TopicFilter};
 
 pub(crate) use self::departure::Departure;
 use self::history::{Action, History};
@@ -82,6 +82,12 @@ impl Recorder {
     #[inline]
     pub(crate) fn sent_publish(&self, id: &Id, publish: &CodecPublish) {
         self.sent(id, || publish_text(publish));
+    }
+
+    /// The same for a message that takes work to build.
+    #[inline]
+    pub(crate) fn sent_publish_with(&self, id: &Id, publish: impl Fn() -> Publish) {
+        self.sent(id, || publish_text(&publish()));
     }
 
     #[inline]

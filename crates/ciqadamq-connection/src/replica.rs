@@ -1,12 +1,13 @@
 //! This node's side of the session log: it proposes changes and hands out their results.
 //!
-//! Locks are taken in the order state, [`Inner`], mailbox. None is held across an await.
+//! Locks are taken in the order state, [`Inner`], outbox, mailbox. None is held across an await.
 
 mod commit;
 pub(crate) mod content;
 mod driver;
 pub(crate) mod failure;
 pub(crate) mod notices;
+mod schedule;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Attach, Client, Command, ConnectionId, Detach, Identities, Node, NodeConfig, Operation,
-    ProposeError, Request, SessionIdentity, State,
+    self as state, Attach, Client, Command, ConnectionId, Detach, Identities, Node, NodeConfig, Operation, OutboxGuard,
+    ProposeError, Request, SessionIdentity, State, Urgency,
 };
 use parking_lot::Mutex;
 use rmqtt::types::{HashMap, Publish};
@@ -24,6 +25,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::commit::{Commit, Committed};
+use self::schedule::Schedule;
 use crate::delivery::mailbox::Mailbox;
 use crate::engine::stream_hooks::Broadcast;
 use crate::metrics::Metrics;
@@ -50,6 +52,7 @@ pub(crate) struct Replica {
     pub(crate) published: Inbox<Published>,
     pub(crate) will_due: Notify,
     inner: Mutex<Inner>,
+    schedule: Schedule,
     metrics: Arc<Metrics>,
     fires_offline_message: bool,
     acks_without_quorum: AtomicBool,
@@ -72,7 +75,6 @@ struct Inner {
     unawaited: VecDeque<(u64, u64)>,
     /// The last proposal that a single node must sync.
     sync_until: u64,
-    sending: Sending,
 }
 
 /// A message that the log publishes to this node's clean sessions.
@@ -80,15 +82,6 @@ pub(crate) enum Published {
     Content(state::Blob),
     /// An event that refers to a stored message.
     Event(content::Stored),
-}
-
-/// When the next batch goes to the log.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sending {
-    WhenAsked,
-    /// After [`BATCH_DELAY`].
-    Deferred,
-    AtOnce,
 }
 
 /// A connection has its session.
@@ -116,15 +109,8 @@ impl Flush {
 impl Replica {
     pub(crate) fn new(log: Arc<SessionLog>, metrics: Arc<Metrics>, fires_offline_message: bool) -> Self {
         let (mailboxes, logins, waiters, unawaited) = Default::default();
-        let inner = Inner {
-            node: Node::new(log.process(), NODE),
-            mailboxes,
-            logins,
-            waiters,
-            unawaited,
-            sync_until: 0,
-            sending: Sending::WhenAsked,
-        };
+        let inner =
+            Inner { node: Node::new(log.process(), NODE), mailboxes, logins, waiters, unawaited, sync_until: 0 };
         let (reports, published, will_due, progress, deferred, applied, last_id) = Default::default();
         let (inner, started) = (Mutex::new(inner), Instant::now());
         Self {
@@ -135,6 +121,7 @@ impl Replica {
             published,
             will_due,
             inner,
+            schedule: Schedule::default(),
             metrics,
             fires_offline_message,
             acks_without_quorum: AtomicBool::new(false),
@@ -170,8 +157,7 @@ impl Replica {
 
     /// Why the store takes no message for offline sessions now. The log checks its quotas again.
     pub(crate) fn store_refusal(&self) -> Option<Failure> {
-        let is_full = self.read(|state| state.is_full(&self.log.config().limits));
-        self.log.fault().map(Failure::from).or(is_full.then_some(state::Refusal::StoreFull.into()))
+        self.log.fault().map(Failure::from).or(self.log.is_full().then_some(state::Refusal::StoreFull.into()))
     }
 
     /// Refuses a message while the disk is full or fails.
@@ -186,14 +172,26 @@ impl Replica {
             let before = inner.node.pending();
             let result = f(&mut inner.node, state);
             let is_urgent = inner.node.pending() > before || inner.node.has_urgent_acks();
-            self.schedule(&mut inner, is_urgent);
+            self.schedule(is_urgent);
             result
         })
     }
 
+    /// Runs `f` on a connection's progress, which is `None` once it has lost its session. Other connections do not wait.
+    pub(crate) fn with_outbox<T>(&self, mailbox: &Mailbox, f: impl FnOnce(Option<&mut OutboxGuard<'_>>) -> T) -> T {
+        let (result, urgency) = self.read(|state| {
+            let mut outbox = mailbox.outbox.get().and_then(|outbox| outbox.lock(state));
+            (f(outbox.as_mut()), outbox.and_then(|outbox| outbox.urgency()))
+        });
+        if let Some(urgency) = urgency {
+            self.schedule(urgency == Urgency::Now);
+        }
+        result
+    }
+
     /// Sends the acknowledgements at once, because a client waits for their commit.
     pub(crate) fn hurry(&self) {
-        self.schedule(&mut self.inner.lock(), true);
+        self.schedule(true);
     }
 
     /// Runs until it is cancelled.
@@ -227,7 +225,7 @@ impl Replica {
 
     /// The cluster version in force.
     pub(crate) fn version(&self) -> u16 {
-        self.read(State::version)
+        self.log.version()
     }
 
     pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<(Arc<Mailbox>, SessionIdentity)> {
@@ -290,7 +288,7 @@ impl Replica {
             let is_urgent = session.is_some_and(|session| {
                 session.is_persistent || session.has_will() || !session.subscriptions.is_empty()
             });
-            self.schedule(&mut inner, is_urgent);
+            self.schedule(is_urgent);
         });
     }
 
@@ -408,12 +406,11 @@ impl Replica {
         self.progress.notify_waiters();
     }
 
-    fn schedule(&self, inner: &mut Inner, is_urgent: bool) {
+    fn schedule(&self, is_urgent: bool) {
         if is_urgent {
-            inner.sending = Sending::AtOnce;
+            self.schedule.hurry();
             self.log.wake();
-        } else if inner.sending == Sending::WhenAsked {
-            inner.sending = Sending::Deferred;
+        } else if self.schedule.defer() {
             self.deferred.notify_one();
         }
     }
@@ -450,7 +447,7 @@ impl Replica {
             if let (Ok(sequence), Flush::Now) = (&outcome, flush) {
                 inner.sync_until = *sequence;
             }
-            self.schedule(&mut inner, true);
+            self.schedule(true);
             true
         };
         if !attempt() {

@@ -1,10 +1,10 @@
 //! The way into a connection's task: direct messages, news from the log, and the request to close.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 
-use ciqadamq_session_state::{CloseReason, ConnectionId};
+use ciqadamq_session_state::{CloseReason, ConnectionId, Outbox};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
@@ -17,6 +17,10 @@ pub(crate) struct Mailbox {
     pub(crate) id: Id,
     /// Set when its login is proposed.
     pub(crate) connection: OnceLock<ConnectionId>,
+    /// Set when its login is accepted.
+    pub(crate) outbox: OnceLock<Outbox>,
+    /// The log's messages that were sent and are not acknowledged.
+    logged_in_flight: AtomicUsize,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -27,8 +31,6 @@ pub(crate) struct State {
     pub(crate) queue: Queue,
     /// The log may have something to send.
     pub(crate) is_signalled: bool,
-    /// The log's messages that were sent and are not acknowledged.
-    pub(crate) logged_in_flight: usize,
     /// The number of SUBSCRIBEs in progress. Nothing is sent meanwhile, so that Retained Messages can go first.
     pub(crate) subscribing: u32,
     pub(crate) waker: Option<Waker>,
@@ -41,7 +43,15 @@ pub(crate) struct State {
 
 impl Mailbox {
     pub(crate) fn new(scx: ServerContext, id: Id) -> Self {
-        Self { id, connection: OnceLock::new(), scx, state: Mutex::default(), is_superseded: AtomicBool::new(false) }
+        Self {
+            id,
+            connection: OnceLock::new(),
+            outbox: OnceLock::new(),
+            logged_in_flight: AtomicUsize::new(0),
+            scx,
+            state: Mutex::default(),
+            is_superseded: AtomicBool::new(false),
+        }
     }
 
     /// Runs `f` under the lock, and keeps the node's queue gauges in step.
@@ -87,9 +97,14 @@ impl Mailbox {
         self.is_superseded.load(Ordering::Acquire)
     }
 
+    pub(crate) fn set_logged_in_flight(&self, count: usize) {
+        self.logged_in_flight.store(count, Ordering::Relaxed);
+    }
+
     /// The session's waiting and unacknowledged messages, given the lengths of its backlog and window in the log.
     pub(crate) fn counts(&self, (backlog, window): (usize, usize)) -> (usize, usize) {
-        let ((waiting, in_flight), sent) = self.with(|state| (state.queue.counts(), state.logged_in_flight));
+        let (waiting, in_flight) = self.with(|state| state.queue.counts());
+        let sent = self.logged_in_flight.load(Ordering::Relaxed);
         (waiting + backlog + window.saturating_sub(sent), in_flight + sent)
     }
 }

@@ -113,6 +113,12 @@ pub(crate) enum Logging {
     Will,
 }
 
+impl Logging {
+    fn is_forced(self) -> bool {
+        matches!(self, Self::Always | Self::Retained | Self::Will)
+    }
+}
+
 /// A matching group and its connected members.
 struct Group {
     id: ShareId,
@@ -208,7 +214,9 @@ impl Routing {
     ) -> (Routed, Option<Plan>) {
         self.env.metrics().received.inc();
         let replica = self.sessions.replica();
-        let mut found = replica.read(|state| find(state, &replica.log, &message, logging, msg_id.is_some()));
+        let estimated = if msg_id.is_none() { self.estimate(&message, logging) } else { None };
+        let mut found = estimated
+            .unwrap_or_else(|| replica.read(|state| find(state, &replica.log, &message, logging, msg_id.is_some())));
         let mut routed = Routed {
             msg_id,
             count: found.count,
@@ -225,6 +233,23 @@ impl Routing {
         let plan =
             if found.count > 0 || found.is_logged { Box::pin(self.plan(&mut routed, found)).await } else { None };
         (routed, plan)
+    }
+
+    /// The result of [`find`] without the state's lock, if the log has no recipient or finds them all itself.
+    fn estimate(&self, Message { publish, .. }: &Message, logging: Logging) -> Option<Found> {
+        if publish.target_clientid.is_some() {
+            return None;
+        }
+        let estimate = self.sessions.replica().log.estimate(&publish.topic)?;
+        let is_forced = logging.is_forced();
+        let count = estimate.unshared as usize + usize::from(estimate.shared > 0);
+        if count == 0 {
+            return Some(Found { is_logged: is_forced, is_durable: is_forced, ..Found::default() });
+        }
+        let is_logged = publish.qos != QoS::AtMostOnce && (estimate.durable > 0 || estimate.unshared == 0);
+        let needs_members = estimate.shared > 0 && self.turns.is_none();
+        let is_durable = is_forced || estimate.durable > 0;
+        (is_logged && !needs_members).then(|| Found { count, is_logged, is_durable, ..Found::default() })
     }
 
     pub(crate) async fn find_clean_subscribers(&self, routed: &mut Routed) {
@@ -310,7 +335,7 @@ impl Routing {
 
 fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, with_names: bool) -> Found {
     let Message { from, publish, .. } = message;
-    let is_forced = matches!(logging, Logging::Always | Logging::Retained | Logging::Will);
+    let is_forced = logging.is_forced();
     let mut found = Found { last_id: state.last_id(), is_logged: is_forced, is_durable: is_forced, ..Found::default() };
     found.names_targets = state.version() > 1;
     let route = match publish.target_clientid.as_ref().map(|client_id| state.session(client_id)) {

@@ -82,6 +82,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     Some(Box::new(Client {
         engine: session.engine.clone(),
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
+        encoder: Default::default(),
         logged: Default::default(),
         pacer: Default::default(),
         broker,

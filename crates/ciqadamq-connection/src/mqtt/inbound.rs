@@ -28,8 +28,10 @@ impl Client {
             self.broker.recorder().received(&self.engine.id, &event);
             let is_ping = matches!(event, Event::Ping);
             self.handle(event).await?;
-            self.hooks.client_keepalive(is_ping).await;
-            self.engine.keepalive(is_ping).await;
+            if !self.broker.env().unused_hooks().delivery {
+                self.hooks.client_keepalive(is_ping).await;
+                self.engine.keepalive(is_ping).await;
+            }
             if let Some(pause) = self.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
                 self.broker.metrics().throttled.inc();
                 self.throttled_until = Some(Instant::now() + pause.min(super::THROTTLE_MAX));

@@ -1,20 +1,17 @@
 //! Sends the mailbox and the session's window in the log to the client, and handles the client's acknowledgements.
 
 use std::collections::BTreeMap;
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
-use ciqadamq_protocol::{Expiry, Outgoing};
-use ciqadamq_session_state::{self as state, Decline, Millis, PACKET_IDS, PayloadId};
-use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
+use ciqadamq_session_state::{self as state, Decline, PACKET_IDS, PayloadId};
+use rmqtt::types::QoS;
 use tracing::error;
 
 use super::{Client, Flow};
-use crate::access::kept;
 use crate::delivery::mailbox::State;
-use crate::delivery::message::{Delivery, DropCause, seconds};
+use crate::delivery::message::{Delivery, DropCause};
 use crate::delivery::queue::{InFlight, Outbound, Queue, Window};
-use crate::replica::SKEW_TOLERATED;
 use crate::replica::content::Stored;
 
 /// The most queued bytes that are encoded for one write. A slow link gets fewer.
@@ -96,11 +93,10 @@ impl Client {
         };
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
-        let log = &self.broker.replica().log;
-        let (now, skew) = (log.now(), log.clock_skew());
+        let clock = self.read_clock();
         for next in batch {
             let before = self.socket.mqtt.output().len();
-            match (self.send(&next, now, skew).await, next.packet_id) {
+            match (self.send(&next, clock).await, next.packet_id) {
                 (Ok(()), Some(id)) => {
                     self.pacer.sent(id, self.socket.mqtt.output().len() - before, began);
                     if is_logged(id) {
@@ -113,7 +109,7 @@ impl Client {
         }
         self.socket.end_batch();
         if has_logged {
-            self.session.mailbox.with(|state| state.logged_in_flight = self.logged.in_flight.len());
+            self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
         }
         Ok(())
     }
@@ -121,47 +117,60 @@ impl Client {
     /// PUBACK, PUBCOMP, or a PUBREC that refuses the message. A refusal counts as no delivery.
     pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) {
         self.logged.resume();
-        let settled = if is_logged(packet_id) {
-            let (replica, sent) = (self.broker.replica(), self.logged.in_flight.remove(&packet_id));
-            if sent.as_ref().is_some_and(|sent| !sent.is_received) {
-                self.pacer.acknowledged(packet_id, self.socket.last_read());
-            }
-            let resumed = replica.with_node(|node, state| {
-                let delivery = match is_refusal {
-                    true => node.declined(state, self.session.connection, packet_id, to_qos(qos), Decline::Discard)?,
-                    false => node.settled(state, self.session.connection, packet_id, to_qos(qos))?,
-                };
-                sent.is_none().then(|| Stored::new(&replica.log, delivery))
-            });
-            self.session.mailbox.with(|state| state.logged_in_flight = self.logged.in_flight.len());
-            if self.logged.in_flight.is_empty() {
-                // This frees the tree's last node.
-                self.logged.in_flight.clear();
-            }
-            match resumed {
-                Some(stored) => Some(Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await),
-                None => sent.map(|sent| sent.delivery.to_publish(Some(packet_id))),
-            }
+        let (sent, resumed) = if is_logged(packet_id) {
+            self.settle_logged(packet_id, qos, is_refusal)
         } else {
-            let sent = self.session.mailbox.with(|state| state.queue.settle(packet_id));
-            if sent.as_ref().is_some_and(|sent| !sent.is_received) {
-                self.pacer.acknowledged(packet_id, self.socket.last_read());
-            }
-            sent.map(|sent| sent.delivery.to_publish(Some(packet_id)))
+            (self.session.mailbox.with(|state| state.queue.settle(packet_id)), None)
         };
-        if let Some((from, publish)) = settled {
-            self.socket.note_progress();
-            self.hooks.message_acked(from, &publish).await;
+        if sent.as_ref().is_some_and(|sent| !sent.is_received) {
+            self.pacer.acknowledged(packet_id, self.socket.last_read());
         }
+        if sent.is_some() || resumed.is_some() {
+            self.socket.note_progress();
+        }
+        if self.broker.env().unused_hooks().delivery {
+            return;
+        }
+        let (from, publish) = match (sent, resumed) {
+            (Some(sent), _) => sent.delivery.to_publish(Some(packet_id)),
+            (None, Some(stored)) => Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await,
+            (None, None) => return,
+        };
+        self.hooks.message_acked(from, &publish).await;
+    }
+
+    /// Returns the message as this connection has sent it, or else as an earlier connection has left it.
+    fn settle_logged(
+        &mut self,
+        packet_id: NonZeroU16,
+        qos: QoS,
+        is_refusal: bool,
+    ) -> (Option<InFlight>, Option<Stored>) {
+        let replica = self.broker.replica();
+        let sent = self.logged.in_flight.remove(&packet_id);
+        let resumed = replica.with_outbox(&self.session.mailbox, |outbox| {
+            let delivery = match is_refusal {
+                true => outbox?.declined(packet_id, to_qos(qos), Decline::Discard)?,
+                false => outbox?.settled(packet_id, to_qos(qos))?,
+            };
+            sent.is_none().then(|| Stored::new(&replica.log, delivery))
+        });
+        self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
+        if self.logged.in_flight.is_empty() {
+            // This frees the tree's last node.
+            self.logged.in_flight.clear();
+        }
+        (sent, resumed)
     }
 
     /// PUBREC. After PUBREL the client forgets the message, so the log yields the PUBREL only after the commit.
     pub(super) fn on_received(&mut self, packet_id: NonZeroU16) {
         let mark = |sent: Option<&mut InFlight>| sent.map(|sent| !std::mem::replace(&mut sent.is_received, true));
         let (is_new, is_known) = if is_logged(packet_id) {
-            let is_known =
-                self.broker.replica().with_node(|node, state| node.received(state, self.session.connection, packet_id));
-            self.broker.replica().hurry();
+            let replica = self.broker.replica();
+            let is_known = replica
+                .with_outbox(&self.session.mailbox, |outbox| outbox.is_some_and(|outbox| outbox.received(packet_id)));
+            replica.hurry();
             // The exchange of a superseded connection goes on elsewhere. A PUBREL from here would end it too early.
             (mark(self.logged.in_flight.get_mut(&packet_id)), is_known || self.session.mailbox.is_superseded())
         } else {
@@ -244,13 +253,12 @@ impl Client {
         let mut order = Vec::new();
         let mut stored = Vec::new();
         let Self { broker, session, logged, socket, engine, .. } = self;
-        let (id, window_max) =
-            (session.connection, engine.fitter.max_inflight().saturating_add(WINDOW_SLACK).min(WINDOW_MAX));
-        broker.replica().with_node(|node, state| {
+        let window_max = engine.fitter.max_inflight().saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
+        broker.replica().with_outbox(&session.mailbox, |mut outbox| {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
                 logged.is_due = loop {
-                    logged.next = node.next_payload(state, id);
+                    logged.next = outbox.as_ref().and_then(|outbox| outbox.next_payload());
                     window.quota = if has_room { socket.mqtt.send_quota().saturating_sub(taken) } else { 0 };
                     if budget.is_spent() || mailbox.subscribing > 0 {
                         break true;
@@ -263,7 +271,7 @@ impl Client {
                         order.push(Next::Direct(next));
                         continue;
                     }
-                    match node.poll_send(state, id, window.quota > 0) {
+                    match outbox.as_mut().and_then(|outbox| outbox.poll_send(window.quota > 0)) {
                         Some(state::Outbound::Release(packet_id)) => {
                             broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
                             socket.mqtt.release(packet_id);
@@ -278,9 +286,10 @@ impl Client {
                     }
                 };
             });
-            logged.next = node.next_payload(state, id);
+            let Some(outbox) = outbox else { return };
+            logged.next = outbox.next_payload();
             if window.quota > 0 {
-                node.widen(state, id, window_max);
+                outbox.widen(window_max);
             }
         });
         if logged.next.is_some() && window.quota > 0 && !logged.is_due {
@@ -296,10 +305,11 @@ impl Client {
         let decline = if matches!(cause, DropCause::Forbidden) { Decline::Return } else { Decline::Discard };
         let mut is_returned = false;
         match packet_id {
-            Some(id) if is_logged(id) => broker.replica().with_node(|node, state| {
-                node.declined(state, session.connection, id, to_qos(delivery.qos), decline);
-                is_returned = decline == Decline::Return && delivery.is_shared && state.version() >= 4;
-            }),
+            Some(id) if is_logged(id) => {
+                let replica = broker.replica();
+                replica.with_outbox(&session.mailbox, |outbox| outbox?.declined(id, to_qos(delivery.qos), decline));
+                is_returned = decline == Decline::Return && delivery.is_shared && replica.version() >= 4;
+            }
             Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
             None => {}
         }
@@ -309,64 +319,6 @@ impl Client {
         } else {
             broker.dispatcher().discard(&session.mailbox, vec![delivery], cause).await;
         }
-    }
-
-    /// rmqtt and its plugins compare a message's date with the wall clock, so they are shown the date on that clock.
-    async fn check_expiry(&self, from: &From, publish: &mut Publish, skew: Millis) -> MessageExpiryCheckResult {
-        let created = publish.create_time;
-        publish.create_time = created.map(|time| time.saturating_add(skew));
-        let remaining = self.hooks.message_expiry_check(from.clone(), publish).await;
-        publish.create_time = created;
-        remaining
-    }
-
-    /// Encodes one PUBLISH, or says why the message is dropped.
-    async fn send(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Box<DropCause>> {
-        let &Outbound { ref delivery, packet_id, dup } = next;
-        let (from, mut publish) = delivery.to_publish(packet_id);
-        if !kept::may_deliver(self.broker.owners().admission(), &self.session, delivery).await {
-            return Err(DropCause::Forbidden.into());
-        }
-        publish.dup = dup;
-        let expiry_max = self.broker.config().listener.message_expiry_interval;
-        let extension = delivery.extension(expiry_max);
-        let mut remaining = self.check_expiry(&from, &mut publish, skew + extension).await;
-        if remaining.is_expiry()
-            && let current = self.broker.replica().log.clock_skew()
-            && (current - skew).abs() >= SKEW_TOLERATED
-        {
-            // The wall clock has jumped during this batch.
-            remaining = Box::pin(self.check_expiry(&from, &mut publish, current + extension)).await;
-        }
-        // A QoS 2 exchange that has begun is completed (MQTT-4.3.3-7).
-        let has_begun = dup && delivery.qos == QoS::ExactlyOnce;
-        if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
-            return Err(DropCause::Other(Reason::MessageExpiration).into());
-        }
-        let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
-        let expiry = match delivery.message.expiry_interval() {
-            // A Retained Message is true for as long as its publisher says.
-            Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
-            Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
-                let cut = own.get() - seconds(expiry_max);
-                Expiry::Publisher(remaining.unwrap_or(0).saturating_sub(cut).max(1))
-            }
-            Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
-            None if delivery.message.publish.retain => Expiry::None,
-            None => remaining.map_or(Expiry::None, Expiry::Server),
-        };
-        let publish = self.hooks.message_delivered(from, &publish).await.unwrap_or(publish);
-        let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
-        let (qos, retain) = (delivery.qos, publish.retain);
-        let outgoing = Outgoing { message: &publish, qos, retain, dup, packet_id, subscription_ids, expiry };
-        if self.socket.mqtt.publish(outgoing).is_err() {
-            // Discarded as if it had been sent (MQTT-3.1.2-25).
-            self.broker.metrics().too_large.inc();
-            return Err(DropCause::TooLarge.into());
-        }
-        self.broker.recorder().sent_publish(&self.engine.id, &publish);
-        self.broker.metrics().sent.inc();
-        Ok(())
     }
 }
 

@@ -43,7 +43,11 @@ impl Client {
             }
         }
         let from = From::from_custom(self.engine.id.clone());
-        let mut publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
+        if !self.broker.env().unused_hooks().publish
+            && let Some(rewritten) = self.hooks.message_publish(from.clone(), &publish).await
+        {
+            publish = rewritten;
+        }
         let within_limit =
             if publish.delay_interval.is_some() { Box::pin(self.limit_delay(&mut publish)).await? } else { Ok(()) };
         if publish.retain && self.broker.retention().logs_retained() {
@@ -123,7 +127,7 @@ impl Client {
     }
 
     fn origin(&self, inbound: Option<Inbound>) -> Origin<'_> {
-        Origin::Mqtt { engine: &self.engine, connection: self.session.connection, inbound }
+        Origin::Mqtt { engine: &self.engine, connection: self.session.connection, encoder: &self.encoder, inbound }
     }
 
     /// Applies the user's limits, and rmqtt-delayed's on the number of all delayed messages.

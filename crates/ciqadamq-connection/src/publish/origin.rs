@@ -1,5 +1,6 @@
 //! Where a message comes from. This decides the command that carries it.
 
+use ciqadamq_codec::Encoder;
 use ciqadamq_session_state::{ConnectionId, Inbound};
 use rmqtt::types::{MsgID, QoS};
 
@@ -9,6 +10,7 @@ pub(crate) enum Origin<'a> {
     Mqtt {
         engine: &'a EngineSession,
         connection: ConnectionId,
+        encoder: &'a Encoder,
         /// The QoS 2 exchange, if the session must remember it.
         inbound: Option<Inbound>,
     },

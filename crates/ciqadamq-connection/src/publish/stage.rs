@@ -146,7 +146,10 @@ impl Publisher {
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
         let identities = plan.identities();
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
-        let encoded = self.dispatcher.encode(message, annex, retain, plan)?;
+        let encoded = match &origin {
+            Origin::Mqtt { encoder, .. } => self.dispatcher.encode_with(encoder, message, annex, retain, plan)?,
+            _ => self.dispatcher.encode(message, annex, retain, plan)?,
+        };
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None);
         }
@@ -199,6 +202,9 @@ impl Publisher {
 
     /// Gives a message to rmqtt-message-storage, if that is enabled, and returns its number there.
     async fn archive(&self, publisher: &EngineSession, message: &Message) -> Option<MsgID> {
+        if self.env.unused_hooks().delivery {
+            return None;
+        }
         let archive = self.env.scx().extends.message_mgr().await;
         let msg_id = archive.enable().then(|| archive.next_msg_id())?;
         let expiry = publisher.fitter.message_expiry_interval(&message.publish);

@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 
 use ciqadamq_session_log::{Batch, Changes, Driver};
 use ciqadamq_session_state::{
-    Ack, Audience, Blob, Change, CloseReason, Command, Effects, Event, Notice, Record, Refusal, Reply, Request, State,
-    StreamNotice, UserEvent,
+    Ack, Audience, Blob, Change, CloseReason, Command, Effects, Event, Notice, OfflineNotices, Record, Refusal, Reply,
+    Request, State, StreamNotice, UserEvent,
 };
 
 use super::content::Stored;
-use super::{Attached, Committed, Inner, Published, Replica, Sending};
+use super::{Attached, Committed, Inner, Published, Replica};
 use crate::engine::stream_hooks;
 use crate::replica::notices;
 use crate::sessions::close::Close;
@@ -21,11 +21,13 @@ impl Driver for Replica {
 
     fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
         let mut inner = self.inner.lock();
-        if inner.sending == Sending::Deferred {
+        if !self.schedule.take() {
             return Changes::default();
         }
         let changes = inner.node.poll_changes(state, self.started.elapsed().as_millis() as u64, bytes_max);
-        inner.sending = if changes.len() < inner.node.pending() { Sending::AtOnce } else { Sending::WhenAsked };
+        if changes.len() < inner.node.pending() {
+            self.schedule.hurry();
+        }
         let needs_sync = changes.iter().any(|change| match change {
             Change::Record(Record::Proposal { sequence, command, .. }, _) => {
                 *sequence <= inner.sync_until || must_be_synced(state, command)
@@ -55,6 +57,10 @@ impl Driver for Replica {
         if self.fires_offline_message {
             self.broadcasts.extend(queued);
         }
+    }
+
+    fn offline_notices(&self) -> OfflineNotices {
+        if self.fires_offline_message { OfflineNotices::Report } else { OfflineNotices::Omit }
     }
 
     fn is_busy(&self) -> bool {
@@ -94,6 +100,10 @@ impl Replica {
         for event in events {
             match event {
                 Event::Accepted { connection, is_present, barrier } => {
+                    if let Some((mailbox, outbox)) = inner.mailboxes.get(&connection).zip(inner.node.outbox(connection))
+                    {
+                        mailbox.outbox.get_or_init(|| outbox);
+                    }
                     drop(
                         inner
                             .logins

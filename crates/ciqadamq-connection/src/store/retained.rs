@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_codec::Encoder;
 use ciqadamq_session_state::{Audience, Command, Millis};
 use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
@@ -75,6 +76,7 @@ impl RetainStorage for RetainedMessages {
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
         let command = Command::Publish(encode(
             self.env.config(),
+            &Encoder::default(),
             &message,
             &[],
             self.retention.retention(&message, expiry),

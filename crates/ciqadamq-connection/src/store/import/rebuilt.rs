@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use anyhow::Context as _;
-use ciqadamq_codec::{encode_connection, encode_details, to_qos, to_subscription};
+use ciqadamq_codec::{Encoder, encode_connection, encode_details, to_qos, to_subscription};
 use ciqadamq_session_state::{Audience, Import, ImportedDelivery, ImportedSession, PACKET_IDS, Retain, Stage, Will};
 use parking_lot::Mutex;
 use rmqtt::inflight::MomentStatus;
@@ -78,7 +78,7 @@ fn add_message(
     };
     let message = Message::new(from, publish);
     let expires_at = message.expires_at(config.listener.message_expiry_interval);
-    let message = *encode(config, &message, &[], Retain::No, Plan::to(Audience::All))?;
+    let message = *encode(config, &Encoder::default(), &message, &[], Retain::No, Plan::to(Audience::All))?;
     steps.push(Import::Message { number: delivery.number, message, expires_at });
     Ok(delivery)
 }

@@ -1,0 +1,51 @@
+//! Finds the hooks that no plugin handles, so that connections need not fire them for each message.
+
+use ciqadamq_connection::UnusedHooks;
+
+/// The plugins that handle none of the hooks in [`UnusedHooks`], and that cannot start another plugin.
+///
+/// Any other plugin makes every hook fire. The ACL handles MessagePublish only for Wills, and for the sake of bridges.
+const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
+    "ciqadamq-amqp",
+    "ciqadamq-auth",
+    "ciqadamq-cluster",
+    "ciqadamq-connection",
+    "ciqadamq-delivery",
+    "ciqadamq-expiry",
+    "ciqadamq-metrics",
+    "ciqadamq-rabbitmq",
+    "ciqadamq-rest",
+    "ciqadamq-retain",
+    "ciqadamq-router",
+    "ciqadamq-session-store",
+    "ciqadamq-topic-acl",
+    "ciqadamq-user-store",
+    "rmqtt-cluster-raft",
+];
+
+/// `rewrites_topics` is `rabbitmq.compatible`, with which `ciqadamq-rabbitmq` handles MessagePublish.
+pub(super) fn unused(running: impl IntoIterator<Item: AsRef<str>>, rewrites_topics: bool) -> UnusedHooks {
+    let mut unused = UnusedHooks::default();
+    unused.delivery = running.into_iter().all(|name| WITHOUT_MESSAGE_HOOKS.contains(&name.as_ref()));
+    unused.publish = unused.delivery && !rewrites_topics;
+    unused
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_that_is_not_listed_gets_every_hook() {
+        let skipped = |running: &[&str], rewrites_topics| {
+            let unused = unused(running, rewrites_topics);
+            (unused.delivery, unused.publish)
+        };
+        assert_eq!(skipped(&["ciqadamq-auth", "ciqadamq-rabbitmq"], false), (true, true));
+        assert_eq!(skipped(&["ciqadamq-auth", "ciqadamq-rabbitmq"], true), (true, false));
+        // The first can load any other official plugin later.
+        for other in ["rmqtt-http-api", "rmqtt-web-hook", "ciqadamq-sender"] {
+            assert_eq!(skipped(&["ciqadamq-auth", other], false), (false, false));
+        }
+    }
+}
