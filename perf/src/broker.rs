@@ -21,7 +21,7 @@ use crate::transport::{Listeners, Transport};
 use crate::users::{self, Users};
 
 /// How long a start may take; RabbitMQ needs half of it on a busy machine.
-const START: Duration = Duration::from_secs(120);
+const START: Duration = Duration::from_secs(300);
 /// How long one question during the start may take: who does not answer is asked again.
 const PROBE: Duration = Duration::from_secs(2);
 /// How long an ordered end may take.

@@ -59,7 +59,7 @@ pub struct Args {
     #[arg(long, value_enum, value_delimiter = ',')]
     scenarios: Vec<Scenario>,
     /// Private messages in each session's queue
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(..=100))]
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(..=500))]
     messages: u16,
     /// Broadcasts at each QoS in `broadcast`. A slow broker gets fewer. All must fit into a queue of 1,000
     #[arg(long, default_value_t = 400, value_parser = value_parser!(u16).range(5..=400))]
@@ -93,6 +93,8 @@ enum Scenario {
     Snapshot,
     /// The same during a backup
     Backup,
+    /// In a cluster, the time and the peak memory while a node catches up from a snapshot
+    CatchUp,
     /// The time to restart after a kill, before and after broadcasts
     Restart,
     /// CPU time and memory of a broadcast
@@ -219,6 +221,9 @@ async fn measure_offline(args: &Args, site: &mut Site, results: &mut Results) ->
     }
     if args.wants(Scenario::Backup) {
         pauses::backup(site, results).await?;
+    }
+    if args.wants(Scenario::CatchUp) && site.nodes() >= 3 {
+        restart::catch_up(site, results).await?;
     }
     if args.wants(Scenario::Restart) {
         restart::measure(site, "before_broadcasts_s", results).await?;

@@ -47,33 +47,41 @@ pub async fn scrape(site: &Site, results: &mut Results) -> anyhow::Result<()> {
     .await
 }
 
-/// No command takes a snapshot, so this replaces one retained message until the log has grown enough on every node.
+/// Makes every node take a snapshot.
 pub async fn snapshot(site: &Site, results: &mut Results) -> anyhow::Result<()> {
     results.enter("snapshot");
     // A snapshot that is already running would be measured only in part.
     site.settle(Duration::from_millis(500), results).await?;
-    let before = site.metrics().await?.values(SNAPSHOTS)?;
+    with_peak(site, results, async |results| {
+        let written_mb = write_until_snapshot(site, site.nodes(), results).await?;
+        results.record("written_mb", written_mb)
+    })
+    .await
+}
+
+/// No command takes a snapshot, so this replaces one retained message until the log has grown enough on the first
+/// `nodes`. Returns the megabytes written.
+pub async fn write_until_snapshot(site: &Site, nodes: usize, results: &Results) -> anyhow::Result<f64> {
+    let snapshots = async || site.metrics_of_first(nodes).await?.values(SNAPSHOTS);
+    let before = snapshots().await?;
     let mut backend = Backend::connect(site.addr(0), &site.backend).await?;
     let filler = vec![b'f'; FILLER_BYTES];
     let message = Message { retain: true, ..Message::new("filler", &filler) };
-    with_peak(site, results, async |results| {
-        let began = Instant::now();
-        let mut ticks = interval(FILLER_GAP);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut written_mb = 0.0;
-        while site.metrics().await?.values(SNAPSHOTS)?.iter().zip(&before).any(|(now, before)| now <= before) {
-            ensure!(began.elapsed() < PATIENCE, "a node has taken no snapshot after {written_mb:.0} MB of messages");
-            for _ in 0..FILLERS_PER_SCRAPE {
-                ticks.tick().await;
-                backend.publish(&message).await?;
-            }
-            written_mb += (FILLERS_PER_SCRAPE * FILLER_BYTES) as f64 / MB;
-            results.status(format!("{written_mb:.0} MB written"));
+    let began = Instant::now();
+    let mut ticks = interval(FILLER_GAP);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut written_mb = 0.0;
+    while snapshots().await?.iter().zip(&before).any(|(now, before)| now <= before) {
+        ensure!(began.elapsed() < PATIENCE, "a node has taken no snapshot after {written_mb:.0} MB of messages");
+        for _ in 0..FILLERS_PER_SCRAPE {
+            ticks.tick().await;
+            backend.publish(&message).await?;
         }
-        results.record("written_mb", written_mb)
-    })
-    .await?;
-    backend.publish(&Message { payload: &[], ..message }).await
+        written_mb += (FILLERS_PER_SCRAPE * FILLER_BYTES) as f64 / MB;
+        results.status(format!("{written_mb:.0} MB written"));
+    }
+    backend.publish(&Message { payload: &[], ..message }).await?;
+    Ok(written_mb)
 }
 
 /// Runs `ciqadamq backup` against the first node.

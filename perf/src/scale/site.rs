@@ -172,8 +172,12 @@ impl Site {
     }
 
     pub async fn metrics(&self) -> anyhow::Result<Metrics> {
+        self.metrics_of_first(self.nodes()).await
+    }
+
+    pub async fn metrics_of_first(&self, nodes: usize) -> anyhow::Result<Metrics> {
         let mut pages = Vec::new();
-        for api in &self.broker.apis {
+        for api in &self.broker.apis[..nodes] {
             let response = api.request("GET /metrics", "").await?;
             ensure!(response.status == 200, "/metrics on {} returned status {}", api.addr, response.status);
             pages.push(response.body);
