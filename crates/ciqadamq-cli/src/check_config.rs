@@ -1,8 +1,10 @@
 //! `ciqadamq check-config`
 
+mod capacity;
+
 use std::process::ExitCode;
 
-use ciqadamq_config::{effective, load, plugins};
+use ciqadamq_config::{effective, load, plugins, settings};
 
 use crate::args::Global;
 use crate::print::{failed, said};
@@ -15,6 +17,9 @@ pub fn run(global: &Global, print: bool) -> ExitCode {
     let mut text = format!("configuration OK: {}", loaded.source);
     for warning in &loaded.warnings {
         text += &format!("\nwarning: {warning}");
+    }
+    if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
+        text += &format!("\n{capacity}");
     }
     if print {
         // Standard output must be valid TOML.

@@ -1,0 +1,78 @@
+//! The memory and the disk space that a full session store takes. `docs/operating/sizing.md` explains the figures.
+
+use ciqadamq_session_log::{Durability, LogConfig};
+
+/// The memory of a stored message, and of each queue's entry for it. Both allow for messages that wait far apart.
+const MESSAGE_MEMORY: f64 = 35.0;
+const ENTRY_MEMORY: f64 = 15.0;
+/// What a message adds to its content in a file, and an entry in a snapshot.
+const MESSAGE_DISK: f64 = 28.0;
+const ENTRY_DISK: f64 = 16.0;
+/// What each further queue adds to `mqtt.msg_max_bytes`. No message counts less.
+const ENTRY_CHARGE: f64 = 48.0;
+/// The peak during a snapshot, a backup or a restore, relative to the memory at rest.
+const PEAK: f64 = 1.5;
+const DEVICES: f64 = 3.0;
+
+/// A few lines of text. `None` if the node keeps no sessions.
+pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
+    if !keeps_sessions {
+        return None;
+    }
+    if log.limits.store_bytes == 0 {
+        return Some("store: mqtt.msg_max_bytes is 0, so its memory and disk space have no limit".into());
+    }
+    let bytes = log.limits.store_bytes as f64;
+    let messages_max = Some(log.limits.store_messages as f64).filter(|max| *max > 0.0);
+    let messages = messages_max.unwrap_or(f64::MAX).min(bytes / ENTRY_CHARGE);
+    let most_entries = bytes / ENTRY_CHARGE;
+    let content_in_memory = if log.durability == Durability::Memory { bytes } else { 0.0 };
+    let memory = |entries: f64| content_in_memory + PEAK * (messages * MESSAGE_MEMORY + entries * ENTRY_MEMORY);
+    let mut text = format!(
+        "store: up to {messages:.0} messages and {}\n  \
+         memory: up to {} if each message waits for three devices, and {} if it waits for hundreds\n  \
+         each session adds about 1.2 kB of memory, and each connection 8 kB",
+        gigabytes(bytes),
+        gigabytes(memory(most_entries.min(messages * DEVICES))),
+        gigabytes(memory(most_entries)),
+    );
+    if log.durability != Durability::Memory {
+        // Files may be half garbage, and a node that catches up receives all messages beside its own.
+        let copies = if log.is_clustered { 3.0 } else { 2.0 };
+        // Two snapshots, a third that is being sent, and the log.
+        let snapshots = 4.0 * (most_entries.min(messages * DEVICES) * ENTRY_DISK).max(log.checkpoint_bytes as f64);
+        text += &format!("\n  disk: up to {}", gigabytes(copies * (bytes + messages * MESSAGE_DISK) + snapshots));
+    }
+    Some(text)
+}
+
+/// Rounds up.
+fn gigabytes(bytes: f64) -> String {
+    format!("{:.1} GB", (bytes / 1e8).ceil() / 10.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use ciqadamq_config::{Config, settings};
+
+    use super::*;
+
+    #[test]
+    fn it_follows_the_limits_and_the_durability() {
+        let mut log = settings::session_log(&Config::default());
+        log.limits.store_messages = 10_000_000;
+        log.limits.store_bytes = 4_800_000_000;
+        let text = describe(&log, true).unwrap();
+        assert!(text.starts_with("store: up to 10000000 messages and 4.8 GB\n"), "{text}");
+        assert!(text.contains("up to 1.2 GB if each message waits for three devices, and 2.8 GB if"), "{text}");
+        assert!(text.ends_with("disk: up to 12.1 GB"), "{text}");
+
+        log.durability = Durability::Memory;
+        let text = describe(&log, true).unwrap();
+        assert!(text.contains("memory: up to 6.0 GB if") && !text.contains("disk"), "{text}");
+
+        log.limits.store_bytes = 0;
+        assert!(describe(&log, true).unwrap().ends_with("have no limit"));
+        assert_eq!(describe(&log, false), None);
+    }
+}
