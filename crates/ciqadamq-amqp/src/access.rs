@@ -1,7 +1,9 @@
 //! Decides what a user may do with exchanges and queues.
 //!
-//! A RabbitMQ user has regexes for that. Any other user who is not a superuser gets what MQTT would give it: exclusive
-//! queues of a limited length, with bindings that the ACL allows as subscriptions.
+//! A RabbitMQ user has regexes for that, and a service user its service. Any other user who is not a superuser gets what
+//! MQTT would give it: exclusive queues of a limited length, with bindings that the ACL allows as subscriptions.
+
+mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::sync::Arc;
 use ciqadamq_core::ResourceAccess::{self, Configure, Read, Write};
 use ciqadamq_core::{
     MQTT_EXCHANGE, Permissions, Principal, Publication, QueueConnection, QueueError, QueueRequest, Ruling,
-    covering_filter,
+    ServiceRights, covering_filter,
 };
 use rmqtt::types::Publish;
 
@@ -27,6 +29,7 @@ type Session = dyn QueueConnection<Publish>;
 enum Rights<'a> {
     All,
     Imported(&'a Principal, Arc<Permissions>),
+    Service(&'a dyn ServiceRights),
     Native,
 }
 
@@ -55,26 +58,38 @@ impl Access {
             Rights::Imported(principal, permissions) if !self.own.contains_key(queue) => {
                 imported_request(principal, &permissions, queue, request).map(|()| queue.into())
             }
+            Rights::Service(rights) => service::request(rights, queue, request).await.map(|()| queue.into()),
             Rights::All if !self.own.contains_key(queue) => Ok(queue.into()),
             _ => self.native_request(session, queue, request).await,
         };
         verdict.inspect_err(|error| report(session, "subscribe", queue, error))
     }
 
-    pub(crate) fn check_exchange(&self, session: &Session) -> Result<(), QueueError> {
-        let Rights::Imported(_, permissions) = self.rights(session) else { return Ok(()) };
-        may_use(&permissions, Configure, MQTT_EXCHANGE)
-            .inspect_err(|error| report(session, "subscribe", MQTT_EXCHANGE, error))
+    pub(crate) async fn check_exchange(&self, session: &Session) -> Result<(), QueueError> {
+        let verdict = match self.rights(session) {
+            Rights::All | Rights::Native => return Ok(()),
+            Rights::Imported(_, permissions) => may_use(&permissions, Configure, MQTT_EXCHANGE),
+            Rights::Service(rights) => service::use_exchange(rights, Configure, MQTT_EXCHANGE).await,
+        };
+        verdict.inspect_err(|error| report(session, "subscribe", MQTT_EXCHANGE, error))
     }
 
     /// The checks that the ACL does not make. It sees only the topics of messages that reach MQTT.
-    pub(crate) fn check_publish(&self, session: &Session, message: &Publication<Publish>) -> Result<(), QueueError> {
+    pub(crate) async fn check_publish(
+        &self,
+        session: &Session,
+        message: &Publication<Publish>,
+    ) -> Result<(), QueueError> {
         let key = &message.key;
         let verdict = match self.rights(session) {
             Rights::All => return Ok(()),
             _ if message.reaches_mqtt && !key.contains('/') => return Ok(()),
             Rights::Native if message.reaches_mqtt => return Ok(()),
             Rights::Native => Err(denied("a native user may publish only to valid MQTT topics on amq.topic")),
+            Rights::Service(rights) if message.is_direct => {
+                service::use_exchange(rights, Write, DEFAULT_EXCHANGE).await
+            }
+            Rights::Service(rights) => service::use_key(rights, Write, key).await,
             Rights::Imported(_, permissions) if message.is_direct => may_use(&permissions, Write, DEFAULT_EXCHANGE),
             Rights::Imported(principal, permissions) => {
                 check_prefix(key).and_then(|()| allowed(permissions.write(&principal.subject(), || key.clone())))
@@ -97,6 +112,9 @@ impl Access {
     fn rights<'a>(&self, session: &'a Session) -> Rights<'a> {
         if !self.config.has_acl || session.is_superuser() {
             return Rights::All;
+        }
+        if let Some(rights) = session.principal().and_then(Principal::service) {
+            return Rights::Service(rights);
         }
         let imported = session.principal().and_then(|principal| Some((principal, principal.permissions()?)));
         imported.map_or(Rights::Native, |(principal, permissions)| Rights::Imported(principal, permissions))

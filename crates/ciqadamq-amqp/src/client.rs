@@ -171,7 +171,10 @@ impl Client {
             Event::Login { username, password } => self.log_in(username, password).await,
             Event::Open { vhost } => self.open(&vhost),
             Event::DeclareExchange { channel, nowait } => {
-                let verdict = self.session.as_deref().map_or(Ok(()), |session| self.access.check_exchange(session));
+                let verdict = match self.session.as_deref() {
+                    Some(session) => self.access.check_exchange(session).await,
+                    None => Ok(()),
+                };
                 self.amqp.declare_exchange(channel, nowait, verdict);
             }
             Event::Request(request) => self.request(request).await,
@@ -254,7 +257,7 @@ impl Client {
         let key = published.key.clone();
         let publishing = async {
             let publication = mapping::to_mqtt(published)?;
-            self.access.check_publish(&**session, &publication)?;
+            self.access.check_publish(&**session, &publication).await?;
             session.publish(publication).await
         };
         match publishing.await {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, AccessRules, Admission, Claim, FilterPrefix, Identity, InternalServices, LogBudget, LoginVerdict, Peers,
-    Permissions, Principal, Principals, SessionOwners, Subject, UserChange, UserObserver, excerpt,
+    AUDIT, AccessRules, Admission, Claim, FilterPrefix, Identity, InternalServices, LogBudget, LoginService,
+    LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal, SessionOwners,
+    Subject, UserChange, UserObserver, excerpt,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -62,6 +63,12 @@ impl Authenticator {
     /// has succeeded on one. They need the same pepper. Call it once.
     pub fn share_verifiers(&self, peers: Arc<dyn Peers>, services: &InternalServices) {
         self.judge.upkeep().share(&mut self.tasks.lock(), peers, services);
+    }
+
+    /// Has `service` decide on the names that are not built-in users', and on all their actions. It needs the ACL plugin,
+    /// and `defer_unknown` must be off. Call it once, before clients connect.
+    pub fn use_service(&self, service: Arc<dyn LoginService>) {
+        self.judge.use_service(service);
     }
 
     /// Records a login, and returns the signal that its client has left.
@@ -126,11 +133,29 @@ impl Authenticator {
         let is_same_name = login.username == owner.username;
         let Some(new) = &login.principal else { return is_same_name };
         let is_covered = owner.principal.as_ref().map(|old| new.may_read_all_of(old));
-        if new.login.is_external() {
+        if new.login == Revision::SERVICE {
+            // The service is asked about each subscription again.
+            is_same_name && owner.principal.as_ref().is_some_and(|old| old.login == Revision::SERVICE)
+        } else if new.login.is_external() {
             // Nothing revokes the session of an external user who is no longer a superuser.
             is_same_name && is_covered.unwrap_or(self.rules.is_none() || new.subject().superuser)
         } else {
             is_same_name || is_covered == Some(true)
+        }
+    }
+
+    fn report_removed_subscription(&self, owner: &Identity, filter: &str) {
+        self.metrics.unkept.inc();
+        if let Some(suppressed) = self.log.spend() {
+            warn!(
+                target: AUDIT,
+                event = "subscription_withdrawn",
+                username = owner.username,
+                client_id = owner.client_id,
+                topic = excerpt(filter),
+                suppressed,
+                "stored subscription removed: the ACL no longer allows it"
+            );
         }
     }
 
@@ -193,6 +218,10 @@ impl Admission for Authenticator {
             rules.may_subscribe_with(subject, own, prefix, filter, None).is_ok()
         };
         let is_allowed = match (&owner.principal, self.judge.user(&owner.username)) {
+            // The service decides when its user resumes the session.
+            (Some(principal), _) if principal.service().is_some() => {
+                rules.screen_filter(&principal.subject(), prefix, filter).is_ok()
+            }
             (Some(principal), _) => allows(&principal.subject(), principal.permissions().as_deref()),
             // The built-in user of that name can resume the session.
             (None, Ok(Some(user))) => allows(&Subject::of(&user, &owner.client_id), Permissions::of(&user).as_ref()),
@@ -200,20 +229,24 @@ impl Admission for Authenticator {
             (None, _) => true,
         };
         if !is_allowed {
-            self.metrics.unkept.inc();
-            if let Some(suppressed) = self.log.spend() {
-                warn!(
-                    target: AUDIT,
-                    event = "subscription_withdrawn",
-                    username = owner.username,
-                    client_id = owner.client_id,
-                    topic = excerpt(filter),
-                    suppressed,
-                    "stored subscription removed: the ACL no longer allows it"
-                );
-            }
+            self.report_removed_subscription(owner, filter);
         }
         is_allowed
+    }
+
+    async fn confirm_subscription(
+        &self,
+        login: &Identity,
+        prefix: Option<FilterPrefix<'_>>,
+        filter: &str,
+        qos: u8,
+    ) -> Result<(), ServiceRefusal> {
+        let Some(service) = login.principal.as_deref().and_then(Principal::service) else { return Ok(()) };
+        let verdict = service.check(ServiceAction::Subscribe { prefix, filter, qos }).await;
+        if verdict == Err(ServiceRefusal::Denied) {
+            self.report_removed_subscription(login, filter);
+        }
+        verdict
     }
 
     fn may_publish(&self, user: &ciqadamq_core::User, client_id: &str, topic: &str) -> bool {
@@ -223,6 +256,9 @@ impl Admission for Authenticator {
     }
 
     fn may_read(&self, principal: &Principal, topic: &str) -> bool {
+        if principal.service().is_some() {
+            return false;
+        }
         let own = principal.permissions();
         let allows =
             |rules: &AccessRules| rules.may_subscribe_with(&principal.subject(), own.as_deref(), None, topic, None);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ciqadamq_core::{has_malformed_properties, login_tag};
+use ciqadamq_core::{AMQP_LISTENER, has_malformed_properties, login_tag};
 use rmqtt::codec::types::MQTT_LEVEL_5;
 use rmqtt::codec::{v3, v5};
 use rmqtt::context::ServerContext;
@@ -113,6 +113,7 @@ fn login_of<'a>(connect: &'a ConnectInfo, will: Option<&'a LastWill<'_>>, gone: 
         username: connect.username().map(|name| &**name),
         password: connect.password().map(|password| &**password),
         client_id: connect.client_id(),
+        is_amqp: connect.id().lid == AMQP_LISTENER,
         address: connect.ipaddress().map(|address| address.ip()),
         will: will.map(will_of),
         user_properties: user_properties(connect),

@@ -5,15 +5,16 @@ mod freshness;
 pub(crate) mod rabbitmq;
 #[cfg(feature = "compat")]
 mod restore;
+mod service;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
-    AUDIT, AccessRules, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget, PasswordHash,
-    PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User, UserDirectory, Username,
-    excerpt, host_key,
+    AUDIT, AccessRules, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget, LoginService,
+    PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User,
+    UserDirectory, Username, excerpt, host_key,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -43,6 +44,8 @@ pub struct Login<'a> {
     pub password: Option<&'a [u8]>,
     /// Client Identifier
     pub client_id: &'a str,
+    /// The client speaks AMQP, so the broker has chosen its Client Identifier.
+    pub is_amqp: bool,
     /// peer
     pub address: Option<IpAddr>,
     /// the Will Message, if there is one
@@ -81,7 +84,7 @@ pub enum Refusal {
     InvalidUserid,
     /// too many recent failures of this name or address
     Braked,
-    /// the hashing pool has no room
+    /// the hashing pool has no room, or the plugin or service that checks the login gave no verdict
     Busy,
     /// the client went away while its password waited to be hashed
     Gone,
@@ -144,6 +147,8 @@ pub struct Judge {
     addresses: Brake,
     rejected: Rejected,
     options: LoginOptions,
+    /// Decides on the names that are not in the directory.
+    service: OnceLock<Arc<dyn LoginService>>,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -174,6 +179,7 @@ impl Judge {
             addresses: Brake::new(config.failures_per_address, config.brake_window),
             rejected: Rejected::new(config.brake_window),
             options: LoginOptions::default(),
+            service: OnceLock::new(),
             directory,
             rules,
             pool,
@@ -229,7 +235,7 @@ impl Judge {
         verdict
     }
 
-    /// Decides on a built-in user. `is_foreign` tells whether a client id belongs to somebody other than a userid.
+    /// Decides on a built-in user or a service user. `is_foreign` tells whether a client id belongs to somebody other than a userid.
     pub(crate) async fn decide(
         &self,
         login: &Login<'_>,
@@ -250,6 +256,12 @@ impl Judge {
             return Err(Refusal::InvalidClientId);
         }
         let (vhost, username) = self.split_vhost(username)?;
+        if let Some(service) = self.service.get()
+            && self.look_up(username).await?.1.is_none()
+        {
+            let principal = Box::pin(self.ask_service(&**service, login, vhost, username)).await?;
+            return self.authorize(principal, login, is_foreign).await;
+        }
         // A name that cannot exist and a password that cannot have been set tell a guesser nothing: no need to hash.
         if Username::new(username).is_err() {
             return Err(Refusal::UnknownUser);
@@ -308,7 +320,10 @@ impl Judge {
     fn judge_will(&self, principal: &Principal, will: WillOf<'_>) -> Result<(), PublishRefusal> {
         // The ACL checks every Will again when it is due.
         if let Some(rules) = self.rules.as_ref().filter(|_| self.options.rabbitmq_vhost.is_none()) {
-            rules.may_publish_with(&principal.subject(), principal.permissions().as_deref(), will.topic)?;
+            // A service has been asked about the topic already.
+            if principal.service().is_none() {
+                rules.may_publish_with(&principal.subject(), principal.permissions().as_deref(), will.topic)?;
+            }
             if will.retain {
                 rules.may_retain(&principal.subject())?;
             }

@@ -23,7 +23,7 @@ pub(crate) const TCP_LISTENER: ListenerId = 1;
 /// rmqtt's listener id for all other transports.
 pub(crate) const OTHER_LISTENER: ListenerId = 2;
 /// The same for AMQP.
-pub(crate) const AMQP_LISTENER: ListenerId = 3;
+pub(crate) const AMQP_LISTENER: ListenerId = ciqadamq_core::AMQP_LISTENER;
 
 pub(crate) struct Env {
     scx: ServerContext,

@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::{FilterPrefix, Principal};
+use crate::{FilterPrefix, Principal, ServiceRefusal};
+
+/// rmqtt's listener id of an AMQP connection, whose login is otherwise that of an MQTT 5 client.
+pub const AMQP_LISTENER: u16 = 3;
 
 /// The client behind a login or a session.
 #[derive(Debug, Clone)]
@@ -71,6 +74,17 @@ pub trait Admission: Send + Sync {
 
     /// Whether the ACL still allows a stored subscription.
     fn may_keep(&self, owner: &Identity, prefix: Option<FilterPrefix<'_>>, filter: &str) -> bool;
+
+    /// Asks the [`crate::LoginService`] whether its user may keep a subscription of the session that it resumes.
+    async fn confirm_subscription(
+        &self,
+        _login: &Identity,
+        _prefix: Option<FilterPrefix<'_>>,
+        _filter: &str,
+        _qos: u8,
+    ) -> Result<(), ServiceRefusal> {
+        Ok(())
+    }
 
     /// Whether the ACL allows this user to publish to a topic, from a client with this Client Identifier.
     fn may_publish(&self, _user: &crate::User, _client_id: &str, _topic: &str) -> bool {

@@ -10,6 +10,7 @@
 //! | [`UserObserver`] | auth | the user store, on every change |
 //! | [`PasswordHashing`] | auth | REST |
 //! | [`PasswordLogins`] | auth | `ciqadamq-rabbitmq` |
+//! | [`LoginService`], [`ServiceRights`] | `ciqadamq-auth-http` | auth, topic-acl, `ciqadamq-amqp`, `ciqadamq-connection` |
 //! | [`SessionControl`] | `ciqadamq-connection` | REST |
 //! | [`Queues`] | `ciqadamq-connection` | REST, `ciqadamq-rabbitmq`, `ciqadamq-amqp` |
 //! | [`QueueConnector`] | `ciqadamq-connection` | `ciqadamq-amqp` |
@@ -46,6 +47,7 @@ mod host;
 mod inspection;
 mod internal;
 mod kept;
+mod login_service;
 mod meter;
 mod operations;
 #[cfg(feature = "compat")]
@@ -78,7 +80,7 @@ pub use access::{
     AccessRules, AccessRulesError, Grant, LEVELS_MAX, PREFIXES_MAX, PUBLISH_TOPICS_MAX, PublishRefusal, Subject,
     SubscribeRefusal, TopicTemplate,
 };
-pub use admission::{Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
+pub use admission::{AMQP_LISTENER, Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
 pub use budget::LogBudget;
 pub use causes::with_causes;
 pub use cluster::{ClusterPart, ClusterParts, ClusterVersion, MembersError, RaftPeer, RaftRole, RaftView};
@@ -99,6 +101,7 @@ pub use internal::{
     INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers, Reachability,
     ServiceError,
 };
+pub use login_service::{LoginService, ServiceAction, ServiceRefusal, ServiceRights};
 pub use meter::{Meter, Rate};
 pub use operations::{
     ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,

@@ -187,10 +187,8 @@ impl AccessRules {
         let Some(permissions) = permissions.filter(|_| !subject.superuser) else {
             return self.may_publish(subject, topic).map(Some);
         };
-        // The checks that apply to everybody.
-        self.may_publish(&Subject { superuser: true, ..*subject }, topic)?;
-        let allowed = !is_system(topic) && permissions.may_publish(subject, topic);
-        allowed.then_some(None).ok_or(PublishRefusal::NotGranted)
+        self.screen_topic(subject, topic)?;
+        permissions.may_publish(subject, topic).then_some(None).ok_or(PublishRefusal::NotGranted)
     }
 
     /// Like [`Self::may_subscribe_split`], but a user's own permissions replace the configured rules. They yield no [`Grant`].
@@ -205,17 +203,14 @@ impl AccessRules {
         let Some(permissions) = permissions.filter(|_| !subject.superuser) else {
             return self.may_subscribe_split(subject, prefix, filter).map(Some);
         };
-        self.may_subscribe_split(&Subject { superuser: true, ..*subject }, prefix, filter)?;
-        if is_system(filter) {
-            return Err(SubscribeRefusal::Reserved);
-        }
+        self.screen_filter(subject, prefix, filter)?;
         let allowed = permissions.subscribe(subject, prefix, filter, qos).allowed;
         allowed.then_some(None).ok_or(SubscribeRefusal::NotGranted)
     }
 }
 
 /// `$SYS` describes other clients. RabbitMQ has nothing there, so no regex was written with it in mind.
-fn is_system(topic: &str) -> bool {
+pub(crate) fn is_system(topic: &str) -> bool {
     topic == "$SYS" || topic.starts_with("$SYS/")
 }
 

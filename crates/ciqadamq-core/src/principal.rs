@@ -1,6 +1,7 @@
 //! Who stands behind each session of this node.
 
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -9,7 +10,8 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::{Meter, Permissions, Revision, Subject, User, UserChange, UserId};
+use crate::login_service::NoLogin;
+use crate::{Meter, Permissions, Revision, ServiceRights, Subject, User, UserChange, UserId};
 
 /// The user behind one session, as of its login.
 ///
@@ -33,6 +35,9 @@ pub struct Principal {
     since: Instant,
     /// Never set for a native user, which therefore takes no lock.
     permissions: OnceLock<Mutex<Arc<Permissions>>>,
+    /// The wrapper keeps the auto traits that this type was released with.
+    service: Option<AssertUnwindSafe<Arc<dyn ServiceRights>>>,
+    discards_will: bool,
     superuser: AtomicBool,
     admin: AtomicBool,
     withdrawn: AtomicBool,
@@ -60,6 +65,8 @@ impl Principal {
             renewals: Meter::default(),
             since: Instant::now(),
             permissions: OnceLock::new(),
+            service: None,
+            discards_will: false,
             superuser: AtomicBool::new(superuser),
             admin: AtomicBool::new(admin),
             withdrawn: AtomicBool::new(false),
@@ -72,6 +79,36 @@ impl Principal {
     pub fn with_permissions_of(self, user: &User) -> Self {
         self.load_permissions(user);
         self
+    }
+
+    /// Adds the rights of a login with the revision [`Revision::SERVICE`].
+    #[must_use]
+    pub fn with_service(self, rights: Arc<dyn ServiceRights>) -> Self {
+        Self { service: Some(AssertUnwindSafe(rights)), ..self }
+    }
+
+    /// Marks a login that is accepted, but whose Will is not.
+    #[must_use]
+    pub fn without_will(self) -> Self {
+        Self { discards_will: true, ..self }
+    }
+
+    /// Whether the Will of the login's CONNECT must not be stored.
+    pub fn discards_will(&self) -> bool {
+        self.discards_will
+    }
+
+    /// The rights of a service user, which replace the configured ACL. `None` for every other user.
+    ///
+    /// A principal that was rebuilt from a stored session has rights that allow nothing.
+    pub fn service(&self) -> Option<&dyn ServiceRights> {
+        if self.login != Revision::SERVICE {
+            return None;
+        }
+        match &self.service {
+            Some(rights) => Some(&*rights.0),
+            None => Some(&NoLogin),
+        }
     }
 
     /// Time since the login was judged.
@@ -120,6 +157,7 @@ impl Principal {
         let (new, old) = (self.subject(), other.subject());
         match (self.permissions(), other.permissions()) {
             _ if new.superuser || old.superuser => new.superuser,
+            _ if self.service().is_some() || other.service().is_some() => false,
             (None, None) => new.admin || !old.admin,
             (Some(new), Some(old)) => {
                 new.profile().keeps_subscriptions_of(old.profile())

@@ -24,10 +24,13 @@ impl Revision {
     pub const EXTERNAL: Self = Self(u64::MAX);
     /// The same for a superuser.
     pub const EXTERNAL_SUPERUSER: Self = Self(u64::MAX - 1);
+    /// The same for a user of a [`crate::LoginService`]. Version 2.2 takes it for a change that it has yet to apply, so
+    /// it neither serves nor ends such a session.
+    pub const SERVICE: Self = Self(u64::MAX - 2);
 
     /// Whether this is the login revision of an external user.
     pub fn is_external(self) -> bool {
-        self >= Self::EXTERNAL_SUPERUSER
+        self >= Self::SERVICE
     }
 }
 

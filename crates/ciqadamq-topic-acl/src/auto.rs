@@ -34,6 +34,8 @@ impl AutoSubscription for OwnTopics {
         let subscribed = session.subscriptions().await?;
         let subscribed = subscribed.read().await;
         let filters = self.rules.automatic_filters(&principal.subject()).into_iter().map(TopicFilter::from);
+        // The first filter has the user's own topics. The userid of a service user stands in no topic.
+        let filters = filters.skip(usize::from(principal.service().is_some()));
         let missing = filters.filter(|filter| !subscribed.contains_key(filter));
         missing.map(|filter| self.subscribe(&filter, is_v5)).collect()
     }

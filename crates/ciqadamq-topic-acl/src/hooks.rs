@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AccessRules, FilterPrefix, Grant, MALFORMED, Principal, Principals, PublishRefusal, Rate, RetainedQuota, Subject,
-    SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties,
+    AccessRules, FilterPrefix, Grant, MALFORMED, Principal, Principals, PublishRefusal, Rate, RetainedQuota,
+    ServiceAction, ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX,
+    has_malformed_properties,
 };
 use rmqtt::codec::v5::{PublishAckReason, SubscribeAckReason};
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
@@ -25,6 +26,9 @@ const EGRESS_PRIORITY: Priority = 1;
 
 /// Subscriptions that may be renewed in a second, at least; twice as many at once.
 const RENEWED_MIN: usize = 100;
+
+/// The reason in counters and logs if the authentication service has given no verdict.
+const SERVICE_UNAVAILABLE: &str = "service_unavailable";
 
 pub(crate) struct Acl {
     pub(crate) rules: Arc<AccessRules>,
@@ -54,7 +58,10 @@ impl Handler for EgressFilter {
         let publish = if let Some(HookResult::Publish(rewritten)) = &acc { rewritten } else { *publish };
         // Another plugin decides for a session without a principal.
         let principal = self.0.principals.get(&session.id.client_id).filter(|_| matches!(from.typ(), FromType::Custom));
-        (principal.is_none_or(|principal| self.0.may_publish(&principal, publish).is_ok()), acc)
+        let Some(principal) = principal else { return (true, acc) };
+        let is_allowed = self.0.may_publish(&principal, publish).is_ok()
+            && ask_service(Some(&principal), ServiceAction::Publish(&publish.topic)).await.is_ok();
+        (is_allowed, acc)
     }
 }
 
@@ -64,7 +71,7 @@ struct Hooks(Arc<Acl>);
 impl Handler for Hooks {
     async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
         match param {
-            Parameter::MessagePublishCheckAcl(session, publish) => self.0.publish(session, publish),
+            Parameter::MessagePublishCheckAcl(session, publish) => self.0.publish(session, publish).await,
             Parameter::ClientSubscribeCheckAcl(session, subscribe) => self.0.subscribe(session, subscribe).await,
             Parameter::MessagePublish(_, from, publish) if matches!(from.typ(), FromType::LastWill) => {
                 self.0.will(&from.id, publish, acc)
@@ -79,12 +86,20 @@ impl Acl {
         self.rules.disconnects().map_or(self.on_deny, |on| if on { OnDeny::Disconnect } else { OnDeny::Drop })
     }
 
-    fn publish(&self, session: &Session, publish: &Publish) -> ReturnType {
+    async fn publish(&self, session: &Session, publish: &Publish) -> ReturnType {
         let principal = self.principals.get(&session.id.client_id);
-        let judged = match principal.as_deref() {
+        let mut judged = match principal.as_deref() {
             Some(principal) if principal.has_left() => Err(PublishRefusal::Left),
             principal => self.judge_publish(principal, publish),
         };
+        // Only a user's own permissions or a service allow a message without a grant.
+        if matches!(judged, Ok(None)) {
+            match ask_service(principal.as_deref(), ServiceAction::Publish(&publish.topic)).await {
+                Ok(()) => {}
+                Err(ServiceRefusal::Denied) => judged = Err(PublishRefusal::NotGranted),
+                Err(ServiceRefusal::Unavailable) => return self.publish_without_verdict(session, publish),
+            }
+        }
         match judged {
             Ok(grant) => {
                 (grant != Some(Grant::Superuser), Some(HookResult::PublishAclResult(PublishAclResult::allow())))
@@ -99,6 +114,14 @@ impl Acl {
         }
     }
 
+    /// Closes the connection whatever `on_deny` says, so that the client keeps the message and sends it again.
+    fn publish_without_verdict(&self, session: &Session, publish: &Publish) -> ReturnType {
+        self.metrics.publish_refused(&session.id, &publish.topic, SERVICE_UNAVAILABLE);
+        let reason = ServiceRefusal::Unavailable.to_string().into();
+        let verdict = PublishResult::reason_code(PublishAckReason::ImplementationSpecificError, Some(reason), true);
+        (false, Some(HookResult::PublishAclResult(PublishAclResult(verdict))))
+    }
+
     fn judge_publish(&self, principal: Option<&Principal>, publish: &Publish) -> Result<Option<Grant>, PublishRefusal> {
         let principal = principal.ok_or(PublishRefusal::Unknown)?;
         let grant = self.may_publish(principal, publish)?;
@@ -108,12 +131,16 @@ impl Acl {
         Ok(grant)
     }
 
+    /// A service user's message also needs [`ask_service`]. Its Will has had that check at the login.
     fn may_publish(&self, principal: &Principal, publish: &Publish) -> Result<Option<Grant>, PublishRefusal> {
         if principal.is_withdrawn() {
             return Err(PublishRefusal::Withdrawn);
         }
-        let grant =
-            self.rules.may_publish_with(&principal.subject(), principal.permissions().as_deref(), &publish.topic)?;
+        let subject = principal.subject();
+        let grant = match principal.service() {
+            Some(_) => self.rules.screen_topic(&subject, &publish.topic).map(|()| None)?,
+            None => self.rules.may_publish_with(&subject, principal.permissions().as_deref(), &publish.topic)?,
+        };
         // A message to one client id goes past every subscription, so past every rule.
         if publish.target_clientid.is_some() && grant != Some(Grant::Superuser) {
             return Err(PublishRefusal::Targeted);
@@ -140,7 +167,7 @@ impl Acl {
 
     async fn subscribe(&self, session: &Session, subscribe: &Subscribe) -> ReturnType {
         let principal = self.principals.get(&session.id.client_id);
-        let verdict = match self.judge_subscribe(principal.as_deref(), subscribe) {
+        let mut verdict = match self.judge_subscribe(principal.as_deref(), subscribe) {
             Ok(grant)
                 if grant != Some(Grant::Superuser)
                     && self.is_one_too_many(session, subscribe, principal.as_deref()).await =>
@@ -149,6 +176,15 @@ impl Acl {
             }
             verdict => verdict,
         };
+        if matches!(verdict, Ok(None)) {
+            let Subscribe { topic_filter: filter, opts } = subscribe;
+            let action = ServiceAction::Subscribe { prefix: prefix_of(opts), filter, qos: opts.qos().value() };
+            match ask_service(principal.as_deref(), action).await {
+                Ok(()) => {}
+                Err(ServiceRefusal::Denied) => verdict = Err(SubscribeRefusal::NotGranted),
+                Err(ServiceRefusal::Unavailable) => return self.subscribe_without_verdict(session, subscribe),
+            }
+        }
         match verdict {
             Ok(grant) => {
                 let verdict = SubscribeAclResult::new_success(subscribe.opts.qos(), None);
@@ -165,6 +201,13 @@ impl Acl {
                 (refusal == SubscribeRefusal::Unknown, Some(HookResult::SubscribeAclResult(verdict)))
             }
         }
+    }
+
+    /// `ciqadamq-connection` closes the connection at this Reason Code.
+    fn subscribe_without_verdict(&self, session: &Session, subscribe: &Subscribe) -> ReturnType {
+        self.metrics.subscribe_refused(&session.id, &subscribe.topic_filter, SERVICE_UNAVAILABLE);
+        let verdict = SubscribeAclResult::new_failure(SubscribeAckReason::ImplementationSpecificError);
+        (false, Some(HookResult::SubscribeAclResult(verdict)))
     }
 
     /// Whether a session that is full would get another subscription. The engine subscribes in the session's own task, one
@@ -204,6 +247,9 @@ impl Acl {
         }
         let (Subscribe { topic_filter, opts }, permissions) = (subscribe, principal.permissions());
         let (prefix, qos) = (prefix_of(opts), Some(opts.qos().value()));
+        if principal.service().is_some() {
+            return self.rules.screen_filter(&principal.subject(), prefix, topic_filter).map(|()| None);
+        }
         self.rules.may_subscribe_with(&principal.subject(), permissions.as_deref(), prefix, topic_filter, qos)
     }
 
@@ -232,6 +278,14 @@ pub fn may_subscribe(
     options: &SubscriptionOptions,
 ) -> Result<Grant, SubscribeRefusal> {
     rules.may_subscribe_split(subject, prefix_of(options), filter)
+}
+
+/// Allows everything to a user who is not a service user.
+async fn ask_service(principal: Option<&Principal>, action: ServiceAction<'_>) -> Result<(), ServiceRefusal> {
+    match principal.and_then(Principal::service) {
+        Some(service) => service.check(action).await,
+        None => Ok(()),
+    }
 }
 
 fn prefix_of(options: &SubscriptionOptions) -> Option<FilterPrefix<'_>> {

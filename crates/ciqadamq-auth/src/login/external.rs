@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ciqadamq_core::{DirectoryError, Principal, Revision, USER_PROPERTIES_MAX, UserId, UserQuery, Username, host_key};
+use ciqadamq_core::{
+    DirectoryError, Principal, Revision, ServiceRefusal, USER_PROPERTIES_MAX, UserId, UserQuery, Username, host_key,
+};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -35,8 +37,14 @@ impl Judge {
         if login.user_properties > USER_PROPERTIES_MAX {
             return Err(Refusal::TooManyProperties);
         }
-        let superuser = self.ask(login, plugins).await?;
         let username = login.username.unwrap_or_default();
+        let check = async {
+            match plugins.await {
+                ExternalVerdict::Accepted { superuser } => Ok(superuser),
+                ExternalVerdict::Refused => Err(ServiceRefusal::Denied),
+            }
+        };
+        let superuser = self.ask(login, username, check, Refusal::External).await?;
         let userid = match &self.options.external_userid {
             None => return Ok(None),
             Some(ExternalUserid::Username) => UserId::new(username).ok(),
@@ -54,23 +62,28 @@ impl Judge {
         self.authorize(principal, login, is_foreign).await.map(Some)
     }
 
-    /// Asks the plugins, with throttling. Returns whether the client is a superuser.
-    async fn ask(&self, login: &Login<'_>, plugins: impl Future<Output = ExternalVerdict>) -> Result<bool, Refusal> {
-        let username = login.username.unwrap_or_default();
+    /// Has a password checked elsewhere, with throttling. `denial` is the refusal for a wrong one.
+    pub(super) async fn ask<T>(
+        &self,
+        login: &Login<'_>,
+        username: &str,
+        check: impl Future<Output = Result<T, ServiceRefusal>>,
+        denial: Refusal,
+    ) -> Result<T, Refusal> {
         // No cache lets an external user past throttling, so a limit on the name alone would let anybody lock it out.
         let name = &username[..username.floor_char_boundary(Username::MAX)];
         let attempts = self.throttle(&format!("{name}/{:?}", login.address.map(host_key)), login).await?;
-        match timeout(PLUGIN_WAIT, plugins).await {
-            Ok(ExternalVerdict::Accepted { superuser }) => {
+        match timeout(PLUGIN_WAIT, check).await {
+            Ok(Ok(accepted)) => {
                 attempts.into_iter().for_each(Attempt::succeed);
-                Ok(superuser)
+                Ok(accepted)
             }
-            Ok(ExternalVerdict::Refused) => {
+            Ok(Err(ServiceRefusal::Denied)) => {
                 let credentials = [username.as_bytes(), login.password.unwrap_or_default()];
                 self.count_failure(attempts, self.rejected.fingerprint(&credentials));
-                Err(Refusal::External)
+                Err(denial)
             }
-            Err(_) => {
+            Ok(Err(ServiceRefusal::Unavailable)) | Err(_) => {
                 attempts.into_iter().for_each(Attempt::cancel);
                 Err(Refusal::Busy)
             }

@@ -24,7 +24,8 @@ impl Judge {
         };
         let user = |name| self.user(name).map_err(|_| Refusal::DirectoryUnavailable);
         let is_native = user(name)?.is_some_and(|user| user.password.profile_bytes() == 0);
-        Ok(if !is_native && user(username)?.is_some() { (Some(vhost), username) } else { (None, name) })
+        let is_split = !is_native && (self.service.get().is_some() || user(username)?.is_some());
+        Ok(if is_split { (Some(vhost), username) } else { (None, name) })
     }
 
     /// Whether a user may connect to the virtual host that it named, or else to the default one.
@@ -68,6 +69,7 @@ impl PasswordLogins for HttpLogins {
             username: Some(username),
             password: None,
             client_id: "",
+            is_amqp: false,
             address: Some(address),
             will: None,
             user_properties: 0,

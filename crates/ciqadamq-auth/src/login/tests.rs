@@ -75,6 +75,7 @@ fn login<'a>(username: &'a str, password: &'a str) -> Login<'a> {
         username: Some(username),
         password: Some(password.as_bytes()),
         client_id: "dev1",
+        is_amqp: false,
         address: Some(IpAddr::from([192, 0, 2, 1])),
         will: None,
         user_properties: 0,

@@ -32,14 +32,14 @@ pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
 
 /// Whether a message may be sent.
 ///
-/// A RabbitMQ user's queue can be older than a change that narrowed its permissions. Anybody's window can hold messages
+/// The queue of a RabbitMQ user or a service user can be older than a change that narrowed its permissions. Anybody's window can hold messages
 /// of a group that it has lost.
 pub(crate) async fn may_deliver(admission: Option<&dyn Admission>, session: &Session, delivery: &Delivery) -> bool {
     let Some((admission, principal)) = admission.zip(session.principal.as_ref()) else { return true };
     let publish = &delivery.message.publish;
     let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
         || session.is_persistent
-            && principal.permissions().is_some()
+            && (principal.permissions().is_some() || principal.service().is_some())
             && publish.target_clientid.is_none()
             && !matches!(session.engine.session_present().await, Ok(false));
     if !is_doubtful {

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Publication, PublishOutcome, QueueError};
+use ciqadamq_core::{Publication, PublishOutcome, QueueError, ServiceRefusal};
 use ciqadamq_protocol::code;
+use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::types::{From, Publish};
 use tokio::time::Instant;
 
@@ -92,6 +93,9 @@ impl QueueClient {
         self.broker.publisher().refuse(message, &refused).await;
         if refused.code == code::NOT_AUTHORIZED {
             return Err(QueueError::Denied("the ACL does not allow this topic; `ciqadamq acl check` shows why".into()));
+        }
+        if refused.ack_code() == PublishAckReason::ImplementationSpecificError {
+            return Err(unavailable(ServiceRefusal::Unavailable));
         }
         let is_trusted = self.broker.env().allows_control_characters(self.is_superuser, principal);
         let violation = validate(&message.publish, is_trusted).err();

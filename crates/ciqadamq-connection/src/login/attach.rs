@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_codec::{encode_connection, encode_details};
-use ciqadamq_core::{AUDIT, Claim, Identity, Principal};
+use ciqadamq_core::{AUDIT, Claim, Identity, Principal, Revision, ServiceAction, ServiceRefusal};
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, Refusal, Will};
@@ -162,6 +162,7 @@ impl Attempt<'_> {
                 None => None,
                 Some((_, Some(state::Claim::Refuse))) => return Err(Refusal::NotOwner.into()),
                 Some((holder, Some(claim))) => {
+                    self.check_service_user(holder).await?;
                     self.let_holder_leave(holder, command.sessions_max).await?;
                     Some((holder.epoch, claim))
                 }
@@ -265,6 +266,26 @@ impl Attempt<'_> {
                 Claim::Replace => state::Claim::Replace,
                 Claim::Refuse => state::Claim::Refuse,
             },
+        })
+    }
+
+    /// Limits which sessions of other users a service user may discard, where offline Client Identifiers are reused.
+    async fn check_service_user(&self, holder: &Holder) -> Result<(), Failure> {
+        let Some(service) = self.who.principal.as_deref().and_then(Principal::service) else { return Ok(()) };
+        let owner = &holder.view.owner;
+        if *owner.username == *self.who.username
+            || holder.has_expired
+            || self.owners.judge(&holder.view.client_id, owner).1 == Standing::Revoked
+        {
+            return Ok(());
+        }
+        // The service knows nothing of the other users, so its permission cannot cover their sessions.
+        if owner.login != Revision::SERVICE {
+            return Err(Refusal::NotOwner.into());
+        }
+        service.check(ServiceAction::ReplaceSession).await.map_err(|refusal| match refusal {
+            ServiceRefusal::Denied => Refusal::NotOwner.into(),
+            ServiceRefusal::Unavailable => Failure::other(refusal),
         })
     }
 

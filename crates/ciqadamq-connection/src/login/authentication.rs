@@ -25,7 +25,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// `departure` ends if the client leaves meanwhile.
 pub(crate) async fn authenticate(
     broker: &Broker,
-    info: ConnectInfo,
+    mut info: ConnectInfo,
     departure: impl Future<Output = ()>,
 ) -> Result<Login, Denial> {
     let (scx, listener) = (broker.scx(), &broker.config().listener);
@@ -66,6 +66,9 @@ pub(crate) async fn authenticate(
         outcome.map_err(|_| Denial::unavailable("the authentication plugins did not decide in time"))?;
     let code = match reason {
         _ if reason.success() => {
+            if principal.as_ref().is_some_and(|principal| principal.discards_will()) {
+                discard_will(&mut info);
+            }
             return Ok(Login { info: Arc::new(info), principal, is_superuser, auth_info, arrival });
         }
         ConnectAckReason::V5(reason) => reason.into(),
@@ -76,6 +79,13 @@ pub(crate) async fn authenticate(
         Some(_) => Denial::audited(code),
         None => Denial::new(code, "not_authenticated", "no authentication plugin accepted the login"),
     })
+}
+
+fn discard_will(info: &mut ConnectInfo) {
+    match info {
+        ConnectInfo::V3(_, connect) => connect.last_will = None,
+        ConnectInfo::V5(_, connect) => connect.last_will = None,
+    }
 }
 
 /// When the connection must end because its credential does. An expired credential is refused here, because

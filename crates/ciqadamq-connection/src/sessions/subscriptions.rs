@@ -11,12 +11,12 @@ use std::sync::atomic::Ordering;
 
 use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
-use ciqadamq_core::{is_valid_filter, split_prefix};
+use ciqadamq_core::{FilterPrefix, ServiceRefusal, is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, Refusal, Request, SubscriptionKey, UserEvent};
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
 use rmqtt::hook::Hook;
-use rmqtt::types::{SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
+use rmqtt::types::{Reason, SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use tracing::debug;
@@ -31,6 +31,7 @@ use crate::env::Env;
 use crate::publish::retention::Retention;
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::{Commit, Flush, Replica};
+use crate::sessions::close::Close;
 use crate::sessions::replay::Replay;
 use crate::sessions::session::{Session, identity, list, name};
 
@@ -81,6 +82,8 @@ pub(crate) struct Changes<'a> {
     last_commit: Option<Commit>,
     has_removals: bool,
     has_routes: bool,
+    /// The authentication service has given no verdict on a filter, so it is not asked about further ones.
+    is_service_unavailable: bool,
     /// The subscriptions that get earlier messages, and whether those include the Retained Messages.
     replays: Vec<(Subscribe, bool)>,
     mark: Mark,
@@ -103,6 +106,7 @@ impl<'a> Changes<'a> {
             last_commit: None,
             has_removals: false,
             has_routes: false,
+            is_service_unavailable: false,
             replays: Vec::new(),
             mark,
             _lock,
@@ -130,12 +134,16 @@ impl<'a> Changes<'a> {
 
     /// Subscribes if the hooks allow it.
     pub(crate) async fn subscribe(&mut self, subscription: Subscribe) -> SubscribeReturn {
+        if self.is_service_unavailable {
+            return SubscribeReturn::new_failure(SubscribeAckReason::ImplementationSpecificError);
+        }
         let outcome = self.try_subscribe(subscription).await.unwrap_or_else(|error| {
             debug!(client_id = &*self.session.engine.id.client_id, %error, "subscription refused");
             SubscribeReturn::new_failure(SubscribeAckReason::UnspecifiedError)
         });
         match outcome.ack_reason {
             SubscribeAckReason::NotAuthorized => self.parent.env.scx().metrics.client_subscribe_auth_error_inc(),
+            SubscribeAckReason::ImplementationSpecificError if self.has_service_user() => self.close_without_verdict(),
             _ if outcome.failure() => self.parent.env.scx().metrics.client_subscribe_error_inc(),
             _ => {}
         }
@@ -164,6 +172,9 @@ impl<'a> Changes<'a> {
 
     /// Removes what this node's ACL forbids from a resumed session. The rest gets what rmqtt-message-storage holds.
     pub(crate) async fn resume(&mut self) -> anyhow::Result<()> {
+        if self.has_service_user() {
+            self.remove_denied_by_service().await?;
+        }
         let kept = self.remove_forbidden().await?;
         self.replays.extend(kept.into_iter().map(|subscription| (subscription, false)));
         Ok(())
@@ -182,6 +193,31 @@ impl<'a> Changes<'a> {
             }
         }
         Ok(kept)
+    }
+
+    fn has_service_user(&self) -> bool {
+        self.session.principal.as_ref().is_some_and(|principal| principal.service().is_some())
+    }
+
+    /// Many clients ignore a failure in SUBACK, but all subscribe again after a reconnect.
+    fn close_without_verdict(&mut self) {
+        self.is_service_unavailable = true;
+        let reason = Reason::from(ServiceRefusal::Unavailable.to_string());
+        self.session.mailbox.request_close(Close::new(SubscribeAckReason::ImplementationSpecificError.into(), reason));
+    }
+
+    /// The service does not report changes, so each login asks again. Without a verdict the login fails.
+    async fn remove_denied_by_service(&mut self) -> anyhow::Result<()> {
+        let Some(admission) = self.parent.owners.admission() else { return Ok(()) };
+        let who = identity(&self.session.engine.id, self.session.principal.clone());
+        for Subscribe { topic_filter, opts } in list(&self.session.engine).await {
+            let prefix = FilterPrefix::of(opts.shared_group().map(|name| &**name), opts.limit_subs());
+            match admission.confirm_subscription(&who, prefix, &topic_filter, opts.qos().value()).await {
+                Err(ServiceRefusal::Denied) => self.remove(&topic_filter, opts.shared_group()).await?,
+                verdict => verdict?,
+            }
+        }
+        Ok(())
     }
 
     async fn try_subscribe(&mut self, mut subscription: Subscribe) -> anyhow::Result<SubscribeReturn> {
