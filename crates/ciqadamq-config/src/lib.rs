@@ -36,5 +36,6 @@ struct WritingAPlugin;
 fn inspect(config: &Config) -> Vec<(&'static str, String)> {
     let mut found = official::check(config);
     found.extend(settings::secrets_problem(config));
+    found.extend(settings::auth_http_problem(config));
     found
 }

@@ -6,7 +6,7 @@ use crate::values::{Config, OWN_PLUGINS};
 /// The plugins that start, ours first.
 pub fn running(config: &Config) -> Vec<&'static str> {
     let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
-    let own = own.filter(|name| config.plugins.starts(name, true));
+    let own = own.filter(|name| config.plugins.starts_own(name));
     // It is no plugin that starts and does nothing.
     let own = own.filter(|name| match *name {
         "ciqadamq-session-store" => config.keeps_sessions(),

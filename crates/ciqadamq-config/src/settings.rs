@@ -1,5 +1,6 @@
 //! From the configuration to the settings of our plugins.
 
+mod auth_http;
 mod cluster;
 mod listener;
 mod pepper;
@@ -28,6 +29,8 @@ use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
 
+pub use auth_http::auth_http;
+pub(crate) use auth_http::auth_http_problem;
 pub use cluster::cluster;
 pub use pepper::add_pepper_file;
 

@@ -15,6 +15,7 @@
 //! | `store` | what a full store drops, delayed messages, groups and lost rights |
 //! | `chat` | presence, push events, receipts, long retention and the chat example |
 //! | `amqp` | AMQP 0-9-1 backends beside MQTT devices |
+//! | `auth_http` | logins and permissions from a service with RabbitMQ's HTTP protocol |
 //! | `official_plugins` | rmqtt's plugins with real clients |
 //! | `compatibility` | the interface and the data directories of the released version |
 //! | `secrets`, `openbao`, `hashicorp_vault` | where tokens and pepper come from |
@@ -36,6 +37,7 @@ mod access_rule;
 mod alerts;
 mod amqp;
 mod audit;
+mod auth_http;
 #[cfg(unix)]
 mod backup;
 mod broadcasts;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use ciqadamq_core::{AccessRules, AccessRulesError, Secret};
 
+use super::auth_http::AUTH_HTTP_PLUGIN;
 use super::model::{Config, SecretsProvider, VaultAuth};
 use super::problem::Place;
 use super::read::Reading;
@@ -16,6 +17,7 @@ pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
     ("ciqadamq-user-store", &[]),
     ("ciqadamq-auth", &["ciqadamq-user-store"]),
     ("ciqadamq-topic-acl", &["ciqadamq-auth"]),
+    (AUTH_HTTP_PLUGIN, &["ciqadamq-auth", "ciqadamq-topic-acl"]),
     ("ciqadamq-rest", &["ciqadamq-user-store", "ciqadamq-auth"]),
     ("ciqadamq-session-store", &[]),
     ("ciqadamq-expiry", &[]),
@@ -37,6 +39,7 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     expiry(reading);
     access_rules(reading);
     authentication(reading);
+    super::auth_http::check(reading);
     secrets(reading);
     rabbitmq(reading);
     amqp(reading);
@@ -229,7 +232,7 @@ fn automatic_subscription(reading: &mut Reading) {
 }
 
 fn own_plugin_starts(config: &Config, name: &str) -> bool {
-    config.plugins.starts(name, true)
+    config.plugins.starts_own(name)
 }
 
 fn plugins(reading: &mut Reading, official: &[&str]) {

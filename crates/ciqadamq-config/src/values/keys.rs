@@ -9,6 +9,7 @@ use ciqadamq_core::Secret;
 use ciqadamq_secrets::value::{PEPPER_BYTES_MIN, PEPPER_PLACEHOLDERS, TOKEN_BYTES_MIN, TOKEN_PLACEHOLDERS};
 use ciqadamq_session_state::Overflow;
 
+use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
 use super::kinds::{
     Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind, List,
@@ -60,6 +61,9 @@ const PEPPER: Hidden = Hidden { min: PEPPER_BYTES_MIN, graphic_only: false, plac
 
 /// What the vault itself made: no value is too short for it.
 const VAULT_CREDENTIAL: Hidden = Hidden { min: 1, graphic_only: true, placeholders: &[] };
+
+/// A scheme, a space and the credentials.
+const AUTHORIZATION: Hidden = Hidden { min: 1, graphic_only: false, placeholders: &[] };
 
 /// A year: longer is a typing error, or means "for ever" and has a value of its own.
 const YEAR_SECS: u64 = 366 * 24 * 3600;
@@ -171,6 +175,19 @@ keys! {
     auth.argon2.m_cost ("ARGON2_M_COST") = Int::<u32>(8, 256 * 1024);
     auth.argon2.t_cost ("ARGON2_T_COST") = Int::<u32>(1, 32);
     auth.argon2.p_cost ("ARGON2_P_COST") = Int::<u32>(1, 16);
+
+    auth_http.user_path = Opt(HttpServer);
+    auth_http.vhost_path = Opt(HttpServer);
+    auth_http.resource_path = Opt(HttpServer);
+    auth_http.topic_path = Opt(HttpServer);
+    auth_http.http_method = Choice(&[("get", HttpMethod::Get), ("post", HttpMethod::Post)]);
+    auth_http.authorization ("AUTH_HTTP_AUTHORIZATION") = Opt(AUTHORIZATION);
+    auth_http.ca_file = Opt(FilePath);
+    // The four requests of a login must fit into the time that the connection plugin gives it.
+    auth_http.timeout_secs = Secs::<u64>(1, 20);
+    auth_http.max_requests = Int::<usize>(1, 10_000);
+    auth_http.cache_ttl_secs = Secs::<u64>(0, 86_400);
+    auth_http.cache_entries = Int::<u64>(1, 100_000_000);
 
     secrets.provider ("SECRETS_PROVIDER") = Opt(Choice(&[
         ("environment", SecretsProvider::Environment),

@@ -194,13 +194,13 @@ impl Kind for FilePath {
     }
 }
 
-/// Address of a vault: a URL without anything secret in it.
+/// Address of a vault or a service: a URL without anything secret in it.
 pub struct HttpServer;
 
 impl Kind for HttpServer {
     type Out = String;
     fn read(&self, input: Input<'_>) -> Result<String, String> {
-        let text = input.text("a URL, such as \"https://vault.example:8200\"")?;
+        let text = input.text("a URL, such as \"https://host.example:8200\"")?;
         // The text is not repeated: somebody may have put a password into it.
         ciqadamq_secrets::parse_address(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
     }

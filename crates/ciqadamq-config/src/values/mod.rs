@@ -3,6 +3,7 @@
 //! Everything that is wrong is reported in one go, each with its place and remedy, and then nothing starts. Reading and
 //! checking are pure (`read`, `checks`); only [`load`], `files` and `certificates` look at the disk.
 
+mod auth_http;
 mod certificates;
 mod checks;
 mod cluster;
@@ -21,6 +22,7 @@ mod tests;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
 pub use certificates::CertificateFile;
 pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
 pub use duration::show_secs;
@@ -195,6 +197,7 @@ fn odd(reading: &Reading) -> Vec<String> {
         "rmqtt-session-storage writes the passwords of connected clients to its store in plain text",
     );
     warnings.extend(early_expiry(&config.mqtt));
+    warnings.extend(auth_http::warning(config));
     warnings
 }
 
@@ -224,12 +227,7 @@ fn odd_secrets(reading: &Reading) -> Vec<String> {
         let word = provider.word();
         warnings.push(format!("secrets.addr (VAULT_ADDR) has no effect with secrets.provider = \"{word}\""));
     }
-    let in_clear = secrets.addr.as_deref().and_then(|addr| ciqadamq_secrets::parse_address(addr).ok()).filter(|url| {
-        let host = url.host_str().unwrap_or_default();
-        let loopback = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        url.scheme() == "http" && host != "localhost" && !loopback
-    });
-    if asks_vault && in_clear.is_some() {
+    if asks_vault && secrets.addr.as_deref().is_some_and(auth_http::is_unencrypted) {
         warnings.push("secrets.addr (VAULT_ADDR): secrets cross the network unencrypted; use https".into());
     }
     let vault = &secrets.vault;

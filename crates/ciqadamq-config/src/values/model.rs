@@ -9,6 +9,8 @@ use ciqadamq_core::Secret;
 use ciqadamq_session_state::Overflow;
 use ipnet::IpNet;
 
+use super::auth_http::{AUTH_HTTP_PLUGIN, AuthHttp};
+
 /// Everything that can be configured.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
@@ -30,6 +32,8 @@ pub struct Config {
     pub limits: Limits,
     /// who may connect
     pub auth: Auth,
+    /// The service that checks the other users.
+    pub auth_http: AuthHttp,
     /// where secrets come from
     pub secrets: Secrets,
     /// this node among others
@@ -802,6 +806,11 @@ impl Plugins {
     pub fn starts(&self, name: &str, default: bool) -> bool {
         let listed = |list: &[String]| list.iter().any(|n| n == name);
         (default || listed(&self.enable)) && !listed(&self.disable)
+    }
+
+    /// Whether one of our plugins starts.
+    pub fn starts_own(&self, name: &str) -> bool {
+        self.starts(name, name != AUTH_HTTP_PLUGIN)
     }
 }
 

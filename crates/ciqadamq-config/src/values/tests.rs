@@ -412,6 +412,33 @@ fn access_rules_are_checked_entry_by_entry() {
     assert!(found.iter().any(|p| p.starts_with("c.toml:3:1: acl.fanout_prefixes: `#`")), "{found:#?}");
 }
 
+const AUTH_HTTP: &str = "[auth_http]\nuser_path = \"http://auth.example/user\"\nvhost_path = \"http://auth.example/vhost\"\n\
+                         resource_path = \"http://auth.example/resource\"\n";
+const TOPIC_PATH: &str = "topic_path = \"http://auth.example/topic\"\n";
+const WITH_AUTH_HTTP: &str = "[plugins]\nenable = [\"ciqadamq-auth-http\"]\n";
+
+#[test]
+fn the_http_authentication_is_off_until_it_is_enabled() {
+    let warning = |text: &str| auth_http::warning(&good(text, &[])).unwrap();
+    assert!(warning(AUTH_HTTP).contains("has no effect"));
+    assert!(warning(&[AUTH_HTTP, TOPIC_PATH, WITH_AUTH_HTTP].concat()).contains("unencrypted"));
+}
+
+#[test]
+fn the_http_authentication_needs_its_urls_and_the_acl() {
+    for (rest, wanted) in [
+        (WITH_AUTH_HTTP.into(), "needs auth_http.topic_path"),
+        (format!("topic_path = \"https://auth.example/?key=hunter2\"\n{WITH_AUTH_HTTP}"), "has a query"),
+        (format!("topic_path = \"https://a:hunter2@auth.example/\"\n{WITH_AUTH_HTTP}"), "username or password"),
+        (format!("{TOPIC_PATH}{WITH_AUTH_HTTP}[acl]\nenabled = false\n"), "would check no permission"),
+        (format!("{TOPIC_PATH}{WITH_AUTH_HTTP}disable = [\"ciqadamq-topic-acl\"]\n"), "needs `ciqadamq-topic-acl`"),
+        (format!("{TOPIC_PATH}{}", WITH_AUTH_HTTP.replace("\"]", "\", \"rmqtt-auth-http\"]")), "disable one of them"),
+    ] {
+        let found = problem(&format!("{AUTH_HTTP}{rest}"));
+        assert!(found.contains(wanted) && !found.contains("hunter2"), "{found}");
+    }
+}
+
 #[test]
 fn plugins_are_known_and_not_contradictory() {
     let text =
@@ -558,6 +585,8 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#amqp_tls_addr",
         "#management_tls_",
         "#userid_pattern",
+        "_path = \"https",
+        "#authorization",
     ];
     let active: Vec<_> = SAMPLE
         .lines()

@@ -1,0 +1,213 @@
+//! Sends a request to the service, within the limits on time, size and concurrency.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{LogBudget, ServiceRefusal, file_text, with_causes};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{Certificate, RequestBuilder, Response, StatusCode, redirect};
+use thiserror::Error;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+use crate::config::{AuthHttpConfig, Method};
+use crate::metrics::Metrics;
+use crate::protocol::{Path, Request, Verdict};
+
+/// A longer request is denied, because a client chooses most of it.
+const FORM_BYTES_MAX: usize = 32 * 1024;
+const BODY_BYTES_MAX: usize = 4096;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why the settings cannot be used.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum SetupError {
+    /// [`AuthHttpConfig::ca_file`] is unreadable or has no certificate.
+    #[error("`{}` cannot be used: {reason}; specify a PEM file with CA certificates", path.display())]
+    CaFile {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// [`AuthHttpConfig::authorization`] cannot be sent.
+    #[error("is not a valid header value; use printable ASCII")]
+    Authorization,
+    /// The TLS library does not start.
+    #[error("cannot create an HTTP client: {0}")]
+    Client(String),
+}
+
+/// Checks the settings and reads the CA file. It contacts no server.
+pub fn check(config: &AuthHttpConfig) -> Result<(), SetupError> {
+    http_client(config).map(drop)
+}
+
+/// Why there is no verdict. No text has a URL or a part of a body, because either can hold a password.
+#[derive(Debug, Error)]
+enum Failure {
+    #[error("too many requests are open; check the service, or raise auth_http.max_requests")]
+    Busy,
+    #[error("no response within auth_http.timeout_secs")]
+    Timeout,
+    #[error("{0}")]
+    Transport(String),
+    #[error("the response has status {0}; expected 200 or 201")]
+    Status(u16),
+    #[error("the response is neither `allow` nor `deny`, or has over {BODY_BYTES_MAX} bytes")]
+    Body,
+}
+
+impl Failure {
+    fn as_str(&self) -> &'static str {
+        match self {
+            Self::Busy => "busy",
+            Self::Timeout => "timeout",
+            Self::Transport(_) => "unreachable",
+            Self::Status(_) | Self::Body => "invalid",
+        }
+    }
+}
+
+impl From<reqwest::Error> for Failure {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Transport(with_causes(&error.without_url()))
+    }
+}
+
+pub(crate) struct Client {
+    http: reqwest::Client,
+    config: AuthHttpConfig,
+    /// Logins have turns of their own, so a storm of them does not disconnect the clients that are online.
+    /// A connection waits for at most one turn, which limits both queues.
+    login_turns: Semaphore,
+    permission_turns: Semaphore,
+    metrics: Arc<Metrics>,
+    log: LogBudget,
+}
+
+impl Client {
+    pub(crate) fn new(config: AuthHttpConfig, metrics: Arc<Metrics>) -> Result<Self, SetupError> {
+        Ok(Self {
+            http: http_client(&config)?,
+            login_turns: Semaphore::new(config.requests_max),
+            permission_turns: Semaphore::new(config.requests_max),
+            config,
+            metrics,
+            log: LogBudget::new(5, Duration::from_secs(5)),
+        })
+    }
+
+    pub(crate) fn config(&self) -> &AuthHttpConfig {
+        &self.config
+    }
+
+    /// Returns the tags of a response that allows the request.
+    pub(crate) async fn ask(&self, request: &Request) -> Result<String, ServiceRefusal> {
+        if request.form.len() > FORM_BYTES_MAX {
+            return Err(ServiceRefusal::Denied);
+        }
+        let path = request.path.as_str();
+        let began = Instant::now();
+        let outcome = self.send_in_turn(request, began + self.config.timeout).await;
+        self.metrics.seconds.observe(began.elapsed().as_secs_f64());
+        let (result, verdict) = match outcome {
+            Ok(Verdict::Allow { tags }) => ("allow", Ok(tags)),
+            Ok(Verdict::Deny) => ("deny", Err(ServiceRefusal::Denied)),
+            Err(error) => {
+                if let Some(suppressed) = self.log.spend() {
+                    warn!(path, %error, suppressed, "authentication service unavailable");
+                }
+                (error.as_str(), Err(ServiceRefusal::Unavailable))
+            }
+        };
+        self.metrics.requests.with_label_values(&[path, result]).inc();
+        verdict
+    }
+
+    async fn send_in_turn(&self, request: &Request, deadline: Instant) -> Result<Verdict, Failure> {
+        let turns = if request.path.is_for_login() { &self.login_turns } else { &self.permission_turns };
+        let Ok(Ok(_turn)) = timeout_at(deadline, turns.acquire()).await else { return Err(Failure::Busy) };
+        timeout_at(deadline, self.send(request)).await.map_err(|_| Failure::Timeout)?
+    }
+
+    async fn send(&self, request: &Request) -> Result<Verdict, Failure> {
+        let response = match self.build(request).send().await {
+            // The service may have closed an idle connection just as it was used again.
+            Err(error) if !error.is_connect() => self.build(request).send().await?,
+            sent => sent?,
+        };
+        match response.status() {
+            StatusCode::OK | StatusCode::CREATED => Verdict::parse(&read_body(response).await?).ok_or(Failure::Body),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.config.authorization.is_none() => {
+                Ok(Verdict::Deny)
+            }
+            // With credentials of the broker's own, 401 and 403 may be about those.
+            status => Err(Failure::Status(status.as_u16())),
+        }
+    }
+
+    fn build(&self, request: &Request) -> RequestBuilder {
+        let urls = &self.config.urls;
+        let mut url = match request.path {
+            Path::User => urls.user.clone(),
+            Path::Vhost => urls.vhost.clone(),
+            Path::Resource => urls.resource.clone(),
+            Path::Topic => urls.topic.clone(),
+        };
+        match self.config.method {
+            Method::Get => {
+                url.set_query(Some(&request.form));
+                self.http.get(url)
+            }
+            Method::Post => {
+                self.http.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(request.form.clone())
+            }
+        }
+    }
+}
+
+async fn read_body(mut response: Response) -> Result<Vec<u8>, Failure> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > BODY_BYTES_MAX {
+            return Err(Failure::Body);
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
+    let mut headers = HeaderMap::new();
+    if let Some(secret) = &config.authorization {
+        let mut value = HeaderValue::from_bytes(secret.expose()).map_err(|_| SetupError::Authorization)?;
+        value.set_sensitive(true);
+        headers.insert(AUTHORIZATION, value);
+    }
+    let mut builder = reqwest::Client::builder()
+        // Passwords go to the configured URLs and nowhere else.
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .default_headers(headers)
+        .tcp_nodelay(true)
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(2 * config.requests_max);
+    if let Some(path) = &config.ca_file {
+        let authorities = read_authorities(path)?;
+        builder = builder.tls_built_in_root_certs(false);
+        builder = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
+    }
+    builder.build().map_err(|error| SetupError::Client(with_causes(&error)))
+}
+
+fn read_authorities(path: &std::path::Path) -> Result<Vec<Certificate>, SetupError> {
+    let unusable = |reason: String| SetupError::CaFile { path: path.into(), reason };
+    let pem = fs::read(path).map_err(|error| unusable(error.to_string()))?;
+    let all = Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|error| unusable(with_causes(&error)))?;
+    if all.is_empty() { Err(unusable("it has no certificate".into())) } else { Ok(all) }
+}

@@ -1,0 +1,13 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod client;
+mod config;
+mod metrics;
+mod plugin;
+mod protocol;
+mod rights;
+
+pub use client::{SetupError, check};
+pub use config::{AuthHttpConfig, Method, Urls};
+pub use plugin::register;

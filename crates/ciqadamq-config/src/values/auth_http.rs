@@ -1,0 +1,126 @@
+//! `[auth_http]`: the service that ciqadamq-auth-http asks, and what that plugin needs.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use ciqadamq_core::Secret;
+use ciqadamq_secrets::parse_address;
+
+use super::checks::OTHER_AUTHENTICATION;
+use super::model::Config;
+use super::problem::Place;
+use super::read::Reading;
+
+/// The only plugin of ours that is off by default.
+pub const AUTH_HTTP_PLUGIN: &str = "ciqadamq-auth-http";
+
+/// `[auth_http]`
+#[derive(Debug, Clone)]
+pub struct AuthHttp {
+    /// The URL that checks passwords.
+    pub user_path: Option<String>,
+    /// The URL that checks access to the virtual host.
+    pub vhost_path: Option<String>,
+    /// The URL that checks queues and exchanges.
+    pub resource_path: Option<String>,
+    /// The URL that checks topics.
+    pub topic_path: Option<String>,
+    /// How a request carries its fields.
+    pub http_method: HttpMethod,
+    /// The value of the `Authorization` header.
+    pub authorization: Option<Secret>,
+    /// The only authorities that HTTPS trusts, in PEM format.
+    pub ca_file: Option<PathBuf>,
+    /// The longest time for one request. Seconds.
+    pub timeout_secs: u64,
+    /// Concurrent requests for logins, and as many for permissions.
+    pub max_requests: usize,
+    /// How long an allowed permission is cached. Seconds; 0 = not at all.
+    pub cache_ttl_secs: u64,
+    /// Cached permissions of all connections.
+    pub cache_entries: u64,
+}
+
+/// `auth_http.http_method`
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpMethod {
+    /// The fields are in the URL.
+    Get,
+    /// The fields are in the body.
+    Post,
+}
+
+impl Default for AuthHttp {
+    fn default() -> Self {
+        Self {
+            user_path: None,
+            vhost_path: None,
+            resource_path: None,
+            topic_path: None,
+            http_method: HttpMethod::Get,
+            authorization: None,
+            ca_file: None,
+            timeout_secs: 5,
+            max_requests: 64,
+            cache_ttl_secs: 60,
+            cache_entries: 100_000,
+        }
+    }
+}
+
+impl AuthHttp {
+    fn urls(&self) -> [(&'static str, Option<&str>); 4] {
+        [
+            ("auth_http.user_path", self.user_path.as_deref()),
+            ("auth_http.vhost_path", self.vhost_path.as_deref()),
+            ("auth_http.resource_path", self.resource_path.as_deref()),
+            ("auth_http.topic_path", self.topic_path.as_deref()),
+        ]
+    }
+}
+
+pub(super) fn check(reading: &mut Reading) {
+    let config = &reading.config;
+    if !config.plugins.starts_own(AUTH_HTTP_PLUGIN) {
+        return;
+    }
+    let mut found = Vec::new();
+    for (key, url) in config.auth_http.urls() {
+        // An invalid URL has been reported already.
+        let is_reported = reading.problems.iter().any(|problem| problem.key == key);
+        if url.is_none() && !is_reported {
+            let place = if reading.place(key) == Place::Default { "plugins.enable" } else { key };
+            found.push((place, format!("`{AUTH_HTTP_PLUGIN}` needs {key}; set it to the service's URL")));
+        }
+    }
+    if !config.acl.enabled {
+        found.push(("acl.enabled", format!("must be true, or `{AUTH_HTTP_PLUGIN}` would check no permission")));
+    }
+    if config.auth.disabled {
+        found.push(("auth.disabled", format!("must be false, or `{AUTH_HTTP_PLUGIN}` would check no login")));
+    }
+    for other in OTHER_AUTHENTICATION.iter().filter(|other| config.plugins.starts(other, false)) {
+        let text = format!("`{AUTH_HTTP_PLUGIN}` and `{other}` both decide on unknown names; disable one of them");
+        found.push(("plugins.enable", text));
+    }
+    for (key, text) in found {
+        reading.complain(key, text);
+    }
+}
+
+pub(super) fn warning(config: &Config) -> Option<String> {
+    let url = config.auth_http.user_path.as_deref()?;
+    if !config.plugins.starts_own(AUTH_HTTP_PLUGIN) {
+        return Some(format!("[auth_http] has no effect until `{AUTH_HTTP_PLUGIN}` is in plugins.enable"));
+    }
+    is_unencrypted(url).then(|| "auth_http.user_path: passwords cross the network unencrypted; use https".into())
+}
+
+/// Whether a request to this URL leaves the machine without TLS.
+pub(super) fn is_unencrypted(url: &str) -> bool {
+    parse_address(url).is_ok_and(|url| {
+        let host = url.host_str().unwrap_or_default();
+        let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        url.scheme() == "http" && host != "localhost" && !is_loopback
+    })
+}

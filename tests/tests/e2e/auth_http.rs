@@ -1,0 +1,65 @@
+//! ciqadamq-auth-http with a mock service.
+
+mod amqp;
+mod failures;
+mod logins;
+pub mod requests;
+pub mod service;
+mod sessions;
+mod topics;
+
+use std::net::SocketAddr;
+
+use ciqadamq_tests::amqp::{Client as AmqpClient, Login, Reply};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, free_addresses};
+
+use self::service::{PASSWORD, Service};
+
+/// A broker that asks a service, and has an AMQP listener.
+struct Site {
+    broker: Broker,
+    service: Service,
+    amqp: SocketAddr,
+}
+
+impl Site {
+    fn start(options: BrokerOptions) -> Self {
+        let service = Service::start();
+        let [amqp] = free_addresses();
+        let broker = Broker::start(asking(&service, options).set("rabbitmq.amqp_addr", amqp.to_string()));
+        Self { broker, service, amqp }
+    }
+
+    #[track_caller]
+    fn connect(&self, connect: &Connect) -> Client {
+        self.broker.connect(connect).accepted().0
+    }
+
+    #[track_caller]
+    fn refusal(&self, connect: &Connect) -> u8 {
+        self.broker.connect(connect).refused()
+    }
+
+    #[track_caller]
+    fn connect_amqp(&self, username: &str) -> Reply<AmqpClient> {
+        Login::new(username, PASSWORD).connect(self.amqp)
+    }
+}
+
+fn asking(service: &Service, options: BrokerOptions) -> BrokerOptions {
+    let options = options.set("plugins.enable", ["ciqadamq-auth-http"]);
+    service.urls().into_iter().fold(options, |options, (key, url)| options.set(&key, url))
+}
+
+fn compatible() -> BrokerOptions {
+    BrokerOptions::new().set("rabbitmq.compatible", true)
+}
+
+/// A clean MQTT 5 session with the password that the service accepts.
+fn login(username: &str, client_id: &str) -> Connect {
+    Connect::new(Version::V5, Link::Tcp, client_id).login(username, PASSWORD)
+}
+
+fn persistent(username: &str, client_id: &str) -> Connect {
+    login(username, client_id).persistent(600)
+}

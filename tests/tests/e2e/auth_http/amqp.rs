@@ -1,0 +1,55 @@
+//! Service users on AMQP connections.
+
+use ciqadamq_tests::BrokerOptions;
+use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Queue, TOPIC};
+
+use super::Site;
+use crate::amqp::site::closes_channel;
+
+#[test]
+fn the_service_decides_on_logins_queues_and_keys() {
+    let site = Site::start(BrokerOptions::new().set("auth_http.cache_ttl_secs", 0));
+    assert_eq!(Login::new("ann", "wrong").connect(site.amqp).err(), Some(Closed::Connection(403)));
+    site.service.deny("ip", "127.0.0.1");
+    assert_eq!(site.connect_amqp("ann").err(), Some(Closed::Connection(530)));
+    site.service.reset();
+
+    let mut root = Login::from(&site.broker.superuser("root")).connect(site.amqp).unwrap();
+    root.declare_bound(&Queue::durable("private"), &["#"]);
+    let ann = &mut site.connect_amqp("ann").unwrap();
+    ann.declare_bound(&Queue::durable("inbox"), &["ann.#"]);
+    closes_channel(ann, 403, |ann| ann.bind("inbox", "bob.#"));
+    for key in ["bob.x", "chatsync", "ann/x", "ann/x.y", ""] {
+        closes_channel(ann, 403, |ann| ann.publish(&Message::new(key, "forged")));
+    }
+    assert_eq!(ann.publish(&Message::new("ann.x", "allowed")), Ok(Confirm::Routed));
+    assert_eq!(ann.drain("inbox"), ["allowed"]);
+
+    site.service.deny("name", "private");
+    closes_channel(ann, 403, |ann| ann.declare(&Queue::durable("private")));
+    closes_channel(ann, 403, |ann| ann.bind("private", "ann.#"));
+    closes_channel(ann, 403, |ann| ann.consume("private"));
+    closes_channel(ann, 403, |ann| ann.get("private", true));
+    closes_channel(ann, 403, |ann| ann.purge("private"));
+    closes_channel(ann, 403, |ann| ann.delete("private"));
+    site.service.deny("resource", "exchange");
+    closes_channel(ann, 403, |ann| ann.declare_exchange(TOPIC, "topic", false));
+    closes_channel(ann, 403, |ann| ann.bind("inbox", "ann.y"));
+    closes_channel(ann, 403, |ann| ann.publish(&Message::direct("private", "forged")));
+    site.service.allow_all();
+    closes_channel(ann, 403, |ann| ann.bind("inbox", "$events.#"));
+    assert_eq!(root.drain("private"), ["allowed"]);
+}
+
+#[test]
+fn a_request_without_a_verdict_closes_the_connection() {
+    let unavailable = Some(Closed::Connection(320));
+    let site = Site::start(BrokerOptions::new());
+    site.service.fail(&["user"]);
+    assert_eq!(site.connect_amqp("ann").err(), unavailable);
+    site.service.fail(&["resource"]);
+    assert_eq!(site.connect_amqp("ann").unwrap().declare(&Queue::durable("inbox")).err(), unavailable);
+    for message in [Message::new("ann.x", ""), Message::direct("inbox", "")] {
+        assert_eq!(site.connect_amqp("ann").unwrap().publish(&message).err(), unavailable);
+    }
+}
