@@ -1,6 +1,7 @@
 //! Tests with a real RabbitMQ and real management tools. `cargo xtask rabbitmq` runs them.
 
 mod amqp;
+mod auth_http;
 mod rabbitmqadmin;
 pub mod server;
 mod tools;

@@ -24,6 +24,11 @@ pub struct RabbitMq {
 
 impl RabbitMq {
     pub fn start() -> Self {
+        Self::start_with("", &[])
+    }
+
+    /// Adds lines to `rabbitmq.conf`, and enables more plugins.
+    pub fn start_with(more_config: &str, more_plugins: &[&str]) -> Self {
         let script = PathBuf::from(env::var_os("CIQADAMQ_RABBITMQ").expect("run `cargo xtask rabbitmq`"));
         // conda-forge installs Erlang beside the script.
         let path = format!("{}:{}", script.parent().unwrap().display(), env::var("PATH").unwrap());
@@ -32,11 +37,12 @@ impl RabbitMq {
         let file = |name: &str| rabbit.dir.path().join(name);
         let config = format!(
             "listeners.tcp.1 = {amqp}\nmqtt.listeners.tcp.1 = {mqtt}\nmanagement.tcp.ip = 127.0.0.1\n\
-             management.tcp.port = {}\ndefault_user = {ADMIN}\ndefault_pass = {PASSWORD}\n",
+             management.tcp.port = {}\ndefault_user = {ADMIN}\ndefault_pass = {PASSWORD}\n{more_config}",
             api.port()
         );
         fs::write(file("rabbitmq.conf"), config).unwrap();
-        fs::write(file("plugins"), "[rabbitmq_mqtt,rabbitmq_management].").unwrap();
+        let plugins = [&["rabbitmq_mqtt", "rabbitmq_management"], more_plugins].concat();
+        fs::write(file("plugins"), format!("[{}].", plugins.join(","))).unwrap();
 
         // Otherwise the server starts a name server that outlives it.
         let epmd_port = epmd.port().to_string();
