@@ -46,6 +46,21 @@ pub fn amqplib() -> Command {
     node
 }
 
+/// Python with FastStream, Celery and Dramatiq: `CIQADAMQ_FRAMEWORK_PYTHON`, or else `python3`.
+pub fn framework_python() -> Command {
+    let mut python = env::var_os("CIQADAMQ_FRAMEWORK_PYTHON").map_or_else(|| find("python3"), Command::new);
+    // Celery's worker imports its program, which would leave a cache in the source tree.
+    python.env("PYTHONDONTWRITEBYTECODE", "1");
+    python
+}
+
+/// Node.js with NestJS from `CIQADAMQ_NEST_MODULES`, or else from its default module directories.
+pub fn nest() -> Command {
+    let mut node = find("node");
+    node.env("NODE_PATH", env::var_os("CIQADAMQ_NEST_MODULES").unwrap_or_default());
+    node
+}
+
 /// OpenBao: `CIQADAMQ_BAO`, or else `bao`.
 pub fn openbao() -> Command {
     env::var_os("CIQADAMQ_BAO").map_or_else(|| find("bao"), Command::new)

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::bail;
 
 use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
+use crate::tools::Tool;
 use crate::{chat, features, licences, perf, simulate, tools};
 
 type Check = fn() -> anyhow::Result<()>;
@@ -69,28 +70,44 @@ fn console() -> anyhow::Result<()> {
     check(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
 }
 
-/// The types, lints and formatting of the programs in `tests/clients/amqp`.
+/// The lints and formatting of the programs in `tests/clients/amqp` and `tests/clients/frameworks`, and the types of the former.
 fn amqp_backends() -> anyhow::Result<()> {
     if locate("npm").is_none() || locate("python3").is_none() {
         eprintln!("AMQP backends: skipped: npm or python3 is not installed");
         return Ok(());
     }
-    let command = |bin: &Path, program: &str| {
-        let mut command = Command::new(bin.join(program));
-        command.current_dir(root().join("tests/clients/amqp"));
-        command
-    };
-    let bin = tools::PYTHON_LINTERS.provide()?;
-    execute(command(&bin, "ruff").args(["check", "--no-cache"]))?;
-    execute(command(&bin, "ruff").args(["format", "--check", "--no-cache", "--line-length=120"]))?;
-    let mut mypy = command(&bin, "mypy");
-    mypy.arg("--python-executable").arg(tools::AMQP_PYTHON.provide()?);
-    execute(mypy.arg("--cache-dir").arg(target_directory()?.join("tmp/mypy")).args(["--strict", "."]))?;
+    client_style("amqp")?;
+    client_style("frameworks")?;
+    client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)
+}
 
-    let bin = tools::CONSOLE_LINTERS.provide()?;
-    let modules = tools::AMQP_MODULES.provide()?;
-    execute(command(&bin, "tsc").arg("--baseUrl").arg(&modules).arg("--typeRoots").arg(modules.join("@types")))?;
-    execute(command(&bin, "biome").args(["ci", "--error-on-warnings"]))
+/// The types of the programs in `tests/clients/frameworks`. It installs the frameworks, so [`run`] leaves it out.
+pub fn framework_types() -> anyhow::Result<()> {
+    client_types("frameworks", &tools::FRAMEWORK_PYTHON, &tools::NEST_MODULES)
+}
+
+fn client_style(dir: &str) -> anyhow::Result<()> {
+    let bin = tools::PYTHON_LINTERS.provide()?;
+    execute(client_linter(dir, &bin, "ruff").args(["check", "--no-cache"]))?;
+    execute(client_linter(dir, &bin, "ruff").args(["format", "--check", "--no-cache", "--line-length=120"]))?;
+    execute(client_linter(dir, &tools::CONSOLE_LINTERS.provide()?, "biome").args(["ci", "--error-on-warnings"]))
+}
+
+fn client_types(dir: &str, python: &Tool, modules: &Tool) -> anyhow::Result<()> {
+    let mut mypy = client_linter(dir, &tools::PYTHON_LINTERS.provide()?, "mypy");
+    mypy.arg("--python-executable").arg(python.provide()?);
+    execute(mypy.arg("--cache-dir").arg(target_directory()?.join("tmp/mypy").join(dir)).args(["--strict", "."]))?;
+
+    let modules = modules.provide()?;
+    let mut tsc = client_linter(dir, &tools::CONSOLE_LINTERS.provide()?, "tsc");
+    execute(tsc.arg("--baseUrl").arg(&modules).arg("--typeRoots").arg(modules.join("@types")))
+}
+
+/// A program of `bin` that runs in this directory of `tests/clients`.
+fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
+    let mut command = Command::new(bin.join(program));
+    command.current_dir(root().join("tests/clients").join(dir));
+    command
 }
 
 fn documentation() -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use crate::cargo::{broker_binary, cargo, execute, locate};
-use crate::tools;
+use crate::{lint, tools};
 
 /// The script that Debian puts on `PATH` changes to a user who cannot read the test's directory. It then runs this one.
 const DEBIAN_SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
@@ -56,15 +56,17 @@ impl Server {
     }
 }
 
-/// Compares the broker with a real RabbitMQ, and runs RabbitMQ's management tools against it.
+/// Compares the broker with a real RabbitMQ, and runs RabbitMQ's management tools and some frameworks against it.
 pub fn compare(args: &Compare) -> anyhow::Result<()> {
     let server = args.server.find()?;
     let mut tests = e2e_tests(&["rabbitmq::live::", "amqp::libraries::"], false)?;
     tests.env("CIQADAMQ_RABBITMQ", server);
     tests.envs(args.seed.map(|seed| ("CIQADAMQ_RABBITMQ_SEED", seed.to_string())));
-    for tool in [tools::AMQPSTORM, tools::OPENBAO, tools::AMQP_PYTHON, tools::AMQP_MODULES, tools::RABBITMQADMIN] {
+    let clients = [tools::AMQP_PYTHON, tools::AMQP_MODULES, tools::FRAMEWORK_PYTHON, tools::NEST_MODULES];
+    for tool in [tools::AMQPSTORM, tools::OPENBAO, tools::RABBITMQADMIN].into_iter().chain(clients) {
         tests.env(tool.variable, tool.provide()?);
     }
+    lint::framework_types()?;
     execute(&mut tests)
 }
 

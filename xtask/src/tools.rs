@@ -59,6 +59,45 @@ pub const AMQP_MODULES: Tool = Tool {
     install: |dir| npm_install(&dir.join("amqp"), &["amqplib@2.4.4", "@types/node@20.19.43"]),
 };
 
+/// A Python interpreter with FastStream, Celery and Dramatiq. It has an environment of its own, because they choose the
+/// versions of their AMQP libraries.
+pub const FRAMEWORK_PYTHON: Tool = Tool {
+    variable: "CIQADAMQ_FRAMEWORK_PYTHON",
+    program: None,
+    path: "frameworks/venv/bin/python",
+    works: |python| {
+        is_there(Command::new(python).args(["-c", "import faststream.rabbit, celery, dramatiq.brokers.rabbitmq"]))
+    },
+    install: |dir| {
+        let packages =
+            ["celery-types==0.26.0", "faststream[rabbit]==0.7.8", "celery==5.7.0", "dramatiq[rabbitmq]==2.2.1"];
+        packages.into_iter().try_for_each(|package| pip_install(&dir.join("frameworks"), package))
+    },
+};
+
+/// A `node_modules` directory with NestJS, the libraries of its RabbitMQ transport, and the types of Node.js.
+pub const NEST_MODULES: Tool = Tool {
+    variable: "CIQADAMQ_NEST_MODULES",
+    program: None,
+    path: "frameworks/node_modules",
+    works: |modules| {
+        is_there(Command::new("node").env("NODE_PATH", modules).args(["-e", "require('@nestjs/microservices')"]))
+    },
+    install: |dir| {
+        let packages = [
+            "@nestjs/common@12.7.2",
+            "@nestjs/core@12.7.0",
+            "@nestjs/microservices@12.6.3",
+            "@types/node@20.19.43",
+            "amqp-connection-manager@5.0.0",
+            "amqplib@2.4.4",
+            "reflect-metadata@0.2.2",
+            "rxjs@7.8.2",
+        ];
+        npm_install(&dir.join("frameworks"), &packages)
+    },
+};
+
 /// rabbitmqadmin v2. A program of that name on `PATH` may be v1.
 pub const RABBITMQADMIN: Tool = Tool {
     variable: "CIQADAMQ_RABBITMQADMIN",

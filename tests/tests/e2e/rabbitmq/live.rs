@@ -2,6 +2,7 @@
 
 mod amqp;
 mod auth_http;
+mod frameworks;
 mod rabbitmqadmin;
 pub mod server;
 mod tools;
