@@ -12,7 +12,7 @@
 //! | [`PasswordLogins`] | auth | `ciqadamq-rabbitmq` |
 //! | [`LoginService`], [`ServiceRights`] | `ciqadamq-auth-http` | auth, topic-acl, `ciqadamq-amqp`, `ciqadamq-connection` |
 //! | [`SessionControl`] | `ciqadamq-connection` | REST |
-//! | [`Queues`] | `ciqadamq-connection` | REST, `ciqadamq-rabbitmq`, `ciqadamq-amqp` |
+//! | [`Queues`], [`Exchanges`] | `ciqadamq-connection` | REST, `ciqadamq-rabbitmq`, `ciqadamq-amqp` |
 //! | [`QueueConnector`] | `ciqadamq-connection` | `ciqadamq-amqp` |
 //! | [`Admission`] | auth | `ciqadamq-connection` |
 //! | [`SessionOwners`] | `ciqadamq-connection` | auth |
@@ -41,6 +41,7 @@ mod command;
 mod compat;
 mod directory;
 mod excerpt;
+mod exchanges;
 mod forwarding;
 mod health;
 mod host;
@@ -90,6 +91,11 @@ pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
 pub use compat::*;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
 pub use excerpt::excerpt;
+pub use exchanges::{
+    ALTERNATE_EXCHANGE, Address, BINDING_ARGUMENTS_BYTES_MAX, Binding, Destination, ExchangeKind, ExchangeName,
+    ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, HeaderValue, Headers, check_mqtt_exchange,
+    mqtt_exchange, set_mqtt_exchange, swap_mqtt_exchange,
+};
 pub use forwarding::{Forwarding, FrameHandler};
 pub use health::{Condition, Health};
 pub use host::host_key;
@@ -114,9 +120,10 @@ pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
 pub use queues::{
-    AMQP_PROTOCOL, Assignment, Publication, PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection,
-    QueueConnector, QueueError, QueueLogin, QueueLoginRefusal, QueueProgress, QueueReply, QueueRequest, QueueSettings,
-    QueueStatus, Queues, Settlement, StoredMessage,
+    AMQP_PROTOCOL, Assignment, ConsumerRank, DeadLettering, Death, DeathReason, Provenance, Publication,
+    PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError,
+    QueueLogin, QueueLoginRefusal, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus, Queues,
+    Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

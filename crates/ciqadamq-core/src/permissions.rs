@@ -1,11 +1,13 @@
 //! ACL decisions for users with a [`Profile`], made as RabbitMQ's MQTT plugin makes them.
 
+mod exchanges;
+
 use std::fmt;
 use std::sync::OnceLock;
 
 use crate::pattern::{ANYTHING, allows};
 use crate::{
-    AccessRules, FilterPrefix, Grant, MQTT_EXCHANGE, Pattern, Profile, PublishRefusal, Subject, SubscribeRefusal, User,
+    AccessRules, FilterPrefix, Grant, Pattern, Profile, PublishRefusal, Subject, SubscribeRefusal, User, mqtt_exchange,
 };
 
 /// A session remembers its first few allowed topics, so a device rarely runs a regex.
@@ -77,15 +79,15 @@ impl Permissions {
     /// Judges a publish with an AMQP routing key.
     pub fn write(&self, subject: &Subject<'_>, key: impl FnOnce() -> String) -> Ruling<'_> {
         let Some(resources) = &self.profile.resources else { return NO_PERMISSIONS };
-        if !self.may_write_exchange.get_or_init(|| allows(&resources.write, MQTT_EXCHANGE)) {
+        if !self.may_write_exchange.get_or_init(|| allows(&resources.write, mqtt_exchange())) {
             return Ruling { allowed: false, rule: "exchange_write", regex: Some(&resources.write) };
         }
         self.topic(subject, "topic_write", self.profile.mqtt_topics().map(|row| &*row.write), key)
     }
 
-    /// Judges a binding to `amq.topic` with this binding key.
+    /// Judges a binding to the MQTT exchange with this binding key.
     pub fn read(&self, subject: &Subject<'_>, key: &str) -> Ruling<'_> {
-        let exchange = self.resource(ResourceAccess::Read, MQTT_EXCHANGE);
+        let exchange = self.resource(ResourceAccess::Read, mqtt_exchange());
         if !exchange.allowed {
             return exchange;
         }
@@ -121,7 +123,7 @@ impl Permissions {
             ("queue_configure", &resources.configure, queue.as_str()),
             ("queue_write", &resources.write, &queue),
             ("queue_read", &resources.read, &queue),
-            ("exchange_read", &resources.read, MQTT_EXCHANGE),
+            ("exchange_read", &resources.read, mqtt_exchange()),
         ];
         if let Some((rule, regex, _)) = needed.into_iter().find(|(_, regex, name)| !allows(regex, name)) {
             return Ruling { allowed: false, rule, regex: Some(regex) };

@@ -16,7 +16,7 @@ use crate::{PasswordHash, UserId};
 /// The longest profile as JSON, in bytes. Escaped once more, it still fits into a request that restores a backup.
 pub const PROFILE_BYTES_MAX: usize = 24 * 1024;
 
-/// The exchange through which RabbitMQ routes MQTT messages.
+/// The default name of the exchange through which MQTT messages are routed. See [`crate::mqtt_exchange`].
 pub const MQTT_EXCHANGE: &str = "amq.topic";
 
 /// A user's rights in RabbitMQ's terms. They replace the native ACL. The default allows nothing.
@@ -30,7 +30,7 @@ pub struct Profile {
     pub tags: Vec<String>,
     /// Without these the user cannot connect.
     pub resources: Option<ResourcePermissions>,
-    /// One row per exchange. Only the row for [`MQTT_EXCHANGE`] has an effect.
+    /// One row per exchange. The MQTT exchange has the row [`MQTT_EXCHANGE`]; see [`crate::swap_mqtt_exchange`].
     pub topics: Vec<TopicPermissions>,
     /// Whether a missing topic row allows every topic, as in RabbitMQ, instead of none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

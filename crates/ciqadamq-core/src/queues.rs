@@ -4,6 +4,7 @@
 //! topic with dots for slashes.
 
 mod connection;
+mod dead_letters;
 mod settings;
 
 use async_trait::async_trait;
@@ -11,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use self::connection::{
-    Assignment, Publication, PublishOutcome, QueueConnection, QueueConnector, QueueLogin, QueueLoginRefusal,
-    QueueProgress, Settlement, StoredMessage,
+    Assignment, ConsumerRank, Publication, PublishOutcome, QueueConnection, QueueConnector, QueueLogin,
+    QueueLoginRefusal, QueueProgress, Routing, Settlement, StoredMessage,
 };
+pub use self::dead_letters::{DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
 pub use self::settings::{QueueArgument, QueueSettings};
-use crate::Page;
+use crate::{Binding, Exchanges, Page};
 
 /// [`SessionInfo::protocol`](crate::SessionInfo::protocol) of an AMQP 0-9-1 connection.
 pub const AMQP_PROTOCOL: u8 = 91;
@@ -31,12 +33,17 @@ pub trait Queues: Send + Sync {
     /// One queue.
     fn queue(&self, name: &str) -> Option<QueueStatus>;
 
-    /// The binding keys of a queue, in order.
+    /// The keys of a queue's [plain](Binding::is_plain) bindings, in order.
     fn bindings(&self, name: &str) -> Vec<String>;
 
     /// Returns when the change is durable and in effect on every node. Only a connection can consume, or declare an
     /// exclusive queue.
     async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError>;
+
+    /// The exchanges, if the broker has any of its own.
+    fn exchanges(&self) -> Option<&dyn Exchanges> {
+        None
+    }
 }
 
 /// A request about one queue. The order of variants and fields is part of the session log's format.
@@ -69,6 +76,47 @@ pub enum QueueRequest {
     Cancel,
     /// Assigns the next message to the connection, regardless of its credit.
     Get,
+    /// [`Self::Declare`] with dead-lettering. This and the following requests need cluster version 4.
+    DeclareWith(Box<QueueDeclaration>),
+    /// Adds a binding to any exchange.
+    BindTo(Binding),
+    /// Removes such a binding.
+    UnbindFrom(Binding),
+}
+
+impl QueueRequest {
+    /// The request of the lowest cluster version that adds a binding.
+    pub fn bind(binding: Binding) -> Self {
+        if binding.is_plain() { Self::Bind(binding.key) } else { Self::BindTo(binding) }
+    }
+
+    /// The same for its removal.
+    pub fn unbind(binding: Binding) -> Self {
+        if binding.is_plain() { Self::Unbind(binding.key) } else { Self::UnbindFrom(binding) }
+    }
+
+    /// The binding that it adds or removes.
+    pub fn binding(&self) -> Option<Binding> {
+        match self {
+            Self::Bind(key) | Self::Unbind(key) => Some(Binding::to_mqtt(key)),
+            Self::BindTo(binding) | Self::UnbindFrom(binding) => Some(binding.clone()),
+            _ => None,
+        }
+    }
+
+    /// What it declares.
+    pub fn declaration(&self) -> Option<QueueDeclaration> {
+        match self {
+            Self::Declare(settings) => Some(QueueDeclaration::new(settings.clone(), None)),
+            Self::DeclareWith(declaration) => Some(QueueDeclaration::clone(declaration)),
+            _ => None,
+        }
+    }
+
+    /// The first cluster version that has this request.
+    pub fn version(&self) -> u16 {
+        if matches!(self, Self::DeclareWith(_) | Self::BindTo(_) | Self::UnbindFrom(_)) { 4 } else { 3 }
+    }
 }
 
 /// The result of a [`QueueRequest`].
@@ -81,6 +129,8 @@ pub struct QueueReply {
     pub messages: u64,
     /// Its consumers.
     pub consumers: u32,
+    /// See [`QueueSettings::is_quorum`].
+    pub is_quorum: bool,
 }
 
 /// A queue and its counts.
@@ -103,6 +153,15 @@ pub struct QueueStatus {
     pub consumers: u32,
     /// The number of its bindings.
     pub bindings: usize,
+    /// Where it sends the messages that it gives up.
+    pub dead_lettering: Option<DeadLettering>,
+}
+
+impl QueueStatus {
+    /// All that it was declared with.
+    pub fn declaration(&self) -> QueueDeclaration {
+        QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone())
+    }
 }
 
 /// Why a request or a message is refused.
@@ -122,7 +181,7 @@ pub enum QueueError {
     NotEmpty,
     #[error("the queue is in exclusive use")]
     ExclusiveUse,
-    #[error("the broker has reached its limit of queues or bindings")]
+    #[error("the broker has reached its limit of queues, exchanges or bindings")]
     TooMany,
     /// Names a feature, in the plural.
     #[error("{0} are not supported")]
@@ -134,4 +193,10 @@ pub enum QueueError {
     /// A connection must close. A change may still take effect.
     #[error("{0}")]
     Unavailable(String),
+    #[error("no exchange '{0}'")]
+    NoExchange(String),
+    #[error("the exchange exists with another value of '{0}'")]
+    ExchangeDiffers(&'static str),
+    #[error("the exchange has bindings")]
+    ExchangeInUse,
 }

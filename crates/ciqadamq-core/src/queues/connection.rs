@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
-use super::{QueueError, QueueReply, QueueRequest};
-use crate::{Principal, Secret};
+use super::{Provenance, QueueError, QueueReply, QueueRequest};
+use crate::{Address, ExchangeName, ExchangeRequest, Principal, Secret};
 
 /// Logs connections in, with the plugins and limits that apply to MQTT.
 #[async_trait]
@@ -87,6 +88,58 @@ pub trait QueueConnection<M>: Send + Sync {
 
     /// Completes the messages that it has published, and ends the session. `error` is `None` for an orderly close.
     async fn close(self: Box<Self>, error: Option<String>);
+
+    /// [`Self::publish`] through any exchange.
+    ///
+    /// This and the following methods have defaults for a broker that has only the MQTT exchange and the default one.
+    async fn publish_routed(&mut self, publication: Publication<M>, routing: Routing) -> Result<(), QueueError>
+    where
+        M: Send + 'async_trait,
+    {
+        match routing.address.exchange {
+            ExchangeName::Named(name) => Err(QueueError::NoExchange(name.into())),
+            ExchangeName::Default | ExchangeName::Mqtt => self.publish(publication).await,
+        }
+    }
+
+    /// Changes an exchange after the connection's earlier messages.
+    async fn change_exchange(&mut self, _name: &ExchangeName, _request: ExchangeRequest) -> Result<(), QueueError> {
+        Err(QueueError::Unsupported("exchanges"))
+    }
+
+    /// Ends assignments that the client has rejected. Their queues dead-letter the messages, or discard them.
+    fn reject(&mut self, positions: &[u64]) {
+        self.settle(positions, Settlement::Remove);
+    }
+
+    /// Says which consumers the credit of a queue is for. Without this, they are all that it has, at priority 0.
+    fn set_rank(&mut self, _queue: u64, _rank: ConsumerRank) {}
+
+    /// How an assigned message has reached its queue. Call it before [`Self::read`].
+    fn provenance(&self, _position: u64) -> Provenance {
+        Provenance::default()
+    }
+}
+
+/// The route of a [`Publication`]. The order of the fields is part of the session log's format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routing {
+    /// Replaces [`Publication::key`] and [`Publication::is_direct`].
+    pub address: Address,
+    /// The publisher's right to the MQTT exchange was checked. Otherwise no binding takes the message there.
+    pub may_enter_mqtt: bool,
+    /// What the message counts as against `x-max-length-bytes`.
+    pub body_bytes: u32,
+}
+
+/// The consumers of one queue on one connection that are served first. The order of the fields is part of the session
+/// log's format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerRank {
+    /// Their `x-priority`.
+    pub priority: i64,
+    /// Their number.
+    pub consumers: u32,
 }
 
 /// A message from an AMQP client.

@@ -1,0 +1,178 @@
+//! Dead-lettering: where a queue sends the messages that it gives up, and what such a message remembers.
+//!
+//! The order of fields and variants is part of the formats of the session log and of backups.
+
+use serde::{Deserialize, Serialize};
+
+use super::{QueueArgument, QueueError, QueueRequest, QueueSettings};
+use crate::{ExchangeName, QUEUE_NAME_BYTES_MAX};
+
+const EXCHANGE_ARGUMENT: &str = "x-dead-letter-exchange";
+const KEY_ARGUMENT: &str = "x-dead-letter-routing-key";
+
+/// All that a queue is declared with.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueueDeclaration {
+    /// The flags and the limits.
+    pub settings: QueueSettings,
+    /// Needs cluster version 4.
+    pub dead_lettering: Option<DeadLettering>,
+}
+
+/// Where a queue sends rejected, expired and overflowing messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLettering {
+    /// `x-dead-letter-exchange`. It need not exist.
+    pub exchange: ExchangeName,
+    /// `x-dead-letter-routing-key`. Without it, a message keeps its key.
+    pub key: Option<Box<str>>,
+}
+
+/// Why a queue gave up a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DeathReason {
+    /// A consumer rejected it without requeueing.
+    Rejected,
+    /// Its time ran out.
+    Expired,
+    /// The queue was over its length limit.
+    Overflowed,
+    /// It came back more often than `x-delivery-limit` allows.
+    DeliveryLimit,
+}
+
+/// An entry of `x-death`: all the times that one queue gave up a message for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Death {
+    /// The queue.
+    pub queue: Box<str>,
+    /// The reason.
+    pub reason: DeathReason,
+    /// How often it happened.
+    pub count: u64,
+    /// When it first happened, in Unix milliseconds.
+    pub at: i64,
+    /// The exchange that the message had been sent to then.
+    pub exchange: ExchangeName,
+    /// Its routing key then.
+    pub key: Box<str>,
+    /// The message had no earlier death.
+    pub is_first: bool,
+}
+
+/// How a message has reached its queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Provenance {
+    /// It left the MQTT exchange, and then passed another exchange. No ACL has seen the bindings of that one.
+    pub is_relayed: bool,
+    /// For a dead letter: the exchange and the routing key that its last queue sent it to.
+    pub readdressed: Option<(ExchangeName, Box<str>)>,
+    /// The latest comes first.
+    pub deaths: Vec<Death>,
+}
+
+impl QueueDeclaration {
+    /// Reads queue arguments. Those that would change nothing here are ignored, as are unknown ones.
+    pub fn from_arguments<'a>(
+        arguments: impl IntoIterator<Item = (&'a str, QueueArgument<'a>)>,
+    ) -> Result<Self, QueueError> {
+        let mut settings = QueueSettings::default();
+        let mut exchange = None;
+        let mut key = None;
+        for (name, value) in arguments {
+            match (name, value) {
+                (EXCHANGE_ARGUMENT, _) => exchange = Some(ExchangeName::new(short_text(name, value)?)),
+                (KEY_ARGUMENT, _) => key = Some(short_text(name, value)?.into()),
+                ("x-overflow", QueueArgument::Text("reject-publish-dlx")) => {
+                    return Err(QueueError::Unsupported("queues with x-overflow = reject-publish-dlx"));
+                }
+                _ => settings.set_argument(name, value)?,
+            }
+        }
+        let dead_lettering = match exchange {
+            // A dead letter has no publisher whom the ACL could judge.
+            Some(ExchangeName::Mqtt) => return Err(QueueError::Unsupported("dead letters for the MQTT exchange")),
+            Some(exchange) => Some(DeadLettering { exchange, key }),
+            None if key.is_some() => {
+                return Err(QueueError::Invalid(format!("the argument '{KEY_ARGUMENT}' needs '{EXCHANGE_ARGUMENT}'")));
+            }
+            None => None,
+        };
+        Ok(Self { settings, dead_lettering })
+    }
+
+    /// Joins the two parts.
+    pub fn new(settings: QueueSettings, dead_lettering: Option<DeadLettering>) -> Self {
+        Self { settings, dead_lettering }
+    }
+
+    /// The request of the lowest cluster version that declares this.
+    pub fn into_request(self) -> QueueRequest {
+        match self.dead_lettering {
+            Some(_) => QueueRequest::DeclareWith(Box::new(self)),
+            None => QueueRequest::Declare(self.settings),
+        }
+    }
+
+    /// The arguments that declare this.
+    pub fn arguments(&self) -> Vec<(&'static str, QueueArgument<'_>)> {
+        let mut arguments = self.settings.arguments();
+        if let Some(DeadLettering { exchange, key }) = &self.dead_lettering {
+            arguments.push((EXCHANGE_ARGUMENT, QueueArgument::Text(exchange.as_str())));
+            arguments.extend(key.as_deref().map(|key| (KEY_ARGUMENT, QueueArgument::Text(key))));
+        }
+        arguments
+    }
+
+    /// The name of the first flag or argument that has another value in `other`.
+    pub fn difference(&self, other: &Self) -> Option<&'static str> {
+        self.settings.difference(&other.settings).or(match (&self.dead_lettering, &other.dead_lettering) {
+            (own, other) if own == other => None,
+            (Some(own), Some(other)) if own.exchange == other.exchange => Some(KEY_ARGUMENT),
+            _ => Some(EXCHANGE_ARGUMENT),
+        })
+    }
+}
+
+impl DeathReason {
+    /// Its name in `x-death`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::Expired => "expired",
+            Self::Overflowed => "maxlen",
+            Self::DeliveryLimit => "delivery_limit",
+        }
+    }
+}
+
+fn short_text<'a>(name: &str, value: QueueArgument<'a>) -> Result<&'a str, QueueError> {
+    match value {
+        QueueArgument::Text(text) if text.len() <= QUEUE_NAME_BYTES_MAX && !text.contains('\0') => Ok(text),
+        _ => Err(QueueError::Invalid(format!(
+            "the argument '{name}' must be a string of at most {QUEUE_NAME_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::QueueArgument::{Number, Text};
+    use super::*;
+
+    #[test]
+    fn dead_letter_arguments_are_kept_reported_and_compared() {
+        let arguments = [(KEY_ARGUMENT, Text("dead")), (EXCHANGE_ARGUMENT, Text(""))];
+        let declaration = QueueDeclaration::from_arguments(arguments).unwrap();
+        assert!(arguments.iter().all(|argument| declaration.arguments().contains(argument)));
+        let without_key = QueueDeclaration::from_arguments([arguments[1]]).unwrap();
+        assert_eq!(declaration.difference(&without_key), Some(KEY_ARGUMENT));
+        assert_eq!(declaration.difference(&QueueDeclaration::default()), Some(EXCHANGE_ARGUMENT));
+        for invalid in [arguments[0], (EXCHANGE_ARGUMENT, Number(1))] {
+            assert!(matches!(QueueDeclaration::from_arguments([invalid]), Err(QueueError::Invalid(_))));
+        }
+    }
+}
