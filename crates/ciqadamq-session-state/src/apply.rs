@@ -2,10 +2,12 @@
 
 mod admission;
 mod attach;
+mod dead_letters;
 mod delayed;
 mod delivery;
 mod events;
 mod eviction;
+mod exchanges;
 mod groups;
 mod identity;
 mod import;
@@ -27,6 +29,7 @@ mod version_3;
 use std::collections::{BTreeSet, VecDeque};
 
 use self::admission::Quota;
+use self::dead_letters::DeadLetters;
 use self::events::PendingEvent;
 use self::losses::Losses;
 use crate::event::EventTopic;
@@ -135,6 +138,7 @@ impl State {
             departed_users: Vec::new(),
             departed_sessions: Vec::new(),
             pending_events: VecDeque::new(),
+            dead_letters: DeadLetters::default(),
             out,
         }
     }
@@ -154,6 +158,8 @@ struct Apply<'a> {
     departed_sessions: Vec<SessionId>,
     /// From version 4 on an event may make room in the store, so it waits until its cause is complete.
     pending_events: VecDeque<PendingEvent>,
+    /// The same for dead letters.
+    dead_letters: DeadLetters,
     /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
     changed_shares: BTreeSet<ShareId>,
     out: Output,
@@ -188,10 +194,15 @@ impl Apply<'_> {
             while let Some(share) = self.changed_shares.pop_first() {
                 self.dispatch(share);
             }
+            if self.dead_letters.are_waiting() {
+                self.publish_dead_letters();
+                continue;
+            }
             // Making room for an event can end a connection, which causes further events.
             let Some(event) = self.pending_events.pop_front() else { break };
             self.publish_pending(event);
         }
+        self.dead_letters.end_change();
         self.note_losses();
         self.settle();
     }

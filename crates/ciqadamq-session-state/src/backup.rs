@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use ciqadamq_core::QueueSettings;
+use ciqadamq_core::{Binding, Destination, ExchangeName, ExchangeSettings, QueueDeclaration, QueueSettings};
 use serde::{Deserialize, Serialize};
 
 use crate::session::{Role, Share};
@@ -67,10 +67,18 @@ pub enum SavedExtra {
     OrdinaryMembers(Vec<Box<str>>),
     /// The messages whose first acknowledgement by a user causes a receipt, each with a hash of that userid.
     Receipts(Vec<(PayloadId, u64)>),
+    /// An exchange that is not built in.
+    Exchange(ExchangeName, ExchangeSettings),
+    /// A named queue without its plain bindings and its messages, which follow as [`Self::Queue`].
+    Declaration(Box<str>, QueueDeclaration),
+    /// Some of the other bindings that lead to a queue or an exchange.
+    Bindings(Destination, Vec<Binding>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
 const EXTRA_LEN_MAX: usize = 1000;
+/// The same for bindings, and for messages with a trail, which are larger.
+const LARGE_EXTRA_LEN_MAX: usize = 50;
 
 /// An offline session. The fields are those of [`Session`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +121,7 @@ impl State {
         self.data.is_restoring()
     }
 
-    /// Whether there is no session, no named queue, and no Retained Message outside `$SYS`.
+    /// Whether there is no session, no named queue, no exchange or binding, and no Retained Message outside `$SYS`.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
     }
@@ -160,6 +168,7 @@ impl State {
                 None => SavedExtra::Delayed(message.topic.clone(), delivery),
             }
         }));
+        extras.extend(save_topology(data));
         extras.extend(self.data.shares.values().flat_map(save_queue));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
@@ -211,7 +220,10 @@ impl Data {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sessions.is_empty() && self.queues().next().is_none() && self.retained.keys().all(|topic| is_system(topic))
+        self.sessions.is_empty()
+            && self.queues().next().is_none()
+            && self.exchanges.is_empty()
+            && self.retained.keys().all(|topic| is_system(topic))
     }
 }
 
@@ -244,6 +256,7 @@ impl SavedExtra {
         match self {
             Self::Stream(_, broadcasts) => broadcasts.iter_mut().map(|broadcast| &mut broadcast.delivery).collect(),
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
+            Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
             Self::Queue(.., messages) => messages.iter_mut().collect(),
         }
@@ -261,6 +274,7 @@ impl SavedExtra {
             Self::Queue(.., messages) => messages.iter().map(Delivery::version).max(),
             Self::Cursors(_) | Self::Delayed(..) => None,
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
+            Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
         };
         of_messages.unwrap_or(0).max(3)
     }
@@ -271,14 +285,39 @@ fn is_system(topic: &str) -> bool {
     topic.starts_with("$SYS/")
 }
 
+/// It precedes the queues' messages, which may expire during the restore and must then find their way.
+fn save_topology(data: &Data) -> Vec<SavedExtra> {
+    if data.exchanges.is_empty() && data.queues().all(|(_, queue)| queue.dead_lettering.is_none()) {
+        return Vec::new();
+    }
+    let mut items = Vec::new();
+    for (name, settings) in data.exchanges.declared.iter() {
+        items.push(SavedExtra::Exchange(ExchangeName::Named(name.clone()), settings.clone()));
+    }
+    for share in data.shares.values() {
+        let Some(queue) = &share.queue else { continue };
+        let declaration = QueueDeclaration::new(queue.settings.clone(), queue.dead_lettering.clone());
+        items.push(SavedExtra::Declaration(share.key.filter.clone(), declaration));
+    }
+    for (destination, bindings) in data.exchanges.bindings.iter() {
+        let all: Vec<_> = bindings.iter().cloned().collect();
+        items.extend(
+            all.chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Bindings(destination.clone(), part.to_vec())),
+        );
+    }
+    items
+}
+
 fn save_queue(share: &Share) -> Vec<SavedExtra> {
     let Some(queue) = &share.queue else { return Vec::new() };
     let mut keys = queue.bindings.iter().cloned();
     let mut messages = share.backlog.items().iter().cloned();
-    let parts = keys.len().max(messages.len()).div_ceil(EXTRA_LEN_MAX).max(1);
+    let has_addresses = queue.dead_lettering.is_some() || share.backlog.items().iter().any(Delivery::is_dead_letter);
+    let messages_max = if has_addresses { LARGE_EXTRA_LEN_MAX } else { EXTRA_LEN_MAX };
+    let parts = keys.len().div_ceil(EXTRA_LEN_MAX).max(messages.len().div_ceil(messages_max)).max(1);
     let part = |_| {
         let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
-        let messages = messages.by_ref().take(EXTRA_LEN_MAX).collect();
+        let messages = messages.by_ref().take(messages_max).collect();
         SavedExtra::Queue(share.key.filter.clone(), queue.settings.clone(), keys, messages)
     };
     (0..parts).map(part).collect()

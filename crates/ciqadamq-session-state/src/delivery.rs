@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::named_queue::Trail;
 use crate::{MessageEvent, Millis, PayloadId, QoS, Recipient, ShareId};
 
 /// A message on its way to one session or group.
@@ -32,6 +33,7 @@ pub(crate) struct Extra {
     source: Option<Source>,
     affinity: Option<u32>,
     event: Option<Arc<MessageEvent>>,
+    trail: Option<Arc<Trail>>,
 }
 
 /// The group that a message came from, and the message's flags there.
@@ -75,7 +77,8 @@ impl Delivery {
 
     /// The first cluster version that can encode it.
     pub fn version(&self) -> u16 {
-        if self.is_fanout || self.affinity().is_some() || self.event().is_some() { 4 } else { 1 }
+        let is_new = |extra: &Extra| extra.affinity.is_some() || extra.event.is_some() || extra.trail.is_some();
+        if self.is_fanout || self.extra.as_deref().is_some_and(is_new) { 4 } else { 1 }
     }
 
     pub(crate) fn class(&self) -> Class {
@@ -100,6 +103,17 @@ impl Delivery {
         self
     }
 
+    pub(crate) fn trail(&self) -> Option<&Trail> {
+        self.extra.as_ref()?.trail.as_deref()
+    }
+
+    pub(crate) fn with_trail(mut self, trail: Option<Arc<Trail>>) -> Self {
+        if trail.is_some() {
+            self.extra.get_or_insert_default().trail = trail;
+        }
+        self
+    }
+
     /// An event about this message.
     pub(crate) fn to_event(&self, event: MessageEvent) -> Self {
         let extra = Some(Box::new(Extra { event: Some(Arc::new(event)), ..Extra::default() }));
@@ -120,7 +134,8 @@ impl Delivery {
     /// The same message with other flags, and without its source.
     pub(crate) fn with(&self, qos: QoS, retain: bool, ids: &[u32]) -> Self {
         let event = self.extra.as_ref().and_then(|extra| extra.event.clone());
-        Self { qos, retain, extra: Extra::boxed(ids.into(), None, self.affinity(), event), ..*self }
+        let trail = self.extra.as_ref().and_then(|extra| extra.trail.clone());
+        Self { qos, retain, extra: Extra::boxed(ids.into(), None, self.affinity(), event), ..*self }.with_trail(trail)
     }
 
     /// A member's copy of a group's message. It can return to the group.
@@ -144,7 +159,7 @@ impl Extra {
         event: Option<Arc<MessageEvent>>,
     ) -> Option<Box<Self>> {
         let is_empty = ids.is_empty() && source.is_none() && affinity.is_none() && event.is_none();
-        (!is_empty).then(|| Box::new(Self { ids, source, affinity, event }))
+        (!is_empty).then(|| Box::new(Self { ids, source, affinity, event, trail: None }))
     }
 }
 
@@ -173,6 +188,7 @@ enum EncodedExtra<'a> {
         is_fanout: bool,
         affinity: Option<u32>,
         event: Option<Cow<'a, MessageEvent>>,
+        trail: Option<Cow<'a, Trail>>,
     },
 }
 
@@ -183,7 +199,8 @@ impl Serialize for Delivery {
         let source = self.source();
         let extra = if self.version() >= 4 {
             let event = self.event().map(Cow::Borrowed);
-            EncodedExtra::Version4 { ids, source, is_fanout, affinity: self.affinity(), event }
+            let trail = self.trail().map(Cow::Borrowed);
+            EncodedExtra::Version4 { ids, source, is_fanout, affinity: self.affinity(), event, trail }
         } else if self.extra.is_some() {
             EncodedExtra::Version1 { ids, source }
         } else {
@@ -202,9 +219,10 @@ impl<'de> Deserialize<'de> for Delivery {
             EncodedExtra::Version1 { ids, source } => {
                 Self { extra: Extra::boxed(ids.into(), source, None, None), ..plain }
             }
-            EncodedExtra::Version4 { ids, source, is_fanout, affinity, event } => {
+            EncodedExtra::Version4 { ids, source, is_fanout, affinity, event, trail } => {
                 let event = event.map(|event| Arc::new(event.into_owned()));
-                Self { is_fanout, extra: Extra::boxed(ids.into(), source, affinity, event), ..plain }
+                let trail = trail.map(|trail| Arc::new(trail.into_owned()));
+                Self { is_fanout, extra: Extra::boxed(ids.into(), source, affinity, event), ..plain }.with_trail(trail)
             }
         })
     }

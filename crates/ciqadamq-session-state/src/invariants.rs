@@ -1,5 +1,6 @@
 //! Checks what must hold after every entry. Tests call it, and applying an entry does not.
 
+use ciqadamq_core::Destination;
 use thiserror::Error;
 
 use crate::payloads::{COPY_BYTES, WHOLE};
@@ -21,6 +22,10 @@ pub enum Violation {
     QueueOverLimit(String, Usage),
     #[error("an event waits for {0:?}, which no queue holds")]
     Dangling(PayloadId),
+    #[error("a binding of {0:?} has lost one of its ends")]
+    LooseBinding(String),
+    #[error("a message in the queue {0:?} could not be dead-lettered")]
+    Unaddressed(String),
 }
 
 impl State {
@@ -31,6 +36,7 @@ impl State {
     pub fn check_invariants(&self, limits: &Limits) -> Result<(), Violation> {
         self.check_counts()?;
         self.check_store(limits)?;
+        self.check_bindings()?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
         self.data.shares.values().try_for_each(|share| check_share(share, limits))?;
         for (filter, stream) in self.data.streams.by_filter.iter() {
@@ -63,6 +69,19 @@ impl State {
         Err(Violation::Miscounted(part.into()))
     }
 
+    fn check_bindings(&self) -> Result<(), Violation> {
+        for (destination, bindings) in self.data.exchanges.bindings.iter() {
+            let exists = match destination {
+                Destination::Queue(name) => self.index.queues.contains_key(name),
+                Destination::Exchange(name) => self.exchange(name).is_some(),
+            };
+            if !exists || bindings.is_empty() || bindings.iter().any(|one| self.exchange(&one.source).is_none()) {
+                return Err(Violation::LooseBinding(destination.name().into()));
+            }
+        }
+        Ok(())
+    }
+
     fn check_store(&self, limits: &Limits) -> Result<(), Violation> {
         let mut usage = self.charged();
         // A restore holds one more reference to each payload until its end.
@@ -87,6 +106,11 @@ fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
 fn check_share(share: &Share, limits: &Limits) -> Result<(), Violation> {
     let name = || format!("the group or queue {:?}", share.key);
     let load = recount(share.backlog.items(), share.backlog.load(), name)?;
+    let has_address = |delivery: &Delivery| delivery.trail().is_some_and(|trail| trail.address.is_some());
+    let has_dead_lettering = share.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
+    if has_dead_lettering && !share.backlog.items().iter().all(has_address) {
+        return Err(Violation::Unaddressed(share.key.filter.to_string()));
+    }
     let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
     ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;
     ensure_within(share.queue.is_none() || share.kind().is_backend || leaves_room(&share.backlog, limits), name, load)

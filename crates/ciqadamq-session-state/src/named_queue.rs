@@ -2,17 +2,23 @@
 //! exists without members. The order of fields and variants is part of the format.
 
 mod bindings;
+mod trail;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use ciqadamq_core::{QueueError, QueueRequest, QueueSettings, QueueStatus};
+use ciqadamq_core::{
+    ConsumerRank, DeadLettering, DeathReason, Destination, QueueError, QueueRequest, QueueSettings, QueueStatus,
+};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::bindings::Bindings;
+pub(crate) use self::trail::Trail;
+pub(crate) use self::turns::Turns;
 use crate::queue::Backlog;
 use crate::state::Data;
-use crate::{Handle, Message, Refusal, Reply, SessionId, ShareId, State};
+use crate::{Handle, Message, Operation, Refusal, Reply, SessionId, ShareId, State};
 
 /// A request about a queue. [`queue_result`] explains its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +56,26 @@ pub struct Flow {
     pub(crate) limits: BTreeMap<ShareId, u64>,
 }
 
+/// [`Flow`] with what version 4 adds. [`crate::Node`] proposes this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueFlow {
+    pub(crate) basic: Flow,
+    /// Removed messages that their queues may dead-letter.
+    pub(crate) given_up: Vec<(u64, DeathReason)>,
+    pub(crate) ranks: BTreeMap<ShareId, ConsumerRank>,
+}
+
+impl QueueFlow {
+    /// The operation of the lowest version that can carry it.
+    pub(crate) fn into_operation(self: Box<Self>, handle: Handle) -> Operation {
+        if self.given_up.is_empty() && self.ranks.is_empty() {
+            Operation::Flow(handle, Box::new(self.basic))
+        } else {
+            Operation::QueueFlow(handle, self)
+        }
+    }
+}
+
 /// The part of a queue that a group does not have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamedQueue {
@@ -60,6 +86,11 @@ pub(crate) struct NamedQueue {
     /// The online sessions that own it, or have asked for its messages.
     pub(crate) members: BTreeMap<SessionId, Consumption>,
     pub(crate) has_exclusive_consumer: bool,
+    /// Version 4 encodes this and the next field apart from the others.
+    #[serde(skip)]
+    pub(crate) dead_lettering: Option<DeadLettering>,
+    #[serde(skip)]
+    pub(crate) turns: Turns,
 }
 
 /// One session's use of a queue.
@@ -85,7 +116,7 @@ impl NamedQueue {
     /// Whether a backlog would be over its limits with so many further messages and bytes.
     pub(crate) fn overflows(&self, backlog: &Backlog, messages: u64, bytes: u64) -> bool {
         self.settings.messages_max.is_some_and(|max| backlog.items().len() as u64 + messages > max)
-            || self.settings.bytes_max.is_some_and(|max| backlog.bytes() + bytes > max)
+            || self.settings.bytes_max.is_some_and(|max| backlog.body_bytes() + bytes > max)
     }
 }
 
@@ -104,6 +135,12 @@ pub fn queue_result(
         (Err(Refusal::NotOwner), _) => QueueError::Locked,
         (Err(Refusal::Conflict), QueueRequest::Declare(wanted)) => {
             QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"))
+        }
+        (Err(Refusal::Conflict), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
+            existing.and_then(|existing| existing.difference(&wanted.settings)).unwrap_or("arguments"),
+        ),
+        (Err(Refusal::OutOfOrder), QueueRequest::BindTo(binding)) => {
+            QueueError::NoExchange(binding.source.as_str().into())
         }
         (Err(Refusal::Conflict), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
         (Err(Refusal::Conflict), _) => QueueError::InUse,
@@ -128,7 +165,7 @@ impl State {
         ids.filter_map(|(_, id)| self.queue_status(*id))
     }
 
-    /// The binding keys of a queue, in order.
+    /// The keys of a queue's [plain](ciqadamq_core::Binding::is_plain) bindings, in order.
     pub fn queue_bindings(&self, name: &str) -> impl Iterator<Item = &str> {
         let queue = self.index.queues.get(name).and_then(|id| self.data.queue(*id));
         queue.into_iter().flat_map(|queue| &queue.bindings).map(|key| &**key)
@@ -163,7 +200,9 @@ impl State {
         status.ready_bytes = share.backlog.bytes();
         status.unacknowledged = queue.members.values().map(|member| member.unsettled).sum();
         status.consumers = queue.consumers();
-        status.bindings = queue.bindings.len();
+        let other_bindings = self.data.exchanges.bindings.get(&Destination::Queue(share.key.filter.clone()));
+        status.bindings = queue.bindings.len() + other_bindings.map_or(0, BTreeSet::len);
+        status.dead_lettering.clone_from(&queue.dead_lettering);
         Some(status)
     }
 }

@@ -5,8 +5,8 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, Flow, Handle, Inbound, KeyedMessage, LossReason, Message, QueueCommand,
-    SavedExtra, SubscriptionKey,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Message,
+    QueueCommand, QueueFlow, RoutedMessage, SavedExtra, SubscriptionKey,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -45,6 +45,12 @@ pub enum Operation {
     ForgetPresence(Box<str>),
     /// Discards the backlog of a group. [`crate::Reply::Published`] has the number of messages.
     PurgeGroup(SubscriptionKey),
+    /// A change to an exchange.
+    Exchange(Box<ExchangeCommand>),
+    /// [`Self::PublishKeyed`] through any exchange.
+    PublishRouted(Handle, Box<RoutedMessage>),
+    /// [`Self::Flow`] with rejections and the priorities of consumers.
+    QueueFlow(Handle, Box<QueueFlow>),
 }
 
 /// What the state must know about a client, apart from [`Attach`].
@@ -102,7 +108,9 @@ impl Operation {
         match self {
             Self::Yield(handle, ..) | Self::Purge(handle) => Some(*handle),
             Self::PublishKeyed(handle, _) | Self::Flow(handle, _) => Some(*handle),
+            Self::PublishRouted(handle, _) | Self::QueueFlow(handle, _) => Some(*handle),
             Self::Queue(command) => command.session,
+            Self::Exchange(command) => command.session,
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
             Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
             Self::ReportLoss(handle, _) | Self::Suspend(handle, _) => Some(*handle),
@@ -116,7 +124,9 @@ impl Operation {
         match self {
             Self::Restore(restore) => restore.2.version(),
             Self::Attach(..) | Self::Yield(..) | Self::Purge(_) | Self::Delay(_) | Self::PublishDelayed(..) => 3,
-            Self::Queue(_) | Self::PublishKeyed(..) | Self::Flow(..) => 3,
+            Self::Queue(command) => command.request.version(),
+            Self::PublishKeyed(..) | Self::Flow(..) => 3,
+            Self::Exchange(_) | Self::PublishRouted(..) | Self::QueueFlow(..) => 4,
             Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
             Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
         }

@@ -23,6 +23,9 @@ pub(crate) struct Backlog {
     sweep_at: Option<Millis>,
     #[serde(skip)]
     searched: Searched,
+    /// The sum of [`Delivery::envelope_bytes`].
+    #[serde(skip)]
+    envelope_bytes: u64,
 }
 
 /// For QoS 0 and for fan-out: how many of the first messages are known to be of another class. It changes no result.
@@ -48,6 +51,16 @@ impl Backlog {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// What counts against `x-max-length-bytes`.
+    pub(crate) fn body_bytes(&self) -> u64 {
+        self.bytes - self.envelope_bytes
+    }
+
+    /// For a decoded backlog of a named queue.
+    pub(crate) fn count_envelopes(&mut self) {
+        self.envelope_bytes = self.items().iter().map(Delivery::envelope_bytes).sum();
     }
 
     pub(crate) fn load(&self) -> Usage {
@@ -99,6 +112,7 @@ impl Backlog {
             self.items.reserve_exact(self.items.len() / 8 + 1);
         }
         self.bytes += u64::from(delivery.size);
+        self.envelope_bytes += delivery.envelope_bytes();
         self.sweep_at = Some(self.deadline().min(delivery.expires_at));
         self.items.insert(at, delivery);
         self.searched.0 = self.searched.0.map(|searched| searched.min(at as u32));
@@ -106,7 +120,7 @@ impl Backlog {
 
     /// Inserts a message at its place in the order of publication, regardless of the limit.
     pub(crate) fn insert_in_order(&mut self, delivery: Delivery) {
-        self.insert(self.items.partition_point(|queued| queued.payload < delivery.payload), delivery);
+        self.insert(self.items.partition_point(|queued| queued.place() < delivery.place()), delivery);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
@@ -116,6 +130,7 @@ impl Backlog {
     fn remove(&mut self, at: usize) -> Option<Delivery> {
         let delivery = self.items.remove(at)?;
         self.bytes -= u64::from(delivery.size);
+        self.envelope_bytes -= delivery.envelope_bytes();
         self.searched.0 = self.searched.0.map(|searched| searched - u32::from(at < searched as usize));
         if self.items.is_empty() {
             *self = Self::default();

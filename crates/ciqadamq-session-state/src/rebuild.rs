@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::exchange::ExchangeIndex;
 use crate::routes::Subscriber;
 use crate::session::Share;
 use crate::state::{Data, Index, Timer, timer_at};
@@ -15,6 +16,7 @@ pub(crate) fn complete(data: &mut Data) -> Option<()> {
     data.shares.uncounted().for_each_mut(|id, share| {
         share.timer = timer_at(share.deadline());
         if let Some(queue) = &share.queue {
+            share.backlog.count_envelopes();
             let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
             share.online.extend(consuming.map(|(session, _)| *session));
         } else {
@@ -58,6 +60,7 @@ impl Index {
     /// Only reads the data, so a copy goes on sharing its sessions with the original.
     pub(crate) fn of(data: &Data) -> Self {
         let mut index = Self { counts: Counts::of(data), ..Self::default() };
+        index.exchanges = ExchangeIndex::of(&data.exchanges);
         data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
         for (filter, stream) in data.streams.by_filter.iter() {
             index.readers.insert(filter.clone(), Readers::default());

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::delayed::DelayedMessage;
 use crate::event::{EventTopic, Loss, Watch, WatchKey};
+use crate::exchange::{ExchangeIndex, Exchanges};
 use crate::import::Migration;
 use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
@@ -82,6 +83,8 @@ pub(crate) struct Data {
     pub(crate) evicted: u64,
     #[serde(skip)]
     pub(crate) reports: Reports,
+    #[serde(skip)]
+    pub(crate) exchanges: Exchanges,
 }
 
 /// The cluster version in force.
@@ -131,6 +134,7 @@ pub(crate) struct Index {
     pub(crate) queues: BTreeMap<Box<str>, ShareId>,
     pub(crate) bindings: Bindings,
     pub(crate) memberships: BTreeSet<(SessionId, ShareId)>,
+    pub(crate) exchanges: ExchangeIndex,
     /// Set in a copy of the state that must publish no events.
     pub(crate) are_events_muted: bool,
     pub(crate) retained_by_user: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
@@ -453,24 +457,19 @@ impl Index {
     /// Whether any event may have a subscriber or a queue.
     pub(crate) fn has_event_takers(&self) -> bool {
         let first_word = EVENT_PREFIX.trim_end_matches('/');
-        (self.routes.has_event_filters() || self.bindings.has_first_word(first_word)) && !self.are_events_muted
+        (self.routes.has_event_filters() || self.has_binding_under(first_word)) && !self.are_events_muted
     }
 
     /// The same for one kind of event.
     pub(crate) fn has_takers_of(&self, topic: EventTopic) -> bool {
         let first_word = EVENT_PREFIX.trim_end_matches('/');
         self.has_event_takers()
-            && (self.routes.has_event_filter(topic.level()) || self.bindings.may_start_with(first_word, topic.level()))
+            && (self.routes.has_event_filter(topic.level()) || self.may_bind_under(first_word, topic.level()))
     }
 
     /// Whether a queue or any subscriber matches, clean ones included.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         self.routes.has_match(topic) || !self.queues_of(topic).is_empty()
-    }
-
-    /// A topic's routing key has dots for slashes.
-    fn queues_of(&self, topic: &str) -> Vec<ShareId> {
-        self.bindings.matching(topic.split(['/', '.']))
     }
 
     pub(crate) fn charged(&self, data: &Data) -> Usage {

@@ -8,7 +8,7 @@
 //! | 1 | The format of [`crate::Entry`] and [`crate::Record`]. |
 //! | 2 | Checked [`Identities`], a digest of the applied entries, time that never goes back, and [`Change::DropUnreadable`]. |
 //! | 3 | [`Policy`] and [`Operation`]: streams, work budgets, a reserve for online sessions, delayed messages, events and named queues. |
-//! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, and events that follow acknowledgements and losses. |
+//! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, events that follow acknowledgements and losses, exchanges, dead-lettering and consumer priorities. |
 
 use serde::{Deserialize, Serialize};
 

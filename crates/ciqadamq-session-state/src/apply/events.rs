@@ -81,9 +81,10 @@ impl Apply<'_> {
         if self.admit(&demand).is_ok() {
             let room = self.room(Quota::Event);
             let left_millis = delivery.expires_at.saturating_sub(self.now).max(1).unsigned_abs();
-            let entering = Entering { expiry_millis: has_own_expiry.then_some(left_millis), is_refusable: false };
+            let expiry_millis = has_own_expiry.then_some(left_millis);
+            let entering = Entering { expiry_millis, is_refusable: false, route: None };
             self.fan_out(&delivery, Some(&self.with_affinity_to(&delivery, &topic)), route, &room);
-            queues.iter().for_each(|id| self.enqueue_named(*id, &delivery, entering, &room));
+            self.enqueue_all(queues, &delivery, &topic, entering, &room);
         } else {
             self.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));
         }

@@ -2,6 +2,8 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 
+use ciqadamq_core::DeathReason;
+
 use super::delivery::is_behind;
 use super::{Apply, Outcome, Quota};
 use crate::delivery::Source;
@@ -79,12 +81,8 @@ impl Apply<'_> {
     /// Gives the backlog of a group or a queue to the connected members.
     pub(super) fn dispatch(&mut self, id: ShareId) {
         while self.dispatch_by_affinity(id) || self.dispatch_in_turn(id) {}
+        self.trim_queue(id);
         let Some(share) = self.data.shares.get_mut(&id) else { return };
-        while let Some(queue) = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish)
-            && queue.overflows(&share.backlog, 0, 0)
-        {
-            self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
-        }
         self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
     }
 
@@ -100,6 +98,9 @@ impl Apply<'_> {
         let Some(share) = self.data.shares.get(&id) else { return false };
         if share.backlog.items().front().is_none_or(|first| first.affinity().is_some()) {
             return false;
+        }
+        if share.queue.is_some() && self.data.has_version_4() {
+            return self.dispatch_by_rank(id);
         }
         let is_ready = |session: &Session| match &share.queue {
             Some(queue) => queue.has_credit(session.id) && self.may_consume(session),
@@ -165,7 +166,7 @@ impl Apply<'_> {
             Some(queue) => {
                 let deliveries = delivery.deliveries().saturating_add(was_sent.into());
                 if queue.settings.delivery_limit.is_some_and(|limit| u64::from(deliveries) > limit) {
-                    return self.out.discard(None, [delivery], DropReason::Ended);
+                    return self.give_up(source.share, delivery, DeathReason::DeliveryLimit);
                 }
                 delivery.with_deliveries(deliveries)
             }

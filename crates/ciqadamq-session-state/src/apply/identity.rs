@@ -15,6 +15,11 @@ impl Apply<'_> {
             Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
             other => self.current(other.handle()?),
         });
+        let is_mismatch = is_mismatch
+            || differs(meant.addressee, || match operation {
+                Operation::PublishRouted(_, routed) => self.addressee_of(&routed.message),
+                _ => None,
+            });
         self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))
     }
 
@@ -46,6 +51,10 @@ impl Apply<'_> {
             Command::PublishWill { message, .. } => message.as_deref()?,
             _ => return None,
         };
+        self.addressee_of(message)
+    }
+
+    fn addressee_of(&self, message: &Message) -> Option<&Session> {
         let Audience::Direct(session, _) = &message.audience else { return None };
         self.data.sessions.get(session)
     }

@@ -26,6 +26,9 @@ impl Apply<'_> {
             Operation::Restore(restore) => return self.restore_extra(restore.0, restore.1, &restore.2),
             Operation::Queue(command) => return self.queue_command(command),
             Operation::PublishKeyed(_, keyed) => return self.publish_keyed(keyed),
+            Operation::Exchange(command) => return self.exchange_command(command),
+            Operation::PublishRouted(_, routed) => return self.publish_routed(routed),
+            Operation::QueueFlow(handle, flow) => self.apply_queue_flow(handle.session, flow),
             Operation::Yield(handle, detach, unsent) => {
                 let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };
                 self.detach(handle.session, leave);

@@ -1,9 +1,9 @@
 //! Publishes a message: QoS 2 repeats, quotas, the Retained Message and the fan-out.
 
-use ciqadamq_core::topic_name_fault;
+use ciqadamq_core::{Address, ExchangeName, topic_name_fault};
 
 use super::admission::Demand;
-use super::queue_messages::Entering;
+use super::queue_messages::{self, Entering};
 use super::{Apply, Outcome, Quota};
 use crate::payloads::COPY_BYTES;
 use crate::room::{FAIR_SHARE, Room};
@@ -12,7 +12,7 @@ use crate::state::Timer;
 use crate::types::after;
 use crate::{
     Audience, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Retained, Route, SessionId, Usage,
+    Retained, Route, RoutedMessage, SessionId, Usage,
 };
 
 impl Apply<'_> {
@@ -39,6 +39,7 @@ impl Apply<'_> {
         let entering = Entering {
             expiry_millis: self.has_own_expiry(message).then(|| u64::from(message.expiry_secs) * 1000),
             is_refusable: has_publisher && message.qos != QoS::AtMostOnce,
+            route: None,
         };
         let reply = self.distribute(message, quota, self.recipients(message), entering)?;
         if has_publisher && self.data.has_version_3() && message.reaches_clean_sessions_through_log() {
@@ -49,25 +50,51 @@ impl Apply<'_> {
 
     pub(super) fn publish_keyed(&mut self, keyed: &KeyedMessage) -> Outcome {
         let KeyedMessage { message, reaches_sessions, key, is_direct, expiry_millis } = keyed;
-        if message.retain != Retain::No || (*reaches_sessions && topic_name_fault(&message.topic).is_some()) {
-            return Err(Refusal::Invalid);
+        let mut matches = self.session_recipients(message, *reaches_sessions)?;
+        let entering = Entering { expiry_millis: *expiry_millis, is_refusable: true, route: None };
+        if self.data.has_version_4() {
+            // It was proposed before the upgrade.
+            let address = Address::new(if *is_direct { ExchangeName::Default } else { ExchangeName::Mqtt }, key);
+            let reach = self.index.reach(&address, true);
+            let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None };
+            matches.queues = reach.queues.keys().copied().collect();
+            return self.distribute(message, Quota::Client, matches, Entering { route: Some(&route), ..entering });
         }
-        let mut matches = if *reaches_sessions { self.recipients(message) } else { Matches::default() };
         matches.queues = match is_direct {
             true => self.index.queues.get(key).copied().into_iter().collect(),
             false => self.index.bindings.matching(key.split('.')),
         };
-        self.distribute(message, Quota::Client, matches, Entering { expiry_millis: *expiry_millis, is_refusable: true })
+        self.distribute(message, Quota::Client, matches, entering)
     }
 
-    fn distribute(&mut self, message: &Message, quota: Quota, matches: Matches, entering: Entering) -> Outcome {
+    pub(super) fn publish_routed(&mut self, routed: &RoutedMessage) -> Outcome {
+        let RoutedMessage { message, reaches_sessions, routing, expiry_millis } = routed;
+        let mut matches = self.session_recipients(message, *reaches_sessions)?;
+        let address = &routing.address;
+        let reach = self.index.reach(address, routing.may_enter_mqtt);
+        let route = queue_messages::Route { address, reach: &reach, body_bytes: Some(routing.body_bytes) };
+        matches.queues = reach.queues.keys().copied().collect();
+        let entering = Entering { expiry_millis: *expiry_millis, is_refusable: true, route: Some(&route) };
+        self.distribute(message, Quota::Client, matches, entering)
+    }
+
+    /// The MQTT recipients of a message from AMQP.
+    fn session_recipients(&self, message: &Message, reaches_sessions: bool) -> Result<Matches, Refusal> {
+        if message.retain != Retain::No || (reaches_sessions && topic_name_fault(&message.topic).is_some()) {
+            return Err(Refusal::Invalid);
+        }
+        Ok(if reaches_sessions { self.recipients(message) } else { Matches::default() })
+    }
+
+    fn distribute(&mut self, message: &Message, quota: Quota, matches: Matches, entering: Entering<'_>) -> Outcome {
         let count =
             matches.route.recipients.len() + matches.route.shares.len() + matches.readers + matches.queues.len();
         if count == 0 && !matches!(message.retain, Retain::Set { .. }) {
             return Ok(Reply::Published(0));
         }
         if entering.is_refusable {
-            self.check_queue_limits(&matches, message.size.get(), quota)?;
+            let body_bytes = entering.route.and_then(|route| route.body_bytes);
+            self.check_queue_limits(&matches, body_bytes.unwrap_or(message.size.get()), quota)?;
         }
         self.check_retained(message, quota)?;
         let absent_users = self.absent_users(message, &matches);
@@ -89,7 +116,9 @@ impl Apply<'_> {
             });
         }
         self.fan_out(&delivery, for_groups.as_ref(), &route, &room);
-        queues.into_iter().for_each(|id| self.enqueue_named(id, &delivery, entering, &room));
+        if !queues.is_empty() {
+            self.enqueue_all(&queues, &delivery, &message.topic, entering, &room);
+        }
         self.append(&streams, message, &delivery, &room);
         self.out.unused.push(delivery.payload);
         self.publish_offline_events(absent_users, message);

@@ -2,38 +2,102 @@
 //!
 //! [`Apply::dispatch`] hands them out, as it does a group's.
 
+use std::sync::Arc;
+
+use ciqadamq_core::{Address, DeathReason, ExchangeName, QUEUE_NAME_BYTES_MAX};
+
 use super::{Apply, Quota};
+use crate::exchange::{Reach, Via, address_of};
+use crate::named_queue::Trail;
 use crate::room::Room;
 use crate::session::Share;
 use crate::types::after_millis;
-use crate::{Delivery, DropReason, Flow, Matches, QoS, Refusal, SessionId, ShareId};
+use crate::{Delivery, DropReason, Flow, Matches, Millis, QoS, QueueFlow, Refusal, SessionId, ShareId};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
-pub(super) struct Entering {
+pub(super) struct Entering<'a> {
     pub(super) expiry_millis: Option<u64>,
     /// Its publisher learns of a refusal. Otherwise a queue that rejects it drops its own copy.
     pub(super) is_refusable: bool,
+    /// `None` for a message from MQTT, and before version 4.
+    pub(super) route: Option<&'a Route<'a>>,
+}
+
+/// The way of a message through the exchanges.
+pub(super) struct Route<'a> {
+    pub(super) address: &'a Address,
+    pub(super) reach: &'a Reach,
+    pub(super) body_bytes: Option<u32>,
 }
 
 impl Apply<'_> {
     /// Refuses a message that a named queue rejects, or that one of the backend's queues has no room for.
     pub(super) fn check_queue_limits(&self, matches: &Matches, size: u32, quota: Quota) -> Result<(), Refusal> {
         let mut shares = matches.queues.iter().chain(&matches.route.shares).filter_map(|id| self.data.shares.get(id));
-        let refuses = |share: &Share| rejects(share, size, &self.room(quota));
+        let refuses = |share: &Share| rejects(share, size.into(), &self.room(quota));
         if shares.any(refuses) { Err(Refusal::StoreFull) } else { Ok(()) }
     }
 
+    /// Gives a new message to its queues.
+    pub(super) fn enqueue_all(
+        &mut self,
+        queues: &[ShareId],
+        delivery: &Delivery,
+        topic: &str,
+        entering: Entering<'_>,
+        room: &Room,
+    ) {
+        if entering.route.is_none() && self.needs_mqtt_route(queues) {
+            let mut address = address_of(topic);
+            let reach = self.index.reach(&address, true);
+            address.key = address.key[..address.key.floor_char_boundary(QUEUE_NAME_BYTES_MAX)].into();
+            let route = Route { address: &address, reach: &reach, body_bytes: None };
+            return self.enqueue_all(queues, delivery, topic, Entering { route: Some(&route), ..entering }, room);
+        }
+        for id in queues {
+            match entering.route.and_then(|route| self.first_trail(*id, route)) {
+                Some(trail) => {
+                    let traced = delivery.clone().with_trail(Some(Arc::new(trail)));
+                    self.enqueue_named(*id, &traced, entering.expiry_millis, room);
+                }
+                None => self.enqueue_named(*id, delivery, entering.expiry_millis, room),
+            }
+        }
+    }
+
+    /// Whether a copy of a message from MQTT may need a trail.
+    fn needs_mqtt_route(&self, queues: &[ShareId]) -> bool {
+        queues.iter().any(|id| self.index.exchanges.of_mqtt().is_some() || self.has_dead_lettering(*id))
+    }
+
+    /// `None` if the copy has nothing to remember.
+    fn first_trail(&self, id: ShareId, route: &Route<'_>) -> Option<Trail> {
+        let queue = self.data.queue(id)?;
+        // A queue that the route does not know gets the way with the strictest check.
+        let via = route.reach.queues.get(&id).copied().unwrap_or(Via::Relay);
+        let address = queue.dead_lettering.as_ref().map(|_| route.address.clone());
+        let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
+        // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
+        let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
+        let is_needed = via == Via::Relay || address.is_some() || counts_bodies || names_exchange;
+        is_needed.then(|| Trail { via, body_bytes: route.body_bytes, address, ..Trail::default() })
+    }
+
+    pub(super) fn has_dead_lettering(&self, id: ShareId) -> bool {
+        self.data.queue(id).is_some_and(|queue| queue.dead_lettering.is_some())
+    }
+
     /// A queue keeps a message until it is settled, whatever its QoS.
-    pub(super) fn enqueue_named(&mut self, id: ShareId, delivery: &Delivery, entering: Entering, room: &Room) {
+    pub(super) fn enqueue_named(&mut self, id: ShareId, delivery: &Delivery, expiry_millis: Option<u64>, room: &Room) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let ttl = share.queue.as_ref().and_then(|queue| queue.settings.message_ttl_millis);
         // With a limit of 0, a consumer that has credit now still gets it.
-        let lifetime = ttl.into_iter().chain(entering.expiry_millis).min().map(|millis| millis.max(1));
+        let lifetime = ttl.into_iter().chain(expiry_millis).min().map(|millis| millis.max(1));
         let copy =
             Delivery { expires_at: after_millis(self.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
         self.index.payloads.hold(copy.payload, copy.size);
-        if rejects(share, copy.size, room) {
+        if rejects(share, u64::from(copy.size) - copy.envelope_bytes(), room) {
             return self.out.discard(None, [copy], DropReason::QueueFull);
         }
         let kind = share.kind();
@@ -44,14 +108,68 @@ impl Apply<'_> {
 
     /// Gives a session the next message that has not expired.
     pub(super) fn assign_next(&mut self, id: ShareId, session: SessionId) {
+        if self.has_dead_lettering(id) {
+            self.expire_messages(id);
+        }
         if self.data.sessions.get(&session).is_none_or(|session| !self.may_consume(session)) {
             return;
         }
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.get_mut(&id).filter(|share| !share.awaits_expiry(self.now)) else { return };
         let Some(session) = self.data.sessions.get_mut(&session) else { return };
         let end = session.window.end();
         while session.window.end() == end && !share.backlog.items().is_empty() {
             self.out.offer_shared(session, id, share, self.now);
+        }
+    }
+
+    /// Gives the first message of a queue to the next consumer, from version 4 on. Returns whether it did.
+    pub(super) fn dispatch_by_rank(&mut self, id: ShareId) -> bool {
+        let Some(share) = self.data.shares.get(&id).filter(|share| !share.awaits_expiry(self.now)) else {
+            return false;
+        };
+        let Some(queue) = &share.queue else { return false };
+        let is_ready = |session: SessionId| {
+            queue.has_credit(session) && self.data.sessions.get(&session).is_some_and(|to| self.may_consume(to))
+        };
+        let Some((next, served)) = queue.next_consumer(share, is_ready) else { return false };
+        let Some((session, share)) = self.data.sessions.get_mut(&next).zip(self.data.shares.get_mut(&id)) else {
+            return false;
+        };
+        self.out.offer_shared(session, id, share, self.now);
+        if let Some(queue) = &mut share.queue {
+            queue.turns.served = served;
+        }
+        true
+    }
+
+    /// Gives up the oldest messages of a queue that is over its own limits.
+    pub(super) fn trim_queue(&mut self, id: ShareId) {
+        let overflows = |share: &Share| {
+            let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
+            drops_head.is_some_and(|queue| queue.overflows(&share.backlog, 0, 0))
+        };
+        while self.data.shares.get(&id).is_some_and(overflows)
+            && let Some(oldest) = self.data.shares.get_mut(&id).and_then(|share| share.backlog.pop())
+        {
+            self.give_up(id, oldest, DeathReason::Overflowed);
+        }
+    }
+
+    pub(super) fn apply_queue_flow(&mut self, session: SessionId, flow: &QueueFlow) {
+        self.apply_flow(session, &flow.basic);
+        for (position, reason) in &flow.given_up {
+            let Some(delivery) = self.take_assigned(session, *position) else { continue };
+            match delivery.source() {
+                Some(source) if self.has_dead_lettering(source.share) => self.give_up(source.share, delivery, *reason),
+                // The driver has reported an expiry already.
+                _ => self.out.unused.push(delivery.payload),
+            }
+        }
+        for (id, rank) in &flow.ranks {
+            let is_consuming = self.data.shares.get(id).is_some_and(|share| share.online.contains(&session));
+            if let Some(queue) = self.data.queue_mut(*id).filter(|_| is_consuming) {
+                queue.turns.ranks.insert(session, *rank);
+            }
         }
     }
 
@@ -83,14 +201,23 @@ impl Apply<'_> {
 
     /// Only the oldest messages expire, so the cost does not depend on the length. No consumer gets an expired one.
     pub(super) fn expire_queue(&mut self, id: ShareId) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
-        while self.budget > 0 && share.backlog.items().front().is_some_and(|first| first.expires_at <= self.now) {
-            self.budget -= 1;
-            self.out.discard(None, share.backlog.pop(), DropReason::Expired);
-        }
+        self.expire_messages(id);
         self.changed_shares.insert(id);
-        if share.ends_at <= self.now {
+        if self.data.shares.get(&id).is_some_and(|share| share.ends_at <= self.now) {
             self.delete_queue(id);
+        }
+    }
+
+    fn expire_messages(&mut self, id: ShareId) {
+        while self.budget > 0
+            && let Some(share) = self.data.shares.get_mut(&id)
+            && share.backlog.items().front().is_some_and(|first| first.expires_at <= self.now)
+            && let Some(expired) = share.backlog.pop()
+        {
+            self.budget -= 1;
+            self.give_up(id, expired, DeathReason::Expired);
+            // Routing it spends the budget too.
+            self.publish_dead_letters();
         }
     }
 
@@ -104,8 +231,16 @@ impl Apply<'_> {
     }
 }
 
-fn rejects(share: &Share, size: u32, room: &Room) -> bool {
+impl Share {
+    /// Whether its first message must go to the dead-letter exchange before another is assigned. Its timer is then due.
+    fn awaits_expiry(&self, now: Millis) -> bool {
+        let has_dead_lettering = self.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
+        has_dead_lettering && self.backlog.items().front().is_some_and(|first| first.expires_at <= now)
+    }
+}
+
+fn rejects(share: &Share, bytes: u64, room: &Room) -> bool {
     let queue = share.queue.as_ref().filter(|queue| queue.settings.rejects_publish);
-    queue.is_some_and(|queue| queue.overflows(&share.backlog, 1, size.into()))
+    queue.is_some_and(|queue| queue.overflows(&share.backlog, 1, bytes))
         || room.is_closed(share.backlog.load(), share.kind())
 }

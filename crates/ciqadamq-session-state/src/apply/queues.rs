@@ -1,6 +1,6 @@
 //! The life of named queues: declarations, bindings, consumers and deletion.
 
-use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, QueueRequest, QueueSettings};
+use ciqadamq_core::{Binding, Destination, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings};
 
 use super::{Apply, Outcome};
 use crate::named_queue::{Consumption, NamedQueue};
@@ -10,7 +10,7 @@ use crate::types::after_millis;
 use crate::{Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
 
 const QUEUES_MAX: usize = 100_000;
-const BINDINGS_MAX: usize = 1_000_000;
+pub(super) const BINDINGS_MAX: usize = 1_000_000;
 
 impl Apply<'_> {
     pub(super) fn queue_command(&mut self, QueueCommand { session, name, request }: &QueueCommand) -> Outcome {
@@ -21,6 +21,7 @@ impl Apply<'_> {
         let id = match (self.index.queues.get(name), request) {
             (Some(id), _) => *id,
             (None, QueueRequest::Declare(settings)) => self.create_queue(name, settings, session)?,
+            (None, QueueRequest::DeclareWith(declaration)) => self.declare_queue(name, declaration, session)?,
             (None, _) => return Ok(Reply::Existed(false)),
         };
         let share = self.data.shares.get(&id).ok_or(Refusal::Stale)?;
@@ -30,12 +31,18 @@ impl Apply<'_> {
         }
         let is_in_use = !share.online.is_empty();
         let is_empty = share.backlog.items().is_empty();
+        if let Some(wanted) = request.declaration() {
+            self.compare_declaration(queue, wanted)?;
+        }
         match (request, session) {
-            (QueueRequest::Declare(settings), _) if *settings != queue.settings => return Err(Refusal::Conflict),
-            (QueueRequest::Declare(_), _) => self.renew_queue(id),
+            (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_), _) => self.renew_queue(id),
+            (QueueRequest::Inspect, Some(_)) if self.data.has_version_4() => self.renew_queue(id),
             (QueueRequest::Inspect, _) => {}
             (QueueRequest::Bind(key), _) => self.bind_queue(id, key)?,
             (QueueRequest::Unbind(key), _) => self.unbind_queue(id, key),
+            (QueueRequest::BindTo(binding), _) => self.bind_queue_to(id, name, binding)?,
+            (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => self.unbind_queue(id, &binding.key),
+            (QueueRequest::UnbindFrom(binding), _) => self.remove_binding(&Destination::Queue(name.clone()), binding),
             (QueueRequest::Purge, _) => return Ok(Reply::Published(self.purge_share(id))),
             (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
             (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
@@ -50,6 +57,40 @@ impl Apply<'_> {
             _ => return Err(Refusal::Invalid),
         }
         Ok(Reply::Done)
+    }
+
+    fn compare_declaration(&self, queue: &NamedQueue, mut wanted: QueueDeclaration) -> Result<(), Refusal> {
+        if self.data.has_version_4() {
+            if wanted.settings.is_exclusive != queue.settings.is_exclusive {
+                return Err(Refusal::NotOwner);
+            }
+            // An exclusive queue ends with its connection, whatever this flag says.
+            if queue.settings.is_exclusive {
+                wanted.settings.is_durable = queue.settings.is_durable;
+            }
+        }
+        let is_same = wanted.settings == queue.settings && wanted.dead_lettering == queue.dead_lettering;
+        if is_same { Ok(()) } else { Err(Refusal::Conflict) }
+    }
+
+    pub(super) fn declare_queue(
+        &mut self,
+        name: &str,
+        declaration: &QueueDeclaration,
+        session: Option<SessionId>,
+    ) -> Result<ShareId, Refusal> {
+        let id = self.create_queue(name, &declaration.settings, session)?;
+        if let Some(queue) = self.data.queue_mut(id) {
+            queue.dead_lettering.clone_from(&declaration.dead_lettering);
+        }
+        Ok(id)
+    }
+
+    fn bind_queue_to(&mut self, id: ShareId, name: &str, binding: &Binding) -> Result<(), Refusal> {
+        if binding.is_plain() {
+            return self.bind_queue(id, &binding.key);
+        }
+        self.add_binding(&Destination::Queue(name.into()), binding)
     }
 
     pub(super) fn create_queue(
@@ -83,7 +124,7 @@ impl Apply<'_> {
         if key.len() > QUEUE_NAME_BYTES_MAX {
             return Err(Refusal::Invalid);
         }
-        if self.index.bindings.len() >= BINDINGS_MAX {
+        if self.index.bindings.len() + self.index.exchanges.bindings >= BINDINGS_MAX {
             return Err(Refusal::TooManySubscribers);
         }
         queue.bindings.insert(key.into());
@@ -97,6 +138,7 @@ impl Apply<'_> {
         let Some(mut share) = self.data.shares.remove(&id) else { return count };
         self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
         self.index.queues.remove(&share.key.filter);
+        self.remove_bindings_to(&Destination::Queue(share.key.filter));
         let queue = share.queue.unwrap_or_default();
         queue.bindings.iter().for_each(|key| self.index.bindings.remove(key, id));
         for member in queue.members.into_keys() {
@@ -154,6 +196,7 @@ impl Apply<'_> {
         member.consumers = member.consumers.saturating_sub(count);
         if member.consumers == 0 {
             member.limit = 0;
+            queue.turns.ranks.remove(&session);
             share.online.remove(&session);
         }
         if share.online.is_empty() && queue.settings.is_auto_delete {

@@ -1,8 +1,13 @@
 //! Applies the steps of a restore.
 
+use std::sync::Arc;
+
+use ciqadamq_core::{Binding, Destination};
+
 use super::admission::Demand;
 use super::{Apply, Outcome, Quota};
 use crate::delayed::DelayedMessage;
+use crate::named_queue::Trail;
 use crate::room::Room;
 use crate::session::Role;
 use crate::{
@@ -61,6 +66,11 @@ impl Apply<'_> {
             SavedExtra::OwnedDelayed(topic, delivery, owner) => self.restore_delayed(topic, &delivery, Some(owner)),
             SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| self.restore_role(id)),
             SavedExtra::Receipts(receipts) => self.data.reports.receipts.0.extend(receipts),
+            SavedExtra::Exchange(name, settings) => self.create_exchange(&name, &settings)?,
+            SavedExtra::Declaration(name, declaration) => drop(self.declare_queue(&name, &declaration, None)?),
+            // A queue may have expired meanwhile.
+            SavedExtra::Bindings(Destination::Queue(name), _) if !self.index.queues.contains_key(&name) => {}
+            SavedExtra::Bindings(destination, bindings) => self.restore_bindings(&destination, &bindings)?,
             SavedExtra::Queue(name, settings, keys, messages) => {
                 let existing = self.index.queues.get(&name).copied();
                 let id = existing.map_or_else(|| self.create_queue(&name, &settings, None), Ok)?;
@@ -88,10 +98,29 @@ impl Apply<'_> {
         }
     }
 
+    /// An auto-delete exchange may have ended with an expired queue meanwhile.
+    fn restore_bindings(&mut self, destination: &Destination, bindings: &[Binding]) -> Result<(), Refusal> {
+        if matches!(destination, Destination::Exchange(name) if self.data.exchanges.settings(name).is_none()) {
+            return Ok(());
+        }
+        for binding in bindings {
+            if self.data.exchanges.settings(&binding.source).is_some() {
+                self.add_binding(destination, binding)?;
+            }
+        }
+        Ok(())
+    }
+
     fn restore_queued(&mut self, id: ShareId, messages: Vec<Delivery>) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
-        for delivery in messages {
+        for mut delivery in messages {
             self.index.payloads.hold(delivery.payload, delivery.size);
+            if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
+                // Its old place means nothing among the new identifiers.
+                let (anchor, offset) = share.backlog.items().back().map(Delivery::place).unwrap_or_default();
+                let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
+                delivery = delivery.with_trail(Some(Arc::new(trail)));
+            }
             share.backlog.insert_in_order(delivery);
         }
         self.changed_shares.insert(id);

@@ -104,7 +104,8 @@ fn version_4(data: &Data) -> impl Serialize {
     let pins: Vec<_> = pinned.map(|(id, share)| (id, &share.pins)).collect();
     let streams = data.streams.by_filter.iter();
     let losses: Vec<_> = streams.filter_map(|(filter, stream)| Some((filter, stream.loss?))).collect();
-    (delivery_policy, limits, evicted, reports, standings, owners, pins, losses)
+    let queues: Vec<_> = data.queues().map(|(id, queue)| (id, &queue.dead_lettering, &queue.turns)).collect();
+    (delivery_policy, limits, evicted, reports, standings, owners, pins, losses, &data.exchanges, queues)
 }
 
 fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
@@ -121,6 +122,12 @@ fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
     }
     for (filter, loss) in reader.next::<Vec<(Box<str>, StreamLoss)>>()? {
         data.streams.by_filter.uncounted().get_mut(&filter).ok_or(DISAGREEMENT)?.loss = Some(loss);
+    }
+    data.exchanges = reader.next()?;
+    for (id, dead_lettering, turns) in reader.next::<Vec<(ShareId, _, _)>>()? {
+        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        queue.dead_lettering = dead_lettering;
+        queue.turns = turns;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The index of the queues' binding keys: a trie of their words.
+//! The index of a topic exchange's binding keys: a trie of their words.
 //!
 //! A search visits each node at most once, with all the positions in the routing key at which that node can stand.
 
@@ -10,28 +10,41 @@ use std::collections::{BTreeMap, HashMap};
 use self::positions::Positions;
 use crate::ShareId;
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bindings {
-    root: Word,
+/// `D` is what a binding leads to.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Bindings<D = ShareId> {
+    root: Word<D>,
     len: usize,
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Word {
-    next: BTreeMap<Box<str>, Word>,
-    /// The queues whose keys end here, with the number of those keys.
-    queues: BTreeMap<ShareId, u32>,
+#[derive(Debug, PartialEq, Eq)]
+struct Word<D> {
+    next: BTreeMap<Box<str>, Word<D>>,
+    /// The destinations whose keys end here, with the number of those keys.
+    ends: BTreeMap<D, u32>,
 }
 
 /// The search for one routing key.
-struct Search<'a> {
+struct Search<'a, D> {
     words: Vec<&'a str>,
     /// Where each word occurs. Only a search that passes a `#` needs it.
     occurrences: OnceCell<HashMap<&'a str, Positions>>,
-    queues: Vec<ShareId>,
+    found: Vec<D>,
 }
 
-impl Bindings {
+impl<D> Default for Bindings<D> {
+    fn default() -> Self {
+        Self { root: Word::default(), len: 0 }
+    }
+}
+
+impl<D> Default for Word<D> {
+    fn default() -> Self {
+        Self { next: BTreeMap::new(), ends: BTreeMap::new() }
+    }
+}
+
+impl<D: Ord + Clone> Bindings<D> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -48,24 +61,24 @@ impl Bindings {
             .is_some_and(|word| [second, "*", "#"].iter().any(|next| word.next.contains_key(*next)))
     }
 
-    /// The queue must not have this key yet.
-    pub(crate) fn insert(&mut self, key: &str, queue: ShareId) {
+    /// A destination may have a key several times.
+    pub(crate) fn insert(&mut self, key: &str, destination: D) {
         let mut last = &mut self.root;
         for word in normalize(key) {
             last = last.next.entry(word.into()).or_default();
         }
-        *last.queues.entry(queue).or_default() += 1;
+        *last.ends.entry(destination).or_default() += 1;
         self.len += 1;
     }
 
-    pub(crate) fn remove(&mut self, key: &str, queue: ShareId) {
-        self.len -= usize::from(self.root.remove(&normalize(key), queue));
+    pub(crate) fn remove(&mut self, key: &str, destination: D) {
+        self.len -= usize::from(self.root.remove(&normalize(key), destination));
     }
 
-    /// The queues with a key that matches these words, in order and each once.
+    /// The destinations with a key that matches these words, in order and each once.
     ///
     /// As in MQTT, a wildcard does not match a first word that starts with `$`.
-    pub(crate) fn matching<'a>(&self, words: impl Iterator<Item = &'a str>) -> Vec<ShareId> {
+    pub(crate) fn matching<'a>(&self, words: impl Iterator<Item = &'a str>) -> Vec<D> {
         if self.len == 0 {
             return Vec::new();
         }
@@ -74,37 +87,51 @@ impl Bindings {
             Some(word) => self.root.next.get(word),
             None => Some(&self.root),
         };
-        let mut search = Search { words: words.collect(), occurrences: OnceCell::new(), queues: Vec::new() };
-        first.inspect(|first| search.visit(first, &Positions::only(0)));
-        search.queues.sort_unstable();
-        search.queues.dedup();
-        search.queues
+        first.map_or_else(Vec::new, |first| first.search(words.collect()))
+    }
+
+    /// The same for a routing key, from version 4 on. The empty key has no word, so `*` does not match it.
+    ///
+    /// The rule for `$` holds only in the MQTT exchange.
+    pub(crate) fn matching_key(&self, key: &str, is_mqtt: bool) -> Vec<D> {
+        if key.is_empty() {
+            let mut found = self.root.search(Vec::new());
+            found.extend(self.root.next.get("").into_iter().flat_map(|word| word.ends.keys().cloned()));
+            return sorted(found);
+        }
+        if is_mqtt { self.matching(key.split('.')) } else { self.root.search(key.split('.').collect()) }
     }
 }
 
-impl Word {
-    fn remove(&mut self, words: &[&str], queue: ShareId) -> bool {
+impl<D: Ord + Clone> Word<D> {
+    fn search(&self, words: Vec<&str>) -> Vec<D> {
+        let mut search = Search { words, occurrences: OnceCell::new(), found: Vec::new() };
+        search.visit(self, &Positions::only(0));
+        sorted(search.found)
+    }
+
+    fn remove(&mut self, words: &[&str], destination: D) -> bool {
         let Some((word, rest)) = words.split_first() else {
-            let count = self.queues.remove(&queue);
-            self.queues.extend(count.filter(|count| *count > 1).map(|count| (queue, count - 1)));
+            let count = self.ends.remove(&destination);
+            self.ends.extend(count.filter(|count| *count > 1).map(|count| (destination, count - 1)));
             return count.is_some();
         };
         let Some(next) = self.next.get_mut(*word) else { return false };
-        let existed = next.remove(rest, queue);
-        if next.next.is_empty() && next.queues.is_empty() {
+        let existed = next.remove(rest, destination);
+        if next.next.is_empty() && next.ends.is_empty() {
             self.next.remove(*word);
         }
         existed
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a, D: Clone> Search<'a, D> {
     /// `reached` has the numbers of words that the path to `at` can have matched. A key's length limits the recursion.
-    fn visit(&mut self, at: &Word, reached: &Positions) {
+    fn visit(&mut self, at: &Word<D>, reached: &Positions) {
         let end = self.words.len();
         let Some(first) = reached.first() else { return };
         if reached.contains(end) {
-            self.queues.extend(at.queues.keys());
+            self.found.extend(at.ends.keys().cloned());
         }
         if let Some(next) = at.next.get("#") {
             self.visit(next, &Positions::between(first, end));
@@ -126,7 +153,7 @@ impl<'a> Search<'a> {
     }
 
     /// The literal words after `at` that occur in the routing key, each with the reached positions at which it does.
-    fn literal_steps<'w>(&self, at: &'w Word, reached: &Positions) -> Vec<(&'w Word, Positions)> {
+    fn literal_steps<'w>(&self, at: &'w Word<D>, reached: &Positions) -> Vec<(&'w Word<D>, Positions)> {
         if at.next.is_empty() {
             return Vec::new();
         }
@@ -138,13 +165,19 @@ impl<'a> Search<'a> {
             all
         });
         if at.next.len() <= occurrences.len() {
-            let step = |(word, next): (&str, &'w Word)| Some((next, reached.intersection(occurrences.get(word)?)));
+            let step = |(word, next): (&str, &'w Word<D>)| Some((next, reached.intersection(occurrences.get(word)?)));
             at.next.iter().map(|(word, next)| (&**word, next)).filter_map(step).collect()
         } else {
             let step = |(word, found): (&&str, &Positions)| Some((at.next.get(*word)?, reached.intersection(found)));
             occurrences.iter().filter_map(step).collect()
         }
     }
+}
+
+fn sorted<D: Ord>(mut found: Vec<D>) -> Vec<D> {
+    found.sort_unstable();
+    found.dedup();
+    found
 }
 
 fn is_literal(word: &str) -> bool {
@@ -237,7 +270,7 @@ mod tests {
         assert_eq!(bindings, Bindings::default());
     }
 
-    fn nodes(word: &Word) -> usize {
+    fn nodes(word: &Word<ShareId>) -> usize {
         1 + word.next.values().map(nodes).sum::<usize>()
     }
 

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 
 use super::{Connection, Node};
 use crate::stream::next_in;
-use crate::{Ack, ConnectionId, Decline, Delivery, Flow, Operation, PayloadId, QoS, Request, Session, State};
+use crate::{Ack, ConnectionId, Decline, Delivery, Operation, PayloadId, QoS, QueueFlow, Request, Session, State};
 
 const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
 
@@ -38,7 +38,7 @@ pub(super) struct Progress {
     acks: BTreeMap<u64, Ack>,
     declined: Vec<(u64, Decline)>,
     /// What has not been proposed about named queues.
-    pub(super) flow: Option<Box<Flow>>,
+    pub(super) flow: Option<Box<QueueFlow>>,
 }
 
 impl Progress {
@@ -191,7 +191,7 @@ impl Node {
             && let Some(connection) = self.connections.get_mut(&id)
         {
             if let Some(flow) = connection.progress.flow.take() {
-                return self.proposer.push_for(connection.session(), |handle| Operation::Flow(handle, flow));
+                return self.proposer.push_for(connection.session(), |handle| flow.into_operation(handle));
             }
             let declined = std::mem::take(&mut connection.progress.declined);
             if !declined.is_empty() {

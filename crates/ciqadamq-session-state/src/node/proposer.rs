@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::{
-    Change, Command, ConnectionId, Epoch, Flow, Handle, Identities, NodeConfig, Operation, Process, Record, Request,
-    SessionIdentity, State,
+    Change, Command, ConnectionId, Epoch, Flow, Handle, Identities, NodeConfig, Operation, Process, QueueFlow, Record,
+    Request, SessionIdentity, State,
 };
 
 /// The most sequence numbers that one batch uses up; see [`Proposer::fill_gap`].
@@ -115,6 +115,7 @@ impl Proposer {
             match &mut pending.change {
                 Change::Operation { operation: Operation::Yield(_, _, unsent), .. } => *unsent = u64::MAX,
                 Change::Operation { operation: Operation::Flow(_, flow), .. } => **flow = Flow::default(),
+                Change::Operation { operation: Operation::QueueFlow(_, flow), .. } => **flow = QueueFlow::default(),
                 Change::Operation { operation: Operation::Leave(_, leave), .. } => leave.unsent = u64::MAX,
                 Change::Operation { operation: Operation::Decline(_, declined), .. } => declined.clear(),
                 _ => {}

@@ -1,10 +1,13 @@
 //! A connection's use of named queues. It reads its window by position, and needs no Packet Identifiers.
 
-use ciqadamq_core::{QueueRequest, Settlement};
+use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, QueueRequest, Settlement};
 
 use super::proposer::Purpose;
 use super::{Node, ProposeError};
-use crate::{ConnectionId, Delivery, Flow, Handle, Identities, KeyedMessage, Operation, QueueCommand, ShareId, State};
+use crate::{
+    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Operation, QueueCommand, QueueFlow,
+    RoutedMessage, SessionIdentity, ShareId, State,
+};
 
 impl Node {
     /// Proposes a request after the connection's settlements, and returns its sequence number. Needs version 3.
@@ -17,6 +20,28 @@ impl Node {
     /// Proposes a connection's message, and returns its sequence number. Needs version 3.
     pub fn publish_keyed(&mut self, id: ConnectionId, message: KeyedMessage) -> Result<u64, ProposeError> {
         self.operate(id, |handle| Operation::PublishKeyed(handle, Box::new(message)))
+    }
+
+    /// The same through any exchange, with the identity of the message's [`crate::Audience::Direct`]. Needs version 4.
+    pub fn publish_routed(
+        &mut self,
+        id: ConnectionId,
+        message: RoutedMessage,
+        addressee: Option<SessionIdentity>,
+    ) -> Result<u64, ProposeError> {
+        self.operate_for(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
+    }
+
+    /// Proposes a change after the connection's settlements, and returns its sequence number. Needs version 4.
+    pub fn request_exchange(
+        &mut self,
+        id: ConnectionId,
+        name: ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<u64, ProposeError> {
+        self.flush(id);
+        let command = |handle| ExchangeCommand { session: Some(handle), name, request };
+        self.operate(id, |handle| Operation::Exchange(Box::new(command(handle))))
     }
 
     /// The next message in the window, its position, and the queue or group that it came from.
@@ -32,9 +57,30 @@ impl Node {
     pub fn settle(&mut self, id: ConnectionId, positions: &[u64], settlement: Settlement) {
         let Some(flow) = self.flow(id) else { return };
         if settlement == Settlement::Remove {
-            flow.removed.extend(positions);
+            flow.basic.removed.extend(positions);
         } else {
-            flow.returned.extend(positions.iter().map(|position| (*position, settlement == Settlement::Requeue)));
+            flow.basic.returned.extend(positions.iter().map(|position| (*position, settlement == Settlement::Requeue)));
+            self.has_urgent_acks = true;
+        }
+    }
+
+    /// Ends assignments, so that their queues dead-letter the messages or discard them. Needs version 3.
+    pub fn give_up(&mut self, state: &State, id: ConnectionId, positions: &[u64], reason: DeathReason) {
+        if !state.data.has_version_4() {
+            return self.settle(id, positions, Settlement::Remove);
+        }
+        if let Some(flow) = self.flow(id) {
+            flow.given_up.extend(positions.iter().map(|position| (*position, reason)));
+            self.has_urgent_acks = true;
+        }
+    }
+
+    /// Says which consumers the connection's credit is for. Before version 4 this does nothing.
+    pub fn set_rank(&mut self, state: &State, id: ConnectionId, queue: ShareId, rank: ConsumerRank) {
+        if state.data.has_version_4()
+            && let Some(flow) = self.flow(id)
+        {
+            flow.ranks.insert(queue, rank);
             self.has_urgent_acks = true;
         }
     }
@@ -43,7 +89,7 @@ impl Node {
     pub fn set_credit(&mut self, state: &State, id: ConnectionId, queue: ShareId, limit: u64) {
         let Some(session) = self.connections.get(&id).map(|connection| connection.handle.session) else { return };
         if let Some(flow) = self.flow(id) {
-            flow.limits.insert(queue, limit);
+            flow.basic.limits.insert(queue, limit);
         }
         let member = state.data.queue(queue).and_then(|queue| queue.members.get(&session));
         // The new credit can wait for a batch while half of it is in force already.
@@ -52,7 +98,7 @@ impl Node {
         });
     }
 
-    fn flow(&mut self, id: ConnectionId) -> Option<&mut Flow> {
+    fn flow(&mut self, id: ConnectionId) -> Option<&mut QueueFlow> {
         let connection = self.connections.get_mut(&id)?;
         self.unflushed.insert(id);
         Some(connection.progress.flow.get_or_insert_default())
@@ -63,10 +109,19 @@ impl Node {
         id: ConnectionId,
         operation: impl FnOnce(Handle) -> Operation,
     ) -> Result<u64, ProposeError> {
+        self.operate_for(id, None, operation)
+    }
+
+    fn operate_for(
+        &mut self,
+        id: ConnectionId,
+        addressee: Option<SessionIdentity>,
+        operation: impl FnOnce(Handle) -> Operation,
+    ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
         self.check_room()?;
-        let identities = Identities { session: Some(identity), addressee: None };
+        let identities = Identities { session: Some(identity), addressee };
         Ok(self.proposer.push_operation(operation(handle), identities, Purpose::Request(id)))
     }
 }

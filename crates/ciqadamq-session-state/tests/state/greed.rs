@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ciqadamq_core::{QueueRequest, QueueSettings, Revision};
+use ciqadamq_core::{ExchangeKind, QueueRequest, QueueSettings, Revision};
 use ciqadamq_session_state::*;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -12,6 +12,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::rig::Rig;
 use crate::values::*;
+use crate::version_4::topology::binding;
 use crate::version_4::{chat_policy, device, sized, worker};
 
 const TINY: Limits =
@@ -51,6 +52,8 @@ struct World {
     expected: BTreeMap<&'static str, Vec<String>>,
     /// The same for the backend's group.
     input: Vec<String>,
+    /// The messages in the retry loop.
+    jobs: u64,
     published: usize,
     greedy_login: u64,
     evicted: u64,
@@ -69,8 +72,16 @@ impl World {
             policy.push_wait_secs = rng.random_range(0..3);
             policy.push_per_device = rng.random();
         });
-        let mut world =
-            Self { rng, rig, expected: BTreeMap::new(), input: Vec::new(), published: 0, greedy_login: 1, evicted: 0 };
+        let mut world = Self {
+            rng,
+            rig,
+            expected: BTreeMap::new(),
+            input: Vec::new(),
+            jobs: 0,
+            published: 0,
+            greedy_login: 1,
+            evicted: 0,
+        };
         world.populate();
         (0..STEPS).for_each(|_| world.step());
         FAIR.into_iter().for_each(|name| world.visit(name));
@@ -83,6 +94,12 @@ impl World {
         self.rig.subscriber(worker("backend"), &["$share/g/in/+"]);
         self.rig.subscriber(worker("notifier"), &["$share/g/$events/#"]);
         self.rig.durable_queue("unread", "$events.presence.*");
+        if self.rig.version >= 4 {
+            self.rig.retry_loop();
+            self.rig.exchange("relay", ExchangeKind::Topic);
+            self.rig.link("amq.topic", "relay", "greedy.#");
+            self.rig.ask("work", QueueRequest::bind(binding("relay", "jobs"))).unwrap();
+        }
         for name in FAIR {
             self.rig.subscriber(device(name, name), &[name, "fanout/#"]);
         }
@@ -112,6 +129,7 @@ impl World {
                 self.evicted += self.rig.state().evicted();
                 self.rig = self.rig.restored();
             }
+            49..54 if self.rig.version >= 4 => self.retry_job(),
             _ => self.act_greedily(),
         }
         // A connection that acknowledged nothing would fill its window, which is more than a fair share.
@@ -180,6 +198,18 @@ impl World {
                 self.rig.disconnect(name);
             }
         }
+    }
+
+    /// A few jobs circle between two queues, and none of them is lost.
+    fn retry_job(&mut self) {
+        if self.jobs < FAIR_MESSAGES as u64 {
+            match self.rig.send("relay", "jobs", "job") {
+                Ok(_) => self.jobs += 1,
+                Err(refusal) => self.assert_may_refuse(refusal),
+            }
+        }
+        self.rig.reject_next("work");
+        assert_eq!(self.rig.ready("work") + self.rig.ready("retry"), self.jobs);
     }
 
     /// Each visit leaves presence events in a queue that nobody reads.
@@ -283,7 +313,10 @@ impl World {
     fn bind_exclusive_queue(&mut self, name: &str) {
         let mut settings = QueueSettings::default();
         settings.is_exclusive = true;
-        for request in [QueueRequest::Declare(settings), QueueRequest::Bind("greedy.#".into()), QueueRequest::Get] {
+        let source = if self.rig.version >= 4 && self.rng.random() { "relay" } else { "amq.topic" };
+        for request in
+            [QueueRequest::Declare(settings), QueueRequest::bind(binding(source, "greedy.#")), QueueRequest::Get]
+        {
             let Some(&id) = self.rig.connections.get(name) else { return };
             self.rig.node.request_queue(id, name, request).unwrap();
             self.rig.reply().ok();

@@ -1,12 +1,16 @@
 //! The features of version 4, one behaviour at a time.
 
 mod admission;
+mod consumers;
+mod dead_letters;
 mod delayed;
+mod exchanges;
 mod groups;
 mod losses;
 mod presence;
 mod push;
 mod store;
+pub mod topology;
 
 use ciqadamq_core::{QueueRequest, QueueSettings};
 use ciqadamq_session_state::*;
@@ -106,7 +110,10 @@ fn the_formats_of_version_4_do_not_change() {
     }
     rig.node.delay(rig.connections["bob"], message("ann", Q1, "later"), 60, None).unwrap();
     rig.reply().unwrap();
+    rig.retry_loop();
+    rig.send("", "work", "job").unwrap();
+    rig.reject_next("work");
     let snapshot = rig.state().encode(GROUP).unwrap();
     let checksums = [&rig.log, &rig.restored().log, &snapshot].map(|bytes| crc32fast::hash(bytes));
-    assert_eq!(checksums, [3_709_012_617, 1_316_024_903, 714_304_768]);
+    assert_eq!(checksums, [1_203_216_665, 94_340_205, 921_633_279]);
 }

@@ -1,0 +1,124 @@
+//! The life of exchanges and of their bindings.
+
+use ciqadamq_core::{
+    Binding, Destination, ExchangeKind, ExchangeName, ExchangeRequest, ExchangeSettings, QUEUE_NAME_BYTES_MAX,
+};
+
+use super::queues::BINDINGS_MAX;
+use super::{Apply, Outcome};
+use crate::{ExchangeCommand, Refusal, Reply};
+
+const EXCHANGES_MAX: usize = 10_000;
+/// Bindings between exchanges and alternate exchanges. This and the next limit also limit the work for one message.
+const LINKS_MAX: usize = 4096;
+/// The bindings of headers exchanges, which a message is compared with one by one.
+const HEADER_BINDINGS_MAX: usize = 4096;
+
+impl Apply<'_> {
+    pub(super) fn exchange_command(&mut self, ExchangeCommand { name, request, .. }: &ExchangeCommand) -> Outcome {
+        if self.data.is_restoring() {
+            return Err(Refusal::Restoring);
+        }
+        let destination = Destination::Exchange(name.clone());
+        let is_in_use = self.index.exchanges.bindings_from(name).next().is_some();
+        match (request, self.data.exchanges.settings(name)) {
+            _ if *name == ExchangeName::Default => return Err(Refusal::NotOwner),
+            (ExchangeRequest::Declare(wanted), None) => self.create_exchange(name, wanted)?,
+            (ExchangeRequest::Declare(wanted), Some(existing)) if *wanted == existing => {}
+            (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::Conflict),
+            (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::NotOwner),
+            (_, None) => return Ok(Reply::Existed(false)),
+            (ExchangeRequest::Delete { if_unused: true }, _) if is_in_use => return Err(Refusal::Conflict),
+            (ExchangeRequest::Delete { .. }, _) => self.delete_exchanges(vec![name.clone()]),
+            (ExchangeRequest::Bind(binding), _) => self.add_binding(&destination, binding)?,
+            (ExchangeRequest::Unbind(binding), _) => self.remove_binding(&destination, binding),
+            _ => return Err(Refusal::Invalid),
+        }
+        Ok(Reply::Done)
+    }
+
+    /// The exchange must not exist.
+    pub(super) fn create_exchange(&mut self, name: &ExchangeName, settings: &ExchangeSettings) -> Result<(), Refusal> {
+        let own = match name {
+            ExchangeName::Named(own) if !name.is_reserved() => own,
+            _ => return Err(Refusal::NotOwner),
+        };
+        if !(1..=QUEUE_NAME_BYTES_MAX).contains(&own.len()) {
+            return Err(Refusal::Invalid);
+        }
+        let has_no_link_left = settings.alternate.is_some() && self.index.exchanges.links >= LINKS_MAX;
+        if self.data.exchanges.declared.len() >= EXCHANGES_MAX || has_no_link_left {
+            return Err(Refusal::TooManySubscribers);
+        }
+        self.data.exchanges.declared.insert(own.clone(), settings.clone());
+        self.index.exchanges.add_exchange(name, settings);
+        Ok(())
+    }
+
+    /// The destination must exist. A queue's plain bindings do not belong here.
+    pub(super) fn add_binding(&mut self, destination: &Destination, binding: &Binding) -> Result<(), Refusal> {
+        binding.validate().map_err(|_| Refusal::Invalid)?;
+        let kind = self.data.exchanges.settings(&binding.source).ok_or(Refusal::OutOfOrder)?.kind;
+        let bindings = &mut self.data.exchanges.bindings;
+        if bindings.get(destination).is_some_and(|all| all.contains(binding)) {
+            return Ok(());
+        }
+        let counts = &self.index.exchanges;
+        if counts.bindings + self.index.bindings.len() >= BINDINGS_MAX
+            || matches!(destination, Destination::Exchange(_)) && counts.links >= LINKS_MAX
+            || kind == ExchangeKind::Headers && counts.header_bindings >= HEADER_BINDINGS_MAX
+        {
+            return Err(Refusal::TooManySubscribers);
+        }
+        match bindings.get_mut(destination) {
+            Some(all) => drop(all.insert(binding.clone())),
+            None => bindings.insert(destination.clone(), [binding.clone()].into()),
+        }
+        self.index.exchanges.add_binding(kind, destination, binding);
+        Ok(())
+    }
+
+    pub(super) fn remove_binding(&mut self, destination: &Destination, binding: &Binding) {
+        let unused = self.detach_binding(destination, binding);
+        self.delete_exchanges(unused.into_iter().collect());
+    }
+
+    /// For a queue that is deleted.
+    pub(super) fn remove_bindings_to(&mut self, destination: &Destination) {
+        let unused = self.detach_bindings_to(destination);
+        self.delete_exchanges(unused);
+    }
+
+    /// Also deletes the auto-delete exchanges that lose their last binding by that.
+    fn delete_exchanges(&mut self, mut pending: Vec<ExchangeName>) {
+        while let Some(name) = pending.pop() {
+            let ExchangeName::Named(own) = &name else { continue };
+            if self.data.exchanges.declared.remove(own).is_none() {
+                continue;
+            }
+            for (destination, binding) in self.index.exchanges.bindings_from(&name).cloned().collect::<Vec<_>>() {
+                self.detach_binding(&destination, &binding);
+            }
+            self.index.exchanges.remove_exchange(&name);
+            pending.extend(self.detach_bindings_to(&Destination::Exchange(name)));
+        }
+    }
+
+    fn detach_bindings_to(&mut self, destination: &Destination) -> Vec<ExchangeName> {
+        let bindings: Vec<_> = self.data.exchanges.bindings_to(destination).cloned().collect();
+        bindings.iter().filter_map(|binding| self.detach_binding(destination, binding)).collect()
+    }
+
+    /// Returns the binding's source if that must now be deleted.
+    fn detach_binding(&mut self, destination: &Destination, binding: &Binding) -> Option<ExchangeName> {
+        let all = self.data.exchanges.bindings.get_mut(destination)?;
+        all.take(binding)?;
+        if all.is_empty() {
+            self.data.exchanges.bindings.remove(destination);
+        }
+        self.index.exchanges.remove_binding(destination, binding);
+        let is_unused = self.index.exchanges.bindings_from(&binding.source).next().is_none();
+        let is_auto_delete = self.data.exchanges.settings(&binding.source)?.is_auto_delete;
+        (is_unused && is_auto_delete).then(|| binding.source.clone())
+    }
+}
