@@ -14,9 +14,9 @@ mod amqp {
 use std::collections::{BTreeMap, BTreeSet};
 
 use amq_protocol::frame::parse_frame;
-use ciqadamq_core::{Assignment, PublishOutcome, QueueError, QueueProgress, QueueReply, QueueRequest};
+use ciqadamq_core::{Assignment, ExchangeName, PublishOutcome, QueueError, QueueProgress, QueueReply, QueueRequest};
 
-use self::amqp::protocol::{Config, Connection, Content, Delivery, Event, Exchange};
+use self::amqp::protocol::{Config, Connection, Content, Delivery, Event};
 
 const HEADER: &[u8] = b"AMQP\x00\x00\x09\x01";
 /// `start-ok`, `tune-ok` and `open`, and then `channel.open` on channels 1 and 2.
@@ -40,7 +40,8 @@ struct Broker {
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let Some((mode, mut records)) = data.split_first() else { return };
-    let config = Config { body_bytes_max: 1000, name_prefix: "amq.gen-a".into(), version: "0" };
+    let reply_prefix = "amq.rabbitmq.reply-to.a".into();
+    let config = Config { body_bytes_max: 1000, name_prefix: "amq.gen-a".into(), reply_prefix, version: "0" };
     let amqp = Connection::new(config);
     let mut broker = Broker { amqp, queues: BTreeMap::new(), unsettled: BTreeSet::new(), positions: 0 };
     if mode % 2 == 0 {
@@ -63,6 +64,16 @@ fn frame(kind: u8, channel: u8, payload: &[u8]) -> Vec<u8> {
     [&[kind, 0, channel, 0, 0, 0, payload.len() as u8], payload, &[0xCE]].concat()
 }
 
+/// Checks the first frame. The key and the properties of a returned message need not be UTF-8, which the parser demands.
+fn skip_frame(output: &[u8]) -> &[u8] {
+    const RETURN: &[u8] = b"\0\x3c\0\x32";
+    let len = u32::from_be_bytes([output[3], output[4], output[5], output[6]]) as usize;
+    let (first, rest) = output.split_at(len + 8);
+    let is_echo = first[0] == 2 || first[0] == 1 && first[7..].starts_with(RETURN);
+    assert!(first.ends_with(&[0xCE]) && (is_echo || parse_frame(first).is_ok()), "the output is a series of frames");
+    rest
+}
+
 impl Broker {
     fn receive(&mut self, bytes: &[u8]) {
         self.amqp.receive(bytes);
@@ -78,7 +89,7 @@ impl Broker {
         }
         let mut output = self.amqp.output();
         while !output.is_empty() {
-            output = parse_frame(output).expect("the output is a series of frames").0;
+            output = skip_frame(output);
         }
         self.amqp.written(self.amqp.output().len());
     }
@@ -87,7 +98,7 @@ impl Broker {
         match event {
             Event::Login { .. } => self.amqp.accept_login(),
             Event::Open { .. } => self.amqp.accept_open(),
-            Event::DeclareExchange { channel, nowait } => self.amqp.declare_exchange(channel, nowait, Ok(())),
+            Event::Exchange(call) => self.amqp.complete_exchange(*call, Ok(())),
             Event::Close => self.amqp.accept_close(),
             Event::Publish(published) => {
                 assert!(published.body.len() <= 1000);
@@ -130,7 +141,8 @@ impl Broker {
     fn deliver(&mut self, delivery: Delivery) {
         let position = delivery.assignment.position;
         assert!(self.unsettled.contains(&position), "a settled message is delivered");
-        let content = Content { exchange: Exchange::Topic, key: "k".into(), properties: vec![0; 2], body: "b".into() };
+        let content =
+            Content { exchange: ExchangeName::Mqtt, key: "k".into(), properties: vec![0; 2], body: "b".into() };
         let has_expired = position.is_multiple_of(7) && self.unsettled.remove(&position);
         self.amqp.deliver(delivery, (!has_expired).then_some(content));
     }

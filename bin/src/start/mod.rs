@@ -56,6 +56,7 @@ struct Node<'a> {
 
 /// Starts the broker. A node of a cluster waits for the others, for as long as it takes.
 pub async fn start(config: &Config) -> anyhow::Result<Running> {
+    ciqadamq_core::set_mqtt_exchange(&config.rabbitmq.mqtt_exchange);
     // What can be refused is opened before anything runs.
     let (mut node, mut gate, old_store) = Node::open(config).await?;
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;

@@ -3,26 +3,27 @@
 //! A RabbitMQ user has regexes for that, and a service user its service. Any other user who is not a superuser gets what
 //! MQTT would give it: exclusive queues of a limited length, with bindings that the ACL allows as subscriptions.
 
+mod imported;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ciqadamq_core::ResourceAccess::{self, Configure, Read, Write};
 use ciqadamq_core::{
-    MQTT_EXCHANGE, Permissions, Principal, Publication, QueueConnection, QueueError, QueueRequest, Ruling,
-    ServiceRights, covering_filter,
+    Binding, ExchangeName, ExchangeRequest, Permissions, Principal, Provenance, Publication, QueueConnection,
+    QueueError, QueueRequest, Queues, ResourceAccess, Routing, ServiceRights, covering_filter,
 };
 use rmqtt::types::Publish;
 
+use self::service::Service;
 use crate::plugin::AmqpConfig;
-use crate::protocol::{Content, Exchange};
+use crate::protocol::{Content, DIRECT_REPLY_TO, mask};
 
-/// RabbitMQ's name for the default exchange in permissions.
-const DEFAULT_EXCHANGE: &str = "amq.default";
-/// The limits of one connection of a native user.
+/// The limits of one connection of a native user. The first also applies to the reply consumers of any user who
+/// may not read their pseudo-queue.
 const OWN_QUEUES_MAX: usize = 16;
 const OWN_BINDINGS_MAX: usize = 1000;
+const ONLY_MQTT_EXCHANGE: &str = "a native user that is not a superuser may use only the MQTT exchange";
 
 type Session = dyn QueueConnection<Publish>;
 
@@ -36,15 +37,27 @@ enum Rights<'a> {
 /// The rights of one connection.
 pub(crate) struct Access {
     config: AmqpConfig,
+    queues: Arc<dyn Queues>,
     /// Starts the names of the queues that only this connection can declare.
     name_prefix: String,
-    /// The queues that a native user has declared, with their binding keys.
-    own: BTreeMap<String, BTreeSet<Box<str>>>,
+    /// The queues that a native user has declared, with their bindings.
+    own: BTreeMap<String, BTreeSet<Binding>>,
+    /// The queues of its reply consumers.
+    replies: BTreeSet<String>,
+}
+
+/// What becomes of a message that a queue has assigned to the connection.
+pub(crate) enum Verdict {
+    Deliver,
+    /// The queue is the user's own, and should never have matched it.
+    Discard,
+    /// It stays in its queue for another consumer.
+    Refuse(QueueError),
 }
 
 impl Access {
-    pub(crate) fn new(config: AmqpConfig, name_prefix: String) -> Self {
-        Self { config, name_prefix, own: BTreeMap::new() }
+    pub(crate) fn new(config: AmqpConfig, queues: Arc<dyn Queues>, name_prefix: String) -> Self {
+        Self { config, queues, name_prefix, own: BTreeMap::new(), replies: BTreeSet::new() }
     }
 
     /// Returns the name under which the broker knows the queue. It may narrow the request.
@@ -56,22 +69,60 @@ impl Access {
     ) -> Result<String, QueueError> {
         let verdict = match self.rights(session) {
             Rights::Imported(principal, permissions) if !self.own.contains_key(queue) => {
-                imported_request(principal, &permissions, queue, request).map(|()| queue.into())
+                imported::request(principal, &permissions, queue, request).map(|()| queue.into())
             }
-            Rights::Service(rights) => service::request(rights, queue, request).await.map(|()| queue.into()),
+            Rights::Service(rights) => self.service(rights).request(queue, request).await.map(|()| queue.into()),
             Rights::All if !self.own.contains_key(queue) => Ok(queue.into()),
             _ => self.native_request(session, queue, request).await,
         };
         verdict.inspect_err(|error| report(session, "subscribe", queue, error))
     }
 
-    pub(crate) async fn check_exchange(&self, session: &Session) -> Result<(), QueueError> {
-        let verdict = match self.rights(session) {
-            Rights::All | Rights::Native => return Ok(()),
-            Rights::Imported(_, permissions) => may_use(&permissions, Configure, MQTT_EXCHANGE),
-            Rights::Service(rights) => service::use_exchange(rights, Configure, MQTT_EXCHANGE).await,
+    /// The same for a queue behind direct reply-to. Only replies to the connection's own requests reach it.
+    pub(crate) async fn check_reply_request(
+        &mut self,
+        session: &Session,
+        queue: &str,
+        request: &mut QueueRequest,
+    ) -> Result<String, QueueError> {
+        let is_trusted = matches!(request, QueueRequest::Declare(_)) && self.may_read_replies(session).await;
+        let verdict = match request {
+            QueueRequest::Declare(_) if !is_trusted && self.replies.len() >= OWN_QUEUES_MAX => {
+                Err(denied(format!("this user may have {OWN_QUEUES_MAX} reply consumers on a connection")))
+            }
+            QueueRequest::Declare(settings) => {
+                settings.messages_max = (!is_trusted).then_some(self.config.own_queue_messages_max);
+                self.replies.insert(queue.into());
+                Ok(())
+            }
+            QueueRequest::Cancel => {
+                self.replies.remove(queue);
+                Ok(())
+            }
+            QueueRequest::Inspect | QueueRequest::Consume { .. } => Ok(()),
+            _ => Err(denied("the queue of a reply consumer cannot be changed")),
         };
-        verdict.inspect_err(|error| report(session, "subscribe", MQTT_EXCHANGE, error))
+        verdict.map(|()| queue.into()).inspect_err(|error| report(session, "subscribe", DIRECT_REPLY_TO, error))
+    }
+
+    /// `None` only asks whether the exchange exists.
+    pub(crate) async fn check_exchange(
+        &self,
+        session: &Session,
+        name: &ExchangeName,
+        request: Option<&ExchangeRequest>,
+    ) -> Result<(), QueueError> {
+        let verdict = match (self.rights(session), request) {
+            (Rights::All, _) | (Rights::Imported(..) | Rights::Service(_), None) => Ok(()),
+            (Rights::Imported(principal, permissions), Some(request)) => {
+                imported::exchange_request(principal, &permissions, name, request)
+            }
+            (Rights::Service(rights), Some(request)) => self.service(rights).exchange_request(name, request).await,
+            // A declaration of this exchange changes nothing.
+            (Rights::Native, None | Some(ExchangeRequest::Declare(_))) if *name == ExchangeName::Mqtt => Ok(()),
+            (Rights::Native, _) => Err(denied(ONLY_MQTT_EXCHANGE)),
+        };
+        verdict.inspect_err(|error| report(session, "subscribe", name.resource(), error))
     }
 
     /// The checks that the ACL does not make. It sees only the topics of messages that reach MQTT.
@@ -79,21 +130,17 @@ impl Access {
         &self,
         session: &Session,
         message: &Publication<Publish>,
+        routing: &Routing,
     ) -> Result<(), QueueError> {
         let key = &message.key;
+        let exchange = &routing.address.exchange;
         let verdict = match self.rights(session) {
             Rights::All => return Ok(()),
-            _ if message.reaches_mqtt && !key.contains('/') => return Ok(()),
+            Rights::Native if *exchange != ExchangeName::Mqtt => Err(denied(ONLY_MQTT_EXCHANGE)),
             Rights::Native if message.reaches_mqtt => return Ok(()),
-            Rights::Native => Err(denied("a native user may publish only to valid MQTT topics on amq.topic")),
-            Rights::Service(rights) if message.is_direct => {
-                service::use_exchange(rights, Write, DEFAULT_EXCHANGE).await
-            }
-            Rights::Service(rights) => service::use_key(rights, Write, key).await,
-            Rights::Imported(_, permissions) if message.is_direct => may_use(&permissions, Write, DEFAULT_EXCHANGE),
-            Rights::Imported(principal, permissions) => {
-                check_prefix(key).and_then(|()| allowed(permissions.write(&principal.subject(), || key.clone())))
-            }
+            Rights::Native => Err(denied("a native user may publish only to valid MQTT topics")),
+            Rights::Imported(principal, permissions) => imported::publish(principal, &permissions, message, routing),
+            Rights::Service(rights) => self.service(rights).publish(message, routing).await,
         };
         if let Some(principal) = session.principal().filter(|_| !message.reaches_mqtt) {
             principal.meter.charge(self.config.publish_rate, message.annex.len() + message.message.payload.len());
@@ -101,12 +148,51 @@ impl Access {
         verdict.inspect_err(|error| report(session, "publish", key, error))
     }
 
-    /// A dot in a topic, or a slash in a routing key, lets a binding match more than the filter that the ACL has allowed.
-    /// The binding `*.u1.#` of a native user would otherwise receive `backend/u1.private`.
-    pub(crate) async fn may_receive(&self, session: &Session, topic: &str, content: &Content) -> bool {
+    /// Judges a message as it was published.
+    ///
+    /// No ACL has seen the bindings that relay a message beyond the MQTT exchange, so its consumer needs the right to
+    /// its key. A dot in a topic, or a slash in a routing key, lets a binding match more than the filter that the ACL has
+    /// allowed: the binding `*.u1.#` of a native user would otherwise receive `backend/u1.private`.
+    pub(crate) async fn check_delivery(
+        &self,
+        session: &Session,
+        topic: &str,
+        content: &Content,
+        provenance: &Provenance,
+    ) -> Verdict {
+        // A reply comes through the default exchange.
         let is_ambiguous =
-            content.exchange == Exchange::Topic && (topic.contains('.') || content.key.as_str().contains('/'));
-        !is_ambiguous || !matches!(self.rights(session), Rights::Native) || session.may_subscribe(topic).await
+            content.exchange != ExchangeName::Default && (topic.contains('.') || content.key.contains(&b'/'));
+        if !is_ambiguous && !provenance.is_relayed {
+            return Verdict::Deliver;
+        }
+        let key = || whole_key(topic, content);
+        let verdict = match self.rights(session) {
+            Rights::Native if !session.may_subscribe(topic).await => return Verdict::Discard,
+            Rights::Imported(principal, permissions) if provenance.is_relayed => {
+                imported::read_key(principal, &permissions, &key())
+            }
+            Rights::Service(rights) if provenance.is_relayed => {
+                self.service(rights).use_key(ResourceAccess::Read, &ExchangeName::Mqtt, &key()).await
+            }
+            _ => Ok(()),
+        };
+        verdict
+            .inspect_err(|error| report(session, "subscribe", &key(), error))
+            .map_or_else(Verdict::Refuse, |()| Verdict::Deliver)
+    }
+
+    async fn may_read_replies(&self, session: &Session) -> bool {
+        match self.rights(session) {
+            Rights::All => true,
+            Rights::Imported(_, permissions) => permissions.resource(ResourceAccess::Read, DIRECT_REPLY_TO).allowed,
+            Rights::Service(rights) => self.service(rights).request(DIRECT_REPLY_TO, &QueueRequest::Get).await.is_ok(),
+            Rights::Native => false,
+        }
+    }
+
+    fn service<'a>(&'a self, rights: &'a dyn ServiceRights) -> Service<'a> {
+        Service { rights, queues: &*self.queues }
     }
 
     fn rights<'a>(&self, session: &'a Session) -> Rights<'a> {
@@ -128,7 +214,10 @@ impl Access {
     ) -> Result<String, QueueError> {
         let bindings: usize = self.own.values().map(BTreeSet::len).sum();
         let has_room = self.own.len() < OWN_QUEUES_MAX;
+        let binding = request.binding();
+        let is_bind = matches!(request, QueueRequest::Bind(_) | QueueRequest::BindTo(_));
         match (request, self.own.get_mut(queue)) {
+            (QueueRequest::DeclareWith(_), _) => return Err(denied("a native user may not use dead-lettering")),
             (QueueRequest::Declare(settings), known) if settings.is_exclusive => {
                 if known.is_none() && !has_room {
                     return Err(denied(format!("a native user may declare {OWN_QUEUES_MAX} queues on a connection")));
@@ -143,20 +232,20 @@ impl Access {
             (QueueRequest::Declare(_), _) | (_, None) => {
                 return Err(denied("a native user that is not a superuser may use only its own exclusive queues"));
             }
-            (QueueRequest::Bind(key), Some(keys)) => {
-                if bindings >= OWN_BINDINGS_MAX && !keys.contains(key) {
-                    return Err(denied(format!("a native user may have {OWN_BINDINGS_MAX} bindings on a connection")));
-                }
-                // The ACL would judge `$share.g.t` as a subscription to `t`.
-                check_prefix(key)?;
-                if !session.may_subscribe(&covering_filter(key)).await {
-                    return Err(denied("the ACL does not allow this binding key"));
-                }
-                keys.insert(key.clone());
-            }
-            (QueueRequest::Unbind(key), Some(keys)) => drop(keys.remove(key)),
             (QueueRequest::Delete { if_unused: false, if_empty: false }, Some(_)) => drop(self.own.remove(queue)),
-            _ => {}
+            (_, Some(own)) => match binding {
+                Some(binding) if is_bind => {
+                    if bindings >= OWN_BINDINGS_MAX && !own.contains(&binding) {
+                        return Err(denied(format!(
+                            "a native user may have {OWN_BINDINGS_MAX} bindings on a connection"
+                        )));
+                    }
+                    check_native_binding(session, &binding).await?;
+                    own.insert(binding);
+                }
+                Some(binding) => drop(own.remove(&binding)),
+                None => {}
+            },
         }
         // With a private name it can neither block another user's queue, nor reach one that replaces its own.
         let is_private = queue.starts_with(&self.name_prefix);
@@ -164,38 +253,35 @@ impl Access {
     }
 }
 
-fn imported_request(
-    principal: &Principal,
-    permissions: &Permissions,
-    queue: &str,
-    request: &QueueRequest,
-) -> Result<(), QueueError> {
-    match request {
-        QueueRequest::Inspect | QueueRequest::Cancel => Ok(()),
-        QueueRequest::Declare(_) | QueueRequest::Delete { .. } => may_use(permissions, Configure, queue),
-        QueueRequest::Bind(key) | QueueRequest::Unbind(key) => {
-            may_use(permissions, Write, queue)?;
-            check_prefix(key)?;
-            allowed(permissions.read(&principal.subject(), key))
-        }
-        QueueRequest::Purge | QueueRequest::Consume { .. } | QueueRequest::Get => may_use(permissions, Read, queue),
-        _ => Err(denied("this request is not known")),
+/// Whether the ACL has not seen the key of a message that enters the MQTT exchange.
+fn needs_key_check(message: &Publication<Publish>, routing: &Routing) -> bool {
+    routing.may_enter_mqtt && (!message.reaches_mqtt || message.key.contains('/'))
+}
+
+async fn check_native_binding(session: &Session, binding: &Binding) -> Result<(), QueueError> {
+    if binding.source != ExchangeName::Mqtt {
+        return Err(denied(ONLY_MQTT_EXCHANGE));
     }
+    binding.validate()?;
+    // The ACL would judge `$share.g.t` as a subscription to `t`.
+    check_prefix(&binding.key)?;
+    let is_allowed = session.may_subscribe(&covering_filter(&binding.key)).await;
+    if is_allowed { Ok(()) } else { Err(denied("the ACL does not allow this binding key")) }
+}
+
+/// The routing key of a message, which [`Content::key`] may have only the start of.
+fn whole_key(topic: &str, content: &Content) -> String {
+    if topic.len() > content.key.len() {
+        return topic.replace('/', ".");
+    }
+    let mut key = content.key.clone();
+    mask(&mut key);
+    String::from_utf8_lossy(&key).into_owned()
 }
 
 /// `$SYS` and `$events` describe other users. RabbitMQ has nothing there, so no regex was written with them in mind.
 fn check_prefix(key: &str) -> Result<(), QueueError> {
     if key.starts_with('$') { Err(denied("only a superuser may use a key that starts with $")) } else { Ok(()) }
-}
-
-fn may_use(permissions: &Permissions, right: ResourceAccess, name: &str) -> Result<(), QueueError> {
-    allowed(permissions.resource(right, name)).map_err(|error| denied(format!("{error} on '{name}'")))
-}
-
-fn allowed(ruling: Ruling<'_>) -> Result<(), QueueError> {
-    // The regex is for the operator, who finds it with `ciqadamq users show`.
-    let rule = ruling.rule.replace('_', " ");
-    if ruling.allowed { Ok(()) } else { Err(denied(format!("access refused by the user's permissions: {rule}"))) }
 }
 
 fn denied(reason: impl Into<String>) -> QueueError {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ciqadamq_core::{
-    QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, QueueRequest, Secret, Settlement, excerpt,
+    ExchangeName, QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, QueueRequest, Secret, Settlement, excerpt,
 };
 use ciqadamq_gate::{Accepted, Stream};
 use futures::FutureExt as _;
@@ -20,9 +20,11 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, info};
 
-use crate::access::Access;
+use crate::access::{Access, Verdict};
 use crate::plugin::Server;
-use crate::protocol::{Code, Config, Connection, Delivery, Event, Exception, Published, Request};
+use crate::protocol::{
+    Code, Config, Connection, DIRECT_REPLY_TO, Delivery, Ending, Event, Exception, ExchangeCall, Published, Request,
+};
 use crate::{mapping, socket};
 
 /// How long a connection that ends may take to write its last frames and to respond.
@@ -65,9 +67,15 @@ struct Work {
 pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .. }: Accepted) {
     let config = &server.config;
     let name_prefix = format!("amq.gen-{:024x}", rand::random::<u128>() >> 32);
+    let reply_prefix = format!("{DIRECT_REPLY_TO}.{:032x}-", rand::random::<u128>());
     let mut client = Client {
-        access: Access::new(config.clone(), name_prefix.clone()),
-        amqp: Connection::new(Config { body_bytes_max: config.body_bytes_max, name_prefix, version: config.version }),
+        access: Access::new(config.clone(), server.deps.queues.clone(), name_prefix.clone()),
+        amqp: Connection::new(Config {
+            body_bytes_max: config.body_bytes_max,
+            name_prefix,
+            reply_prefix,
+            version: config.version,
+        }),
         timer: Some(Box::pin(sleep(config.handshake_timeout))),
         vhost: Ok(config.default_vhost.clone()),
         server,
@@ -170,13 +178,7 @@ impl Client {
         match event {
             Event::Login { username, password } => self.log_in(username, password).await,
             Event::Open { vhost } => self.open(&vhost),
-            Event::DeclareExchange { channel, nowait } => {
-                let verdict = match self.session.as_deref() {
-                    Some(session) => self.access.check_exchange(session).await,
-                    None => Ok(()),
-                };
-                self.amqp.declare_exchange(channel, nowait, verdict);
-            }
+            Event::Exchange(call) => self.exchange_call(*call).await,
             Event::Request(request) => self.request(request).await,
             Event::Publish(published) => self.publish(*published).await,
             Event::Close => return Err(End::Requested),
@@ -234,12 +236,35 @@ impl Client {
         }
     }
 
+    async fn exchange_call(&mut self, call: ExchangeCall) {
+        self.send_flow();
+        let Some(session) = &mut self.session else { return };
+        let name = &call.name;
+        let verdict = self.access.check_exchange(&**session, name, call.request.as_ref()).await;
+        let result = match (verdict, &call.request) {
+            (Err(error), _) => Err(error),
+            (Ok(()), Some(request)) => session.change_exchange(name, request.clone()).await,
+            (Ok(()), None) if *name == ExchangeName::Default => {
+                Err(QueueError::Denied("the default exchange cannot be declared".into()))
+            }
+            (Ok(()), None) => self.server.exchanges().and_then(|exchanges| {
+                exchanges.exchange(name).map(drop).ok_or_else(|| QueueError::NoExchange(name.as_str().into()))
+            }),
+        };
+        self.amqp.complete_exchange(call, result);
+    }
+
     async fn request(&mut self, request: Request) {
         self.send_flow();
         let Some(session) = &mut self.session else { return };
         let mut asked = request.request.clone();
         let is_get = asked == QueueRequest::Get;
-        let result = match self.access.check_request(&**session, &request.queue, &mut asked).await {
+        let verdict = if self.amqp.is_reply_queue(&request.queue) {
+            self.access.check_reply_request(&**session, &request.queue, &mut asked).await
+        } else {
+            self.access.check_request(&**session, &request.queue, &mut asked).await
+        };
+        let result = match verdict {
             Ok(queue) => session.request(&queue, asked).await,
             Err(error) => Err(error),
         };
@@ -256,9 +281,10 @@ impl Client {
         let Some(session) = &mut self.session else { return };
         let key = published.key.clone();
         let publishing = async {
-            let publication = mapping::to_mqtt(published)?;
-            self.access.check_publish(&**session, &publication).await?;
-            session.publish(publication).await
+            let routing = mapping::routing(&published, self.server.exchanges()?)?;
+            let publication = mapping::to_mqtt(published, &routing)?;
+            self.access.check_publish(&**session, &publication, &routing).await?;
+            session.publish_routed(publication, routing).await
         };
         match publishing.await {
             Ok(()) => self.server.metrics.published.inc(),
@@ -281,23 +307,35 @@ impl Client {
     async fn deliver(&mut self, deliveries: Vec<Delivery>) {
         let Some(session) = self.session.as_mut().filter(|_| !deliveries.is_empty()) else { return };
         let positions: Vec<_> = deliveries.iter().map(|delivery| delivery.assignment.position).collect();
+        let provenances: Vec<_> = positions.iter().map(|position| session.provenance(*position)).collect();
         let messages = match session.read(&positions).await {
             Ok(messages) => messages,
             Err(error) => return self.fail(&error),
         };
-        for (delivery, message) in deliveries.into_iter().zip(messages) {
+        for ((delivery, message), provenance) in deliveries.into_iter().zip(messages).zip(provenances) {
             let Some(message) = message else {
                 self.amqp.deliver(delivery, None);
                 continue;
             };
             let topic = message.message.topic.clone();
-            let content = mapping::to_amqp(message, self.amqp.properties_max());
-            if self.access.may_receive(&**session, &topic, &content).await {
-                self.server.metrics.delivered.inc();
-                self.amqp.deliver(delivery, Some(content));
-            } else {
-                session.settle(&[delivery.assignment.position], Settlement::Remove);
-                self.amqp.deliver(delivery, None);
+            let mut content = mapping::to_amqp(message);
+            match self.access.check_delivery(&**session, &topic, &content, &provenance).await {
+                Verdict::Deliver => {
+                    let delivery_count = if delivery.is_quorum { delivery.assignment.deliveries } else { 0 };
+                    mapping::add_history(&mut content, provenance, delivery_count);
+                    mapping::fit(&mut content, self.amqp.properties_max());
+                    self.server.metrics.delivered.inc();
+                    self.amqp.deliver(delivery, Some(content));
+                }
+                Verdict::Discard => {
+                    session.settle(&[delivery.assignment.position], Settlement::Remove);
+                    self.amqp.deliver(delivery, None);
+                }
+                Verdict::Refuse(error) => {
+                    self.amqp.refuse_delivery(delivery, Exception::of(&error, "a message from the MQTT exchange"));
+                    // Closing the channel leaves work for the broker.
+                    self.has_input = true;
+                }
             }
         }
     }
@@ -308,8 +346,16 @@ impl Client {
         for (queue, limit) in flow.credits {
             session.set_credit(queue, limit);
         }
-        for (settlement, positions) in flow.settlements {
-            session.settle(&positions, settlement);
+        for (queue, rank) in flow.ranks {
+            session.set_rank(queue, rank);
+        }
+        for (ending, positions) in flow.settlements {
+            match ending {
+                Ending::Remove => session.settle(&positions, Settlement::Remove),
+                Ending::Reject => session.reject(&positions),
+                Ending::Requeue => session.settle(&positions, Settlement::Requeue),
+                Ending::Unsent => session.settle(&positions, Settlement::Unsent),
+            }
         }
     }
 

@@ -1,20 +1,24 @@
 //! Maps messages between AMQP and MQTT 5, as RabbitMQ does.
 //!
-//! A message from AMQP is stored in its MQTT form with an *annex*, from which consumers get it unchanged. The annex is
-//! a stored format: a byte for the exchange, the routing key after a byte for its length, and the encoded properties.
+//! A message from AMQP is stored in its MQTT form with an [annex], from which consumers get it unchanged.
+
+mod annex;
+mod history;
 
 use std::num::NonZeroU32;
 
-use amq_protocol::protocol::basic::{AMQPProperties, gen_properties, parse_properties};
+use amq_protocol::protocol::basic::{AMQPProperties, gen_properties};
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
 use ciqadamq_core::{
-    Publication, QUEUE_NAME_BYTES_MAX, QueueError, StoredMessage, has_malformed_properties, topic_name_fault,
+    Address, ExchangeName, Exchanges, Headers, Publication, QUEUE_NAME_BYTES_MAX, QueueError, Routing, StoredMessage,
+    has_malformed_properties, topic_name_fault,
 };
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
-use crate::protocol::{Content, Exchange, Published, integer};
+pub(crate) use self::history::add_history;
+use crate::protocol::{Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked};
 
 const CORRELATION_HEADER: &str = "x-correlation-id";
 const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
@@ -25,58 +29,94 @@ const DROPPED_HEADER: &str = "x-headers-dropped";
 const PERSISTENT: u8 = 2;
 const TRANSIENT: u8 = 1;
 
-pub(crate) fn to_mqtt(published: Published) -> Result<Publication<Publish>, QueueError> {
+/// Finds out what the route of a message depends on.
+pub(crate) fn routing(published: &Published, exchanges: &dyn Exchanges) -> Result<Routing, QueueError> {
+    let exchange = &published.exchange;
+    match exchanges.exchange(exchange) {
+        None => return Err(QueueError::NoExchange(exchange.as_str().into())),
+        Some(settings) if settings.is_internal => {
+            return Err(QueueError::Denied(format!("the exchange '{}' is internal", exchange.as_str())));
+        }
+        Some(_) => {}
+    }
+    let headers = published.properties.headers().as_ref().map(|all| routing_headers(all, exchanges));
+    let address = Address { headers: headers.unwrap_or_default(), ..Address::new(exchange.clone(), &published.key) };
+    let body_bytes = published.body.len().try_into().unwrap_or(u32::MAX);
+    Ok(Routing { may_enter_mqtt: exchanges.leads_to_mqtt(&address), address, body_bytes })
+}
+
+pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publication<Publish>, QueueError> {
     let expiry_millis = published.expiry_millis()?;
-    let Published { exchange, key, properties, encoded_properties, body, is_confirmed } = published;
+    let Published { exchange, key, binary_key, properties, encoded_properties, body, is_confirmed } = published;
     let topic = key.replace('.', "/");
-    let is_direct = exchange == Exchange::Default;
+    let is_direct = exchange == ExchangeName::Default;
+    let device = session_queue(&key).filter(|_| is_direct);
     // To RabbitMQ `a/b` is one word, which the subscribers of that topic do not receive.
     let is_one_word = key.contains('/') && !key.contains('.');
-    let reaches_mqtt = !is_direct && !is_one_word && topic_name_fault(&topic).is_none();
-    let mut mqtt = if reaches_mqtt { mqtt_properties(&properties) } else { PublishProperties::default() };
+    let is_for_mqtt = device.is_some() || routing.may_enter_mqtt && !is_one_word;
+    let reaches_mqtt = is_for_mqtt && binary_key.is_none() && topic_name_fault(&topic).is_none();
+    let mut mqtt =
+        if reaches_mqtt { mqtt_properties(&properties, &encoded_properties) } else { PublishProperties::default() };
     let secs = expiry_millis.map(|millis| millis.div_ceil(1000).max(1).try_into().unwrap_or(u32::MAX));
     mqtt.message_expiry_interval = secs.and_then(NonZeroU32::new);
-    let packet = CodecPublish {
+    let qos = if *properties.delivery_mode() == Some(PERSISTENT) { QoS::AtLeastOnce } else { QoS::AtMostOnce };
+    let mut message = Publish::from(CodecPublish {
         dup: false,
         retain: false,
-        qos: if *properties.delivery_mode() == Some(PERSISTENT) { QoS::AtLeastOnce } else { QoS::AtMostOnce },
+        qos: device.map_or(qos, |(_, qos_max)| qos.less_value(qos_max)),
         topic: topic.into(),
         packet_id: None,
         payload: body,
         properties: Some(mqtt),
-    };
-    let annex = [&[u8::from(is_direct), key.len() as u8], key.as_bytes(), &encoded_properties].concat();
-    Ok(Publication { message: packet.into(), reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed })
+    });
+    message.target_clientid = device.map(|(client_id, _)| client_id.into());
+    let annex = annex::join(&exchange, binary_key.as_deref().unwrap_or(key.as_bytes()), &encoded_properties);
+    Ok(Publication { message, reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed })
 }
 
-/// The properties take at most `properties_max` bytes, because a larger frame would stop every consumer in turn.
-pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>, properties_max: usize) -> Content {
-    let (exchange, key, mut properties) = split_annex(&annex).unwrap_or_else(|| {
+/// The message as it was published.
+pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) -> Content {
+    let (exchange, key, properties) = annex::split(&annex).unwrap_or_else(|| {
         let key = ShortString::truncated(message.topic.replace('/', "."));
-        (Exchange::Topic, key, encode(&amqp_properties(&message)))
+        (ExchangeName::Mqtt, String::from(key).into_bytes(), encode(&amqp_properties(&message)))
     });
-    if properties.len() > properties_max {
-        let mut headers = FieldTable::default();
-        headers.insert(DROPPED_HEADER.into(), AMQPValue::Boolean(true));
-        let parsed = parse_properties(properties.as_slice()).map(|(_, parsed)| parsed).unwrap_or_default();
-        properties = encode(&parsed.with_headers(headers));
-    }
     Content { exchange, key, properties, body: message.payload.clone() }
 }
 
-fn split_annex(annex: &[u8]) -> Option<(Exchange, ShortString, Vec<u8>)> {
-    let ([is_direct, key_len], rest) = annex.split_first_chunk()?;
-    let (key, properties) = rest.split_at_checked((*key_len).into())?;
-    let exchange = if *is_direct == 0 { Exchange::Topic } else { Exchange::Default };
-    Some((exchange, short(std::str::from_utf8(key).ok()?)?, properties.into()))
+/// Limits the properties to `properties_max` bytes, because a larger frame would stop every consumer in turn.
+pub(crate) fn fit(content: &mut Content, properties_max: usize) {
+    if content.properties.len() > properties_max {
+        let headers = RawProperties::default().headers_with(&[(DROPPED_HEADER, AMQPValue::Boolean(true))]);
+        let mut properties = RawProperties::split(&content.properties).unwrap_or_default();
+        properties.set(Property::Headers, Some(&headers));
+        content.properties = properties.encode();
+    }
+}
+
+fn routing_headers(all: &FieldTable, exchanges: &dyn Exchanges) -> Headers {
+    let mut names: Vec<_> = all.inner().keys().map(ShortString::as_str).collect();
+    if !names.is_empty() {
+        exchanges.retain_routing_headers(&mut names);
+    }
+    names.into_iter().filter_map(|name| Some((name.into(), header_value(all.inner().get(name)?)))).collect()
+}
+
+/// The Client Identifier and the QoS in the name of a queue in which RabbitMQ keeps an MQTT session.
+fn session_queue(name: &str) -> Option<(&str, QoS)> {
+    let rest = name.strip_prefix(SESSION_PREFIX)?;
+    let ending = |suffix: &str, qos: QoS| Some((rest.strip_suffix(suffix)?, qos));
+    ending("qos0", QoS::AtMostOnce).or_else(|| ending("qos1", QoS::AtLeastOnce))
 }
 
 /// What MQTT cannot express is left out.
-fn mqtt_properties(amqp: &AMQPProperties) -> PublishProperties {
-    let content_type = amqp.content_type().as_ref().map(ShortString::as_str).filter(|text| is_mqtt_string(text));
+fn mqtt_properties(amqp: &AMQPProperties, encoded: &[u8]) -> PublishProperties {
+    let content_type =
+        amqp.content_type().as_ref().map(ShortString::as_str).filter(|text| is_mqtt_string(text) && !is_masked(text));
+    // It may be binary, and is masked in the parsed properties.
+    let correlation_id = RawProperties::split(encoded).and_then(|raw| raw.get(Property::CorrelationId));
     let mut mqtt = PublishProperties {
         content_type: content_type.map(Into::into),
-        correlation_data: amqp.correlation_id().as_ref().map(|id| Bytes::copy_from_slice(id.as_str().as_bytes())),
+        correlation_data: correlation_id.map(Bytes::copy_from_slice),
         ..PublishProperties::default()
     };
     for (name, value) in amqp.headers().iter().flatten() {
@@ -91,7 +131,7 @@ fn mqtt_properties(amqp: &AMQPProperties) -> PublishProperties {
                 let topic = text(value).map(|key| key.replace('.', "/"));
                 mqtt.response_topic = topic.filter(|topic| topic_name_fault(topic).is_none()).map(Into::into);
             }
-            (name, value) if is_mqtt_string(name) => {
+            (name, value) if is_mqtt_string(name) && !is_masked(name) => {
                 mqtt.user_properties.extend(text(value).map(|text| (name.into(), text.into())));
             }
             _ => {}

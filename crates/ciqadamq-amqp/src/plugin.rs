@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{LogBudget, QueueConnector, Queues, Rate, UserDirectory};
+use ciqadamq_core::{Exchanges, LogBudget, QueueConnector, QueueError, Queues, Rate, UserDirectory};
 use ciqadamq_gate::Handler;
 use prometheus::Registry;
-use rmqtt::Result;
 use rmqtt::context::ServerContext;
 use rmqtt::macros::Plugin;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
@@ -45,7 +44,7 @@ pub struct AmqpConfig {
 pub struct AmqpDeps {
     /// Gives connections their sessions.
     pub connector: Arc<dyn QueueConnector<Publish>>,
-    /// For the metrics.
+    /// For the exchanges and the metrics.
     pub queues: Arc<dyn Queues>,
     /// Knows the virtual host of each user.
     pub directory: Arc<dyn UserDirectory>,
@@ -58,8 +57,19 @@ pub(crate) struct Server {
     pub(crate) log: LogBudget,
 }
 
+impl Server {
+    pub(crate) fn exchanges(&self) -> Result<&dyn Exchanges, QueueError> {
+        self.deps.queues.exchanges().ok_or(QueueError::Unsupported("exchanges"))
+    }
+}
+
 /// Registers and starts the plugin, and returns the handler for [`ciqadamq_gate::Gate::divert`].
-pub async fn register(scx: &ServerContext, config: AmqpConfig, deps: AmqpDeps, registry: &Registry) -> Result<Handler> {
+pub async fn register(
+    scx: &ServerContext,
+    config: AmqpConfig,
+    deps: AmqpDeps,
+    registry: &Registry,
+) -> rmqtt::Result<Handler> {
     let metrics = Metrics::register(registry, deps.queues.clone())?;
     let server = Arc::new(Server { config, deps, metrics, log: LogBudget::default() });
     let factory = || -> DynPluginResult { Box::pin(async { Ok(Box::new(AmqpPlugin) as DynPlugin) }) };
@@ -73,7 +83,7 @@ struct AmqpPlugin;
 
 #[async_trait]
 impl Plugin for AmqpPlugin {
-    async fn stop(&mut self) -> Result<bool> {
+    async fn stop(&mut self) -> rmqtt::Result<bool> {
         warn!(plugin = NAME, "this plugin cannot be stopped; remove rabbitmq.amqp_addr and restart instead");
         Ok(false)
     }

@@ -5,11 +5,16 @@
 
 mod channel;
 mod consumers;
+mod credit;
 mod exception;
+mod exchanges;
 mod frames;
 mod handshake;
+mod properties;
 mod publishing;
+mod replies;
 mod requests;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -22,12 +27,16 @@ use ciqadamq_core::{QueueProgress, Secret};
 
 use self::channel::Channel;
 use self::consumers::Consumers;
-pub(crate) use self::consumers::{Content, Delivery};
+pub(crate) use self::consumers::{Content, Delivery, Ending};
 pub(crate) use self::exception::{Code, Exception};
+pub(crate) use self::exchanges::ExchangeCall;
 use self::frames::{Frame, Input, MethodId, Output};
+pub(crate) use self::properties::{Property, RawProperties, is_masked, mask};
+pub(crate) use self::publishing::Published;
 use self::publishing::Unconfirmed;
-pub(crate) use self::publishing::{Exchange, Published};
-pub(crate) use self::requests::{Request, integer};
+pub(crate) use self::replies::DIRECT_REPLY_TO;
+pub(crate) use self::requests::{Request, SESSION_PREFIX};
+pub(crate) use self::tables::{header_value, integer};
 
 /// A client may be silent for this many half intervals of its heartbeat.
 const SILENT_TICKS_MAX: u32 = 6;
@@ -38,6 +47,8 @@ pub(crate) struct Config {
     pub(crate) body_bytes_max: usize,
     /// Starts the names that the server gives to queues. No other connection may have the same.
     pub(crate) name_prefix: String,
+    /// The same for the queues behind direct reply-to.
+    pub(crate) reply_prefix: String,
     pub(crate) version: &'static str,
 }
 
@@ -47,8 +58,8 @@ pub(crate) enum Event {
     Login { username: String, password: Secret },
     /// Call [`Connection::accept_open`] or [`Connection::fail`].
     Open { vhost: String },
-    /// A declaration of `amq.topic`, which changes nothing but needs a right. Call [`Connection::declare_exchange`].
-    DeclareExchange { channel: u16, nowait: bool },
+    /// Call [`Connection::complete_exchange`].
+    Exchange(Box<ExchangeCall>),
     /// Call [`Connection::complete`].
     Request(Request),
     /// Its outcome comes with a later [`Connection::progress`], unless [`Connection::refuse_publish`] is called now.

@@ -14,8 +14,8 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, Principal, Publication, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Settlement,
-    StoredMessage, excerpt,
+    AUDIT, Address, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, Principal, Provenance, Publication,
+    QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement, StoredMessage, excerpt,
 };
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::ShareId;
@@ -28,6 +28,7 @@ use tracing::warn;
 pub(crate) use self::lifecycle::Connector;
 use crate::access::event_topics;
 use crate::broker::Broker;
+use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
 use crate::publish::Pipeline;
 use crate::replica::Flush;
@@ -97,6 +98,7 @@ impl QueueConnection<Publish> for QueueClient {
         self.check_open()?;
         let replica = self.broker.replica();
         replica.hold().await;
+        let request = named_queues::within_version(replica, request)?;
         // A restart ends every consumer, so only other changes must be on disk.
         let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
         let flush = Flush::now_if(named_queues::is_change(&request));
@@ -115,7 +117,38 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     async fn publish(&mut self, publication: Publication<Publish>) -> Result<(), QueueError> {
-        self.stage(publication).await
+        let exchange = if publication.is_direct { ExchangeName::Default } else { ExchangeName::Mqtt };
+        let routing = Routing {
+            address: Address::new(exchange, &publication.key),
+            may_enter_mqtt: !publication.is_direct,
+            body_bytes: publication.message.payload.len().try_into().unwrap_or(u32::MAX),
+        };
+        self.stage(publication, routing).await
+    }
+
+    async fn publish_routed(&mut self, publication: Publication<Publish>, routing: Routing) -> Result<(), QueueError> {
+        self.stage(publication, routing).await
+    }
+
+    async fn change_exchange(&mut self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {
+        self.check_open()?;
+        let replica = self.broker.replica();
+        let id = self.session.connection;
+        exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request)).await
+    }
+
+    fn reject(&mut self, positions: &[u64]) {
+        let id = self.session.connection;
+        self.broker.replica().with_node(|node, state| node.give_up(state, id, positions, DeathReason::Rejected));
+    }
+
+    fn set_rank(&mut self, queue: u64, rank: ConsumerRank) {
+        let id = self.session.connection;
+        self.broker.replica().with_node(|node, state| node.set_rank(state, id, ShareId(queue), rank));
+    }
+
+    fn provenance(&self, position: u64) -> Provenance {
+        self.unread.get(&position).map(|stored| stored.delivery.provenance()).unwrap_or_default()
     }
 
     fn set_credit(&mut self, queue: u64, limit: u64) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 mod diagnosis;
+pub(crate) mod exchanges;
 mod groups;
 pub(crate) mod listing;
 pub(crate) mod named_queues;

@@ -214,6 +214,12 @@ impl Client {
         }
     }
 
+    /// The type, the channel and the payload of the next frame, which nothing has parsed.
+    #[track_caller]
+    pub fn raw_frame(&mut self) -> Reply<(u8, u16, Reader)> {
+        self.read_frame(Instant::now() + self.timeout)
+    }
+
     #[track_caller]
     fn read_frame(&mut self, deadline: Instant) -> Reply<(u8, u16, Reader)> {
         loop {

@@ -27,6 +27,11 @@ impl Message {
         Self { exchange: String::new(), ..Self::new(queue, body) }
     }
 
+    /// A persistent message for any exchange.
+    pub fn to(exchange: &str, key: &str, body: impl AsRef<[u8]>) -> Self {
+        Self { exchange: exchange.into(), ..Self::new(key, body) }
+    }
+
     /// With changed properties.
     #[must_use]
     pub fn with(mut self, change: impl FnOnce(&mut Properties)) -> Self {

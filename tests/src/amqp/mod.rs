@@ -1,6 +1,7 @@
 //! AMQP 0-9-1 as bytes. The client shares no code with the broker, so a fault in the broker's codec cannot hide.
 
 mod client;
+mod exchanges;
 mod login;
 mod message;
 mod queues;
@@ -8,6 +9,7 @@ mod transfer;
 mod wire;
 
 pub use client::{Client, Closed, Command, Reply};
+pub use exchanges::Exchange;
 pub use login::{Login, Tuning};
 pub use message::{Message, Properties};
 pub use queues::{Declared, Queue};
@@ -36,7 +38,10 @@ pub mod method {
     pub const CHANNEL_CLOSE: Method = (20, 40);
     pub const CHANNEL_CLOSE_OK: Method = (20, 41);
     pub const EXCHANGE_DECLARE: Method = (40, 10);
+    pub const EXCHANGE_DELETE: Method = (40, 20);
     pub const EXCHANGE_BIND: Method = (40, 30);
+    pub const EXCHANGE_UNBIND: Method = (40, 40);
+    pub const EXCHANGE_UNBIND_OK: Method = (40, 51);
     pub const QUEUE_DECLARE: Method = (50, 10);
     pub const QUEUE_BIND: Method = (50, 20);
     pub const QUEUE_PURGE: Method = (50, 30);

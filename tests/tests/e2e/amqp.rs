@@ -19,10 +19,32 @@ macro_rules! shared_cases {
     };
 }
 
+/// The same with one test, and one broker, for all the functions.
+macro_rules! shared_story {
+    ($test:ident: $($case:ident),+ $(,)?) => {
+        pub const CASES: &[crate::amqp::Case] = &[$((stringify!($case), $case)),+];
+
+        #[test]
+        fn $test() {
+            let (_broker, site) = crate::amqp::site::Site::start(ciqadamq_tests::BrokerOptions::new());
+            for (name, case) in CASES {
+                println!("{name}");
+                case(&site);
+            }
+        }
+    };
+}
+
+mod chains;
+mod consumers;
+mod dead_letters;
 mod delivery;
 #[cfg(unix)]
 mod durability;
 mod errors;
+mod exchanges;
+#[cfg(unix)]
+mod failover;
 mod frames;
 mod libraries;
 #[cfg(unix)]
@@ -33,13 +55,14 @@ mod permissions;
 mod properties;
 mod queue_limits;
 mod queues;
+mod replies;
 mod routing;
 pub mod site;
 
 /// A case and its name.
 pub type Case = (&'static str, fn(&site::Site));
 
-pub const SHARED_CASES: [&[Case]; 8] = [
+pub const SHARED_CASES: [&[Case]; 12] = [
     routing::CASES,
     properties::CASES,
     delivery::CASES,
@@ -47,5 +70,9 @@ pub const SHARED_CASES: [&[Case]; 8] = [
     queue_limits::CASES,
     errors::CASES,
     permissions::CASES,
+    exchanges::CASES,
+    dead_letters::CASES,
+    replies::CASES,
+    consumers::CASES,
     libraries::CASES,
 ];

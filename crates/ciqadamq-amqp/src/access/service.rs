@@ -1,42 +1,110 @@
 //! The checks for a user of the authentication service. They are those that RabbitMQ makes.
+//!
+//! A service cannot say that a user may publish with every key. What needs that right to the MQTT exchange is refused.
 
 use ciqadamq_core::ResourceAccess::{self, Configure, Read, Write};
-use ciqadamq_core::{MQTT_EXCHANGE, QueueError, QueueRequest, ServiceAction, ServiceRefusal, ServiceRights};
+use ciqadamq_core::{
+    ExchangeKind, ExchangeName, ExchangeRequest, Publication, QueueError, QueueRequest, Queues, Routing, ServiceAction,
+    ServiceRefusal, ServiceRights,
+};
+use rmqtt::types::Publish;
 
-use super::{check_prefix, denied};
+use super::{check_prefix, denied, needs_key_check};
 
-pub(super) async fn request(rights: &dyn ServiceRights, queue: &str, request: &QueueRequest) -> Result<(), QueueError> {
-    let access = match request {
-        QueueRequest::Inspect | QueueRequest::Cancel => return Ok(()),
-        QueueRequest::Declare(_) | QueueRequest::Delete { .. } => Configure,
-        QueueRequest::Bind(key) | QueueRequest::Unbind(key) => {
-            check(rights, ServiceAction::Queue(Write, queue)).await?;
-            return use_key(rights, Read, key).await;
+pub(super) struct Service<'a> {
+    pub(super) rights: &'a dyn ServiceRights,
+    pub(super) queues: &'a dyn Queues,
+}
+
+impl Service<'_> {
+    pub(super) async fn request(&self, queue: &str, request: &QueueRequest) -> Result<(), QueueError> {
+        if let Some(binding) = request.binding() {
+            self.check(ServiceAction::Queue(Write, queue)).await?;
+            return self.use_key(Read, &binding.source, &binding.key).await;
         }
-        QueueRequest::Purge | QueueRequest::Consume { .. } | QueueRequest::Get => Read,
-        _ => return Err(denied("this request is not known")),
-    };
-    check(rights, ServiceAction::Queue(access, queue)).await
-}
+        if let Some(target) = request.declaration().and_then(|declaration| declaration.dead_lettering) {
+            self.check(ServiceAction::Queue(Read, queue)).await?;
+            self.forward_to(&target.exchange).await?;
+        }
+        let access = match request {
+            QueueRequest::Inspect | QueueRequest::Cancel => return Ok(()),
+            QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) | QueueRequest::Delete { .. } => Configure,
+            QueueRequest::Purge | QueueRequest::Consume { .. } | QueueRequest::Get => Read,
+            _ => return Err(denied("this request is not known")),
+        };
+        self.check(ServiceAction::Queue(access, queue)).await
+    }
 
-/// Checks a routing key or a binding key on the exchange of MQTT.
-pub(super) async fn use_key(rights: &dyn ServiceRights, access: ResourceAccess, key: &str) -> Result<(), QueueError> {
-    check_prefix(key)?;
-    use_exchange(rights, access, MQTT_EXCHANGE).await?;
-    check(rights, ServiceAction::Key { access, exchange: MQTT_EXCHANGE, key }).await
-}
+    pub(super) async fn exchange_request(
+        &self,
+        name: &ExchangeName,
+        request: &ExchangeRequest,
+    ) -> Result<(), QueueError> {
+        match request {
+            ExchangeRequest::Declare(settings) => {
+                if let Some(alternate) = &settings.alternate {
+                    self.use_exchange(Read, name).await?;
+                    self.forward_to(alternate).await?;
+                }
+                self.use_exchange(Configure, name).await
+            }
+            ExchangeRequest::Delete { .. } => self.use_exchange(Configure, name).await,
+            ExchangeRequest::Bind(binding) | ExchangeRequest::Unbind(binding) => {
+                self.forward_to(name).await?;
+                self.use_key(Read, &binding.source, &binding.key).await
+            }
+            _ => Err(denied("this request is not known")),
+        }
+    }
 
-pub(super) async fn use_exchange(
-    rights: &dyn ServiceRights,
-    access: ResourceAccess,
-    name: &str,
-) -> Result<(), QueueError> {
-    check(rights, ServiceAction::Exchange(access, name)).await
-}
+    pub(super) async fn publish(&self, message: &Publication<Publish>, routing: &Routing) -> Result<(), QueueError> {
+        let exchange = &routing.address.exchange;
+        if message.message.target_clientid.is_some() {
+            return Err(denied("a user of the authentication service may not publish to the queue of a session"));
+        }
+        if *exchange != ExchangeName::Mqtt {
+            self.use_key(Write, exchange, &message.key).await?;
+        }
+        if needs_key_check(message, routing) {
+            self.use_key(Write, &ExchangeName::Mqtt, &message.key).await?;
+        }
+        Ok(())
+    }
 
-async fn check(rights: &dyn ServiceRights, action: ServiceAction<'_>) -> Result<(), QueueError> {
-    rights.check(action).await.map_err(|refusal| match refusal {
-        ServiceRefusal::Denied => denied(refusal.to_string()),
-        ServiceRefusal::Unavailable => QueueError::Unavailable(refusal.to_string()),
-    })
+    /// Checks an exchange, and for a topic exchange also a routing key or a binding key.
+    pub(super) async fn use_key(
+        &self,
+        access: ResourceAccess,
+        name: &ExchangeName,
+        key: &str,
+    ) -> Result<(), QueueError> {
+        if *name == ExchangeName::Mqtt {
+            check_prefix(key)?;
+        }
+        self.use_exchange(access, name).await?;
+        // A missing exchange could be a topic exchange by the time of the request.
+        let settings = self.queues.exchanges().and_then(|all| all.exchange(name));
+        if settings.ok_or_else(|| QueueError::NoExchange(name.as_str().into()))?.kind == ExchangeKind::Topic {
+            self.check(ServiceAction::Key { access, exchange: name.resource(), key }).await?;
+        }
+        Ok(())
+    }
+
+    async fn forward_to(&self, name: &ExchangeName) -> Result<(), QueueError> {
+        if *name == ExchangeName::Mqtt {
+            return Err(denied("a user of the authentication service may not forward messages to the MQTT exchange"));
+        }
+        self.use_exchange(Write, name).await
+    }
+
+    async fn use_exchange(&self, access: ResourceAccess, name: &ExchangeName) -> Result<(), QueueError> {
+        self.check(ServiceAction::Exchange(access, name.resource())).await
+    }
+
+    async fn check(&self, action: ServiceAction<'_>) -> Result<(), QueueError> {
+        self.rights.check(action).await.map_err(|refusal| match refusal {
+            ServiceRefusal::Denied => denied(refusal.to_string()),
+            ServiceRefusal::Unavailable => QueueError::Unavailable(refusal.to_string()),
+        })
+    }
 }

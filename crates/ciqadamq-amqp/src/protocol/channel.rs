@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm};
-use ciqadamq_core::Settlement;
 
 use super::consumers::Unacknowledged;
 use super::frames::{Frame, MethodId};
 use super::publishing::Partial;
-use super::{Code, Connection, Event, Exception, Task};
+use super::{Code, Connection, Ending, Event, Exception, Task};
 
 #[derive(Default)]
 pub(super) struct Channel {
@@ -32,6 +31,13 @@ pub(super) struct Channel {
     pub(super) last_queue: Option<String>,
 }
 
+impl Channel {
+    /// Whether it has reached the prefetch that its consumers share.
+    pub(super) fn is_full(&self) -> bool {
+        self.shared_prefetch > 0 && self.prefetched >= self.shared_prefetch.into()
+    }
+}
+
 impl Connection {
     pub(super) fn handle_channel(&mut self, frame: Frame) -> Result<Option<Event>, Exception> {
         use channel::AMQPMethod::{Close, CloseOk, Open};
@@ -53,6 +59,9 @@ impl Connection {
             Frame::Method(_, AMQPClass::Channel(CloseOk(_))) if channel.is_closing => drop(self.channels.remove(&id)),
             _ if channel.is_closing => {}
             Frame::Method(_, method) if channel.partial.is_none() => return self.handle_method(id, method),
+            Frame::BinaryPublish(_, publish, key) if channel.partial.is_none() => {
+                self.begin_publish(id, publish, Some(key))?;
+            }
             Frame::Header(_, header) => return self.add_header(id, header),
             Frame::Body(_, bytes) => return self.add_body(id, bytes),
             _ => return Err(Code::UnexpectedFrame.with("the content of a message is incomplete")),
@@ -93,16 +102,16 @@ impl Connection {
         self.take_partial(id);
         self.cancel_consumers_on(id);
         // Settling everything cannot fail.
-        let _ = self.settle(id, 0, true, Settlement::Requeue);
+        let _ = self.settle(id, 0, true, Ending::Requeue);
     }
 
     fn handle_method(&mut self, id: u16, method: AMQPClass) -> Result<Option<Event>, Exception> {
         use basic::AMQPMethod as Basic;
-        let rejection = |requeue: bool| if requeue { Settlement::Requeue } else { Settlement::Remove };
+        let rejection = |requeue: bool| if requeue { Ending::Requeue } else { Ending::Reject };
         let reply = match method {
-            AMQPClass::Basic(Basic::Publish(publish)) => self.begin_publish(id, publish).map(|()| None)?,
+            AMQPClass::Basic(Basic::Publish(publish)) => self.begin_publish(id, publish, None).map(|()| None)?,
             AMQPClass::Basic(Basic::Ack(ack)) => {
-                self.settle(id, ack.delivery_tag, ack.multiple, Settlement::Remove).map(|()| None)?
+                self.settle(id, ack.delivery_tag, ack.multiple, Ending::Remove).map(|()| None)?
             }
             AMQPClass::Basic(Basic::Nack(nack)) => {
                 self.settle(id, nack.delivery_tag, nack.multiple, rejection(nack.requeue)).map(|()| None)?
@@ -150,6 +159,6 @@ impl Connection {
         if !requeue {
             return Err(Exception::unsupported("recoveries without requeueing"));
         }
-        self.settle(id, 0, true, Settlement::Requeue)
+        self.settle(id, 0, true, Ending::Requeue)
     }
 }

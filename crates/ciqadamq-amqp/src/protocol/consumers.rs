@@ -1,18 +1,19 @@
-//! Consumers: the credit that they give their queues, the messages that they get, and their acknowledgements.
+//! Consumers: the messages that they get, and their acknowledgements.
 //!
 //! A queue assigns messages to the connection. They wait here, without their content, until a consumer has room.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use amq_protocol::protocol::{AMQPClass, basic};
 use amq_protocol::types::ShortString;
 use bytes::Bytes;
-use ciqadamq_core::{Assignment, QueueRequest, Settlement};
+use ciqadamq_core::{Assignment, ConsumerRank, ExchangeName, QueueReply, QueueRequest};
 
 use super::channel::Channel;
 use super::frames::MethodId;
 use super::requests::Response;
-use super::{Code, Connection, Exception, Exchange, Request, Task};
+use super::{Code, Connection, Exception, Request, Task};
 
 const CONSUMERS_MAX: usize = 4096;
 /// Of the whole connection.
@@ -27,6 +28,9 @@ pub(super) struct Consumer {
     pub(super) tag: ShortString,
     pub(super) queue_name: String,
     pub(super) queue: u64,
+    pub(super) is_quorum: bool,
+    /// `x-priority`. A consumer gets messages only while none with a higher one has room.
+    pub(super) priority: i64,
     /// 0 means no limit.
     pub(super) prefetch: u16,
     pub(super) no_ack: bool,
@@ -43,6 +47,8 @@ pub(super) struct Unacknowledged {
 /// A message that has its recipient, and needs its content. Pass it to [`Connection::deliver`].
 pub(crate) struct Delivery {
     pub(crate) assignment: Assignment,
+    /// Its queue tells consumers how often a message has come back.
+    pub(crate) is_quorum: bool,
     channel: u16,
     no_ack: bool,
     recipient: Recipient,
@@ -55,54 +61,64 @@ enum Recipient {
 }
 
 pub(crate) struct Content {
-    pub(crate) exchange: Exchange,
-    pub(crate) key: ShortString,
+    pub(crate) exchange: ExchangeName,
+    /// At most 255 bytes.
+    pub(crate) key: Vec<u8>,
     /// Encoded, in at most [`Connection::properties_max`] bytes.
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Bytes,
 }
 
-/// What the broker must be told.
-#[derive(Default)]
-pub(crate) struct Flow {
-    /// The new limit of each queue.
-    pub(crate) credits: Vec<(u64, u64)>,
-    pub(crate) settlements: Vec<(Settlement, Vec<u64>)>,
+/// How an assignment ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The message leaves its queue.
+    Remove,
+    /// The same, but the queue may dead-letter it.
+    Reject,
+    /// It returns to its place in the queue, and counts as delivered before.
+    Requeue,
+    /// The same for a message that the client has not seen.
+    Unsent,
 }
 
 #[derive(Default)]
 pub(super) struct Consumers {
     /// By their serial numbers.
-    all: BTreeMap<u64, Consumer>,
-    queues: BTreeMap<u64, Queue>,
+    pub(super) all: BTreeMap<u64, Consumer>,
+    pub(super) queues: BTreeMap<u64, Queue>,
     /// The queues that may have a message for a consumer, and those whose credit may have changed.
     ready: BTreeSet<u64>,
-    changed: BTreeSet<u64>,
+    pub(super) changed: BTreeSet<u64>,
     /// The last queue that was served, so that none starves.
     last_served: u64,
     unacknowledged: usize,
-    settlements: Vec<(Settlement, Vec<u64>)>,
+    pub(super) settlements: Vec<(Ending, Vec<u64>)>,
 }
 
 #[derive(Default)]
-struct Queue {
+pub(super) struct Queue {
     /// The first one is next.
-    consumers: VecDeque<u64>,
-    waiting: VecDeque<Assignment>,
+    pub(super) consumers: VecDeque<u64>,
+    pub(super) waiting: VecDeque<Assignment>,
     /// All assignments so far, and the number up to which the queue has credit.
-    received: u64,
-    limit: u64,
+    pub(super) received: u64,
+    pub(super) limit: u64,
+    /// What the queue was last told. `None` while no consumer has had a priority.
+    pub(super) rank: Option<ConsumerRank>,
 }
 
 impl Delivery {
-    pub(super) fn of_get(assignment: Assignment, request: Request, no_ack: bool, left: u32) -> Self {
-        Self { assignment, channel: request.channel, no_ack, recipient: Recipient::Get(Box::new(request), left) }
+    pub(super) fn of_get(assignment: Assignment, request: Request, no_ack: bool, reply: &QueueReply) -> Self {
+        let channel = request.channel;
+        let recipient = Recipient::Get(Box::new(request), reply.messages.try_into().unwrap_or(u32::MAX));
+        Self { assignment, is_quorum: reply.is_quorum, channel, no_ack, recipient }
     }
 }
 
 impl Consumer {
     /// How many more messages it may have.
-    fn room(&self, channels: &BTreeMap<u16, Channel>) -> u32 {
+    pub(super) fn room(&self, channels: &BTreeMap<u16, Channel>) -> u32 {
         let left = |limit: u16, used: u32| if limit == 0 { CREDIT_MAX } else { u32::from(limit).saturating_sub(used) };
         match channels.get(&self.channel).filter(|channel| !channel.is_paused) {
             None => 0,
@@ -131,7 +147,12 @@ impl Consumers {
     }
 
     pub(super) fn add(&mut self, serial: u64, consumer: Consumer) {
-        self.queues.entry(consumer.queue).or_default().consumers.push_back(serial);
+        let queue = self.queues.entry(consumer.queue).or_default();
+        queue.consumers.push_back(serial);
+        if consumer.priority != 0 || queue.rank.is_some() {
+            // No real rank equals this one, so the queue is told again. It forgets a rank with its last consumer.
+            queue.rank = Some(ConsumerRank::default());
+        }
         self.touch(consumer.queue);
         self.all.insert(serial, consumer);
     }
@@ -152,6 +173,11 @@ impl Consumers {
         self.queues.get_mut(&queue)?.waiting.pop_front()
     }
 
+    /// The names of the queues that a channel consumes.
+    pub(super) fn queues_on(&self, channel: u16) -> impl Iterator<Item = &str> {
+        self.all.values().filter(move |consumer| consumer.channel == channel).map(|consumer| &*consumer.queue_name)
+    }
+
     pub(super) fn touch_all(&mut self) {
         self.ready.extend(self.queues.keys());
         self.changed.extend(self.queues.keys());
@@ -162,7 +188,7 @@ impl Consumers {
         self.changed.insert(queue);
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.unacknowledged < UNACKNOWLEDGED_MAX
     }
 
@@ -177,7 +203,7 @@ impl Consumers {
         Some(consumer)
     }
 
-    fn settle(&mut self, position: u64, settlement: Settlement) {
+    fn settle(&mut self, position: u64, settlement: Ending) {
         match self.settlements.last_mut().filter(|(last, _)| *last == settlement) {
             Some((_, positions)) => positions.push(position),
             None => self.settlements.push((settlement, vec![position])),
@@ -188,19 +214,33 @@ impl Consumers {
     fn serve(&mut self, id: u64, channels: &mut BTreeMap<u16, Channel>) -> Option<Delivery> {
         let may_hold_more = self.has_room();
         let queue = self.queues.get_mut(&id).filter(|_| may_hold_more)?;
-        let has_room = |serial: &u64| self.all.get(serial).is_some_and(|consumer| consumer.room(channels) > 0);
-        let turn = queue.consumers.iter().position(has_room)?;
+        let mut ready = queue.consumers.iter().enumerate().filter_map(|(turn, serial)| {
+            let consumer = self.all.get(serial).filter(|consumer| consumer.room(channels) > 0)?;
+            Some((Reverse(consumer.priority), turn))
+        });
+        let (_, turn) = if queue.rank.is_some() { ready.min()? } else { ready.next()? };
         let assignment = queue.waiting.pop_front()?;
         let serial = queue.consumers[turn];
         queue.consumers.rotate_left(turn + 1);
         let consumer = self.all.get_mut(&serial)?;
         if !consumer.no_ack {
             consumer.unacknowledged += 1;
-            channels.get_mut(&consumer.channel)?.prefetched += 1;
+            let channel = channels.get_mut(&consumer.channel)?;
+            channel.prefetched += 1;
+            if channel.is_full() {
+                // Its consumers of other queues have lost their room too.
+                self.changed.extend(self.queues.keys());
+            }
         }
         self.changed.insert(id);
         let recipient = Recipient::Consumer(serial, consumer.tag.clone());
-        Some(Delivery { assignment, channel: consumer.channel, no_ack: consumer.no_ack, recipient })
+        Some(Delivery {
+            assignment,
+            is_quorum: consumer.is_quorum,
+            channel: consumer.channel,
+            no_ack: consumer.no_ack,
+            recipient,
+        })
     }
 
     /// Frees the place that a delivery has taken in its consumer's prefetch.
@@ -250,9 +290,14 @@ impl Connection {
 
     /// Sends a message. Without content it has expired or is withheld, and is already settled.
     pub(crate) fn deliver(&mut self, delivery: Delivery, content: Option<Content>) {
-        let Delivery { assignment, channel: id, no_ack, recipient } = delivery;
-        let Some(channel) = self.channels.get_mut(&id) else { return };
-        let Some(Content { exchange, key: routing_key, properties, body }) = content else {
+        let Delivery { assignment, channel: id, no_ack, recipient, .. } = delivery;
+        let Some(channel) = self.channels.get_mut(&id).filter(|channel| !channel.is_closing) else {
+            if content.is_some() {
+                self.consumers.settle(assignment.position, Ending::Unsent);
+            }
+            return;
+        };
+        let Some(Content { exchange, key, properties, body }) = content else {
             match recipient {
                 Recipient::Consumer(_, _) if no_ack => {}
                 Recipient::Consumer(serial, _) => self.consumers.release(serial, channel),
@@ -262,57 +307,36 @@ impl Connection {
         };
         channel.last_delivery_tag += 1;
         let delivery_tag = channel.last_delivery_tag;
-        let redelivered = assignment.deliveries > 0;
-        let exchange = exchange.name().into();
-        let (consumer, method) = match recipient {
-            Recipient::Consumer(serial, consumer_tag) => {
-                let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
-                (Some(serial), basic::AMQPMethod::Deliver(deliver))
+        let tag_and_flag = [&delivery_tag.to_be_bytes()[..], &[u8::from(assignment.deliveries > 0)]].concat();
+        let exchange = exchange.as_str().as_bytes();
+        let consumer = match recipient {
+            Recipient::Consumer(serial, tag) => {
+                let before = [&[tag.len() as u8], tag.as_str().as_bytes(), &tag_and_flag].concat();
+                self.output.addressed(id, MethodId::DELIVER, [&before, exchange, &key, &[]]);
+                Some(serial)
             }
-            Recipient::Get(_, message_count) => {
-                let found = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
-                (None, basic::AMQPMethod::GetOk(found))
+            Recipient::Get(_, left) => {
+                self.output.addressed(id, MethodId::GET_OK, [&tag_and_flag, exchange, &key, &left.to_be_bytes()]);
+                None
             }
         };
         if no_ack {
-            self.consumers.settle(assignment.position, Settlement::Remove);
+            self.consumers.settle(assignment.position, Ending::Remove);
         } else {
             channel.unacknowledged.insert(delivery_tag, Unacknowledged { position: assignment.position, consumer });
             self.consumers.unacknowledged += 1;
         }
-        self.output.method(id, AMQPClass::Basic(method));
         self.output.content(id, &properties, &body);
     }
 
-    /// Takes the settlements and the changes of credit. Messages that no consumer is left for go back to their queues.
-    pub(crate) fn take_flow(&mut self) -> Flow {
-        let consumers = &mut self.consumers;
-        let mut flow = Flow { credits: Vec::new(), settlements: std::mem::take(&mut consumers.settlements) };
-        let has_room = consumers.has_room();
-        while let Some(id) = consumers.changed.pop_first() {
-            let Some(queue) = consumers.queues.get_mut(&id) else { continue };
-            if queue.consumers.is_empty() && !queue.waiting.is_empty() {
-                flow.settlements
-                    .push((Settlement::Unsent, queue.waiting.drain(..).map(|left| left.position).collect()));
-            }
-            let own = queue.consumers.iter().filter_map(|serial| consumers.all.get(serial)).filter(|_| has_room);
-            let room: u64 = own.map(|consumer| u64::from(consumer.room(&self.channels))).sum();
-            let limit = queue.received + room.saturating_sub(queue.waiting.len() as u64);
-            if std::mem::replace(&mut queue.limit, limit) != limit {
-                flow.credits.push((id, limit));
-            }
-        }
-        flow
+    /// Closes the channel of a delivery in place of [`Self::deliver`]. The message returns to its queue.
+    pub(crate) fn refuse_delivery(&mut self, delivery: Delivery, exception: Exception) {
+        self.consumers.settle(delivery.assignment.position, Ending::Unsent);
+        self.raise(delivery.channel, MethodId::default(), exception);
     }
 
     /// With `multiple`, also settles all earlier deliveries, and the tag 0 stands for the last.
-    pub(super) fn settle(
-        &mut self,
-        id: u16,
-        tag: u64,
-        multiple: bool,
-        settlement: Settlement,
-    ) -> Result<(), Exception> {
+    pub(super) fn settle(&mut self, id: u16, tag: u64, multiple: bool, settlement: Ending) -> Result<(), Exception> {
         let Some(channel) = self.channels.get_mut(&id) else { return Ok(()) };
         let is_all = multiple && tag == 0;
         if !is_all && !channel.unacknowledged.contains_key(&tag) {
@@ -346,7 +370,7 @@ impl Connection {
     /// Ends the consumers of a queue that was deleted.
     pub(super) fn cancel_consumers_of(&mut self, queue: u64) {
         let Some(Queue { consumers, waiting, .. }) = self.consumers.queues.remove(&queue) else { return };
-        waiting.into_iter().for_each(|left| self.consumers.settle(left.position, Settlement::Remove));
+        waiting.into_iter().for_each(|left| self.consumers.settle(left.position, Ending::Remove));
         for serial in consumers {
             if let Some(consumer) = self.consumers.all.remove(&serial).filter(|_| self.takes_cancel) {
                 let cancel = basic::Cancel { consumer_tag: consumer.tag, nowait: true };

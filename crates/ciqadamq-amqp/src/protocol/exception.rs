@@ -67,6 +67,7 @@ impl Exception {
         let code = match error {
             QueueError::Unavailable(reason) => return Code::ConnectionForced.with(reason),
             QueueError::NotFound => return Code::NotFound.with(format!("no {subject}")),
+            QueueError::NoExchange(_) => return Code::NotFound.with(error.to_string()),
             QueueError::Locked => Code::ResourceLocked,
             QueueError::Denied(_) | QueueError::ExclusiveUse => Code::AccessRefused,
             QueueError::Unsupported(_) => Code::NotImplemented,

@@ -1,9 +1,12 @@
 //! Splits the input into frames of a limited size, and encodes the output.
 
+use std::ops::Range;
+
 use amq_protocol::frame::{AMQPFrame, AMQPFrameError, FRAME_HEADER_SIZE, FRAME_OVERHEAD, gen_frame, parse_frame};
-use amq_protocol::protocol::constants::{FRAME_BODY, FRAME_END, FRAME_HEADER};
+use amq_protocol::protocol::constants::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_METHOD};
 use amq_protocol::protocol::{AMQPClass, AMQPHardError, basic};
 
+use super::properties::{mask, mask_properties};
 use super::{Code, Exception};
 
 pub(super) const PROTOCOL_HEADER: &[u8] = b"AMQP\x00\x00\x09\x01";
@@ -17,6 +20,8 @@ const IDLE_CAPACITY: usize = 256 * 1024;
 pub(super) enum Frame {
     ProtocolHeader,
     Method(u16, AMQPClass),
+    /// A `basic.publish` whose routing key is not UTF-8, with the bytes of that key.
+    BinaryPublish(u16, basic::Publish, Vec<u8>),
     Header(u16, Box<ContentHeader>),
     Body(u16, Vec<u8>),
     Heartbeat,
@@ -38,7 +43,13 @@ pub(super) struct MethodId {
 
 impl MethodId {
     pub(super) const PUBLISH: Self = Self { class: 60, method: 40 };
-    pub(super) const DECLARE_EXCHANGE: Self = Self { class: 40, method: 10 };
+    pub(super) const RETURN: Self = Self { class: 60, method: 50 };
+    pub(super) const DELIVER: Self = Self { class: 60, method: 60 };
+    pub(super) const GET_OK: Self = Self { class: 60, method: 71 };
+
+    fn to_bytes(self) -> [u8; 4] {
+        (u32::from(self.class) << 16 | u32::from(self.method)).to_be_bytes()
+    }
 
     pub(super) fn of(method: &AMQPClass) -> Self {
         Self { class: method.get_amqp_class_id(), method: method.get_amqp_method_id() }
@@ -50,7 +61,9 @@ impl Frame {
     pub(super) fn origin(&self) -> (u16, MethodId) {
         match self {
             Self::Method(channel, method) => (*channel, MethodId::of(method)),
-            Self::Header(channel, _) | Self::Body(channel, _) => (*channel, MethodId::PUBLISH),
+            Self::BinaryPublish(channel, ..) | Self::Header(channel, _) | Self::Body(channel, _) => {
+                (*channel, MethodId::PUBLISH)
+            }
             Self::ProtocolHeader | Self::Heartbeat => (0, MethodId::default()),
         }
     }
@@ -107,7 +120,10 @@ fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Excep
         // The parser would copy it byte by byte.
         return Ok(Some((Frame::Body(u16::from_be_bytes([high, low]), payload.into()), bytes.len())));
     }
-    let (_, parsed) = parse_frame(bytes).map_err(|_| malformed())?;
+    let (parsed, is_masked) = match parse_frame(bytes) {
+        Ok((_, parsed)) => (parsed, false),
+        Err(_) => (parse_masked(kind, bytes).ok_or_else(malformed)?, true),
+    };
     parsed.validate().map_err(misplaced)?;
     // Names and keys are sent on, also to other clients. The parser takes a NUL in them, which the encoder refuses.
     if matches!(parsed, AMQPFrame::Method(..)) && parsed.serialized_len().is_err() {
@@ -117,6 +133,10 @@ fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Excep
         // The parser drops `prefetch_size`, which follows the method's id.
         AMQPFrame::Method(_, AMQPClass::Basic(basic::AMQPMethod::Qos(_))) if payload[4..8] != [0; 4] => {
             return Err(Exception::unsupported("limits by prefetch_size"));
+        }
+        AMQPFrame::Method(channel, AMQPClass::Basic(basic::AMQPMethod::Publish(publish))) if is_masked => {
+            let key = routing_key(payload).ok_or_else(malformed)?;
+            Frame::BinaryPublish(channel, publish, payload[key].into())
         }
         AMQPFrame::Method(channel, method) => Frame::Method(channel, method),
         AMQPFrame::Header(channel, header) => {
@@ -128,6 +148,30 @@ fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Excep
         _ => return Err(malformed()),
     };
     Ok(Some((frame, bytes.len())))
+}
+
+/// Parses a frame of a message whose routing key or properties are not UTF-8.
+fn parse_masked(kind: u8, bytes: &[u8]) -> Option<AMQPFrame> {
+    let mut masked = bytes.to_vec();
+    let payload = masked.get_mut(FRAME_HEADER_SIZE..bytes.len() - 1)?;
+    match kind {
+        FRAME_HEADER => mask_properties(payload.get_mut(CONTENT_HEADER_BYTES..)?)?,
+        FRAME_METHOD => {
+            let key = routing_key(payload)?;
+            mask(&mut payload[key]);
+        }
+        _ => return None,
+    }
+    parse_frame(masked.as_slice()).ok().map(|(_, parsed)| parsed)
+}
+
+/// Its place in the payload of a `basic.publish`.
+fn routing_key(payload: &[u8]) -> Option<Range<usize>> {
+    /// After the method's id and a reserved field.
+    const EXCHANGE_AT: usize = 6;
+    let key_at = EXCHANGE_AT + 1 + usize::from(*payload.get(EXCHANGE_AT)?);
+    let key = key_at + 1..key_at + 1 + usize::from(*payload.get(key_at)?);
+    (payload.starts_with(&MethodId::PUBLISH.to_bytes()) && key.end <= payload.len()).then_some(key)
 }
 
 fn misplaced(error: AMQPFrameError) -> Exception {
@@ -183,6 +227,16 @@ impl Output {
     /// The largest encoded properties that fit into a frame. A content header cannot be split.
     pub(super) fn properties_max(&self) -> usize {
         self.frame_max - FRAME_OVERHEAD - CONTENT_HEADER_BYTES
+    }
+
+    /// A method whose arguments are `before`, an exchange, a routing key and `after`. The key need not be UTF-8.
+    pub(super) fn addressed(&mut self, channel: u16, method: MethodId, [before, exchange, key, after]: [&[u8]; 4]) {
+        let lengths = [exchange, key].map(|text| [text.len() as u8]);
+        self.parts(
+            FRAME_METHOD,
+            channel,
+            &[&method.to_bytes(), before, &lengths[0], exchange, &lengths[1], key, after],
+        );
     }
 
     /// The content that follows a method.

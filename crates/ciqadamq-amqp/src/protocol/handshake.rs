@@ -16,8 +16,16 @@ const HEARTBEAT_SECS: u16 = 60;
 const FRAME_MIN: u32 = 4096;
 
 const CANCEL_CAPABILITY: &str = "consumer_cancel_notify";
-const CAPABILITIES: [&str; 5] =
-    ["publisher_confirms", "basic.nack", CANCEL_CAPABILITY, "authentication_failure_close", "per_consumer_qos"];
+const CAPABILITIES: [&str; 8] = [
+    "publisher_confirms",
+    "basic.nack",
+    CANCEL_CAPABILITY,
+    "authentication_failure_close",
+    "per_consumer_qos",
+    "exchange_exchange_bindings",
+    "consumer_priorities",
+    "direct_reply_to",
+];
 
 impl Connection {
     pub(crate) fn accept_login(&mut self) {

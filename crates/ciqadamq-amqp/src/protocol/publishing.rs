@@ -3,32 +3,26 @@
 use std::collections::VecDeque;
 
 use amq_protocol::protocol::{AMQPClass, basic};
-use amq_protocol::types::ShortString;
 use bytes::Bytes;
-use ciqadamq_core::{MQTT_EXCHANGE, PublishOutcome, QueueError};
+use ciqadamq_core::{ExchangeName, PublishOutcome, QueueError};
 
 use super::frames::{ContentHeader, MethodId};
-use super::requests::DIRECT_REPLY_TO;
 use super::{Code, Connection, Event, Exception};
 
-const NO_ROUTE: u16 = 312;
+/// The reply code 312 and its text.
+const NO_ROUTE: &[u8] = b"\x01\x38\x08NO_ROUTE";
 /// Parsed properties can take this many times the memory of encoded ones.
 const PARSED_SIZE_FACTOR: usize = 40;
 /// Incomplete messages may take this much more than the largest body.
 const PARTIAL_BYTES_MARGIN: usize = 16 << 20;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exchange {
-    /// `amq.topic`
-    Topic,
-    /// Its routing keys are the names of queues.
-    Default,
-}
-
 /// A complete message.
 pub(crate) struct Published {
-    pub(crate) exchange: Exchange,
+    pub(crate) exchange: ExchangeName,
+    /// Bindings see this one.
     pub(crate) key: String,
+    /// The key as it arrived, if that is not UTF-8.
+    pub(crate) binary_key: Option<Vec<u8>>,
     pub(crate) properties: basic::AMQPProperties,
     pub(crate) encoded_properties: Vec<u8>,
     pub(crate) body: Bytes,
@@ -38,8 +32,9 @@ pub(crate) struct Published {
 
 /// A message whose frames are still arriving.
 pub(super) struct Partial {
-    exchange: Exchange,
+    exchange: ExchangeName,
     key: String,
+    binary_key: Option<Vec<u8>>,
     is_mandatory: bool,
     header: Option<Box<ContentHeader>>,
     body: Vec<u8>,
@@ -64,32 +59,10 @@ struct Waiting {
 }
 
 struct Returned {
-    exchange: Exchange,
-    key: String,
+    exchange: ExchangeName,
+    key: Vec<u8>,
     properties: Vec<u8>,
     body: Bytes,
-}
-
-impl Exchange {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Topic => MQTT_EXCHANGE,
-            Self::Default => "",
-        }
-    }
-
-    pub(super) fn named(name: &ShortString) -> Result<Self, Exception> {
-        match name.as_str() {
-            MQTT_EXCHANGE => Ok(Self::Topic),
-            "" => Ok(Self::Default),
-            "amq.direct" | "amq.fanout" | "amq.headers" | "amq.match" => Err(Self::unsupported()),
-            name => Err(Code::NotFound.with(format!("no exchange '{name}'; only amq.topic and the default one exist"))),
-        }
-    }
-
-    pub(super) fn unsupported() -> Exception {
-        Exception::unsupported("exchanges other than amq.topic and the default exchange")
-    }
 }
 
 impl Unconfirmed {
@@ -121,13 +94,19 @@ impl Connection {
         }
     }
 
-    pub(super) fn begin_publish(&mut self, channel: u16, publish: basic::Publish) -> Result<(), Exception> {
+    pub(super) fn begin_publish(
+        &mut self,
+        channel: u16,
+        publish: basic::Publish,
+        binary_key: Option<Vec<u8>>,
+    ) -> Result<(), Exception> {
         if publish.immediate {
             return Err(Exception::unsupported("messages with the immediate flag"));
         }
         self.channel(channel)?.partial = Some(Box::new(Partial {
-            exchange: Exchange::named(&publish.exchange)?,
+            exchange: ExchangeName::new(publish.exchange.as_str()),
             key: publish.routing_key.into(),
+            binary_key,
             is_mandatory: publish.mandatory,
             header: None,
             body: Vec::new(),
@@ -136,10 +115,15 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn add_header(&mut self, channel: u16, header: Box<ContentHeader>) -> Result<Option<Event>, Exception> {
+    pub(super) fn add_header(
+        &mut self,
+        channel: u16,
+        mut header: Box<ContentHeader>,
+    ) -> Result<Option<Event>, Exception> {
         let partial = self.take_partial(channel).filter(|partial| partial.header.is_none());
         let mut partial = partial.ok_or_else(|| Code::UnexpectedFrame.with("a content header is not expected"))?;
         self.check_header(&header)?;
+        self.address_replies(channel, &mut header)?;
         partial.charged = header.encoded.len() * PARSED_SIZE_FACTOR;
         partial.header = Some(header);
         self.continue_publish(channel, partial)
@@ -206,9 +190,6 @@ impl Connection {
         if properties.user_id().as_ref().is_some_and(|user| user.as_str() != self.username) {
             return Err(Code::PreconditionFailed.with("the property user_id is not the name of the connection's user"));
         }
-        if properties.reply_to().as_ref().is_some_and(|queue| queue.as_str() == DIRECT_REPLY_TO) {
-            return Err(Exception::unsupported("direct reply-to queues"));
-        }
         if properties.headers().as_ref().is_some_and(|all| all.contains_key("CC") || all.contains_key("BCC")) {
             return Err(Exception::unsupported("the headers CC and BCC"));
         }
@@ -228,17 +209,23 @@ impl Connection {
         if header.body_bytes < received {
             return Err(Code::FrameError.with("a body is longer than its header says"));
         }
-        let Partial { exchange, key, is_mandatory, body, .. } = *partial;
+        let Partial { exchange, key, binary_key, is_mandatory, body, .. } = *partial;
         let ContentHeader { properties, encoded, .. } = *header;
         let body = Bytes::from(body);
-        let copy = || Returned { exchange, key: key.clone(), properties: encoded.clone(), body: body.clone() };
+        let copy = || Returned {
+            exchange: exchange.clone(),
+            key: binary_key.clone().unwrap_or_else(|| key.clone().into()),
+            properties: encoded.clone(),
+            body: body.clone(),
+        };
         let returned = is_mandatory.then(copy).map(Box::new);
         let channel = self.channel(id)?;
         channel.published = channel.published.map(|count| count + 1);
         let waiting = Waiting { channel: id, channel_serial: channel.serial, tag: channel.published, returned };
         let is_confirmed = waiting.tag.is_some();
         self.unconfirmed.push(waiting);
-        let published = Published { exchange, key, properties, encoded_properties: encoded, body, is_confirmed };
+        let published =
+            Published { exchange, key, binary_key, properties, encoded_properties: encoded, body, is_confirmed };
         Ok(Some(Event::Publish(Box::new(published))))
     }
 
@@ -249,13 +236,8 @@ impl Connection {
     }
 
     fn send_return(&mut self, channel: u16, returned: &Returned) {
-        let method = basic::Return {
-            reply_code: NO_ROUTE,
-            reply_text: "NO_ROUTE".into(),
-            exchange: returned.exchange.name().into(),
-            routing_key: ShortString::truncated(&returned.key),
-        };
-        self.output.method(channel, AMQPClass::Basic(basic::AMQPMethod::Return(method)));
+        let exchange = returned.exchange.as_str().as_bytes();
+        self.output.addressed(channel, MethodId::RETURN, [NO_ROUTE, exchange, &returned.key, &[]]);
         self.output.content(channel, &returned.properties, &returned.body);
     }
 }

@@ -1,19 +1,17 @@
-//! The methods about exchanges, queues and consumers, which need the broker.
+//! The methods about queues and consumers, which need the broker.
 
-use amq_protocol::protocol::{AMQPClass, basic, exchange, queue};
-use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
-use ciqadamq_core::{MQTT_EXCHANGE, QueueArgument, QueueError, QueueReply, QueueRequest, QueueSettings};
+use amq_protocol::protocol::{AMQPClass, basic, queue};
+use amq_protocol::types::{FieldTable, ShortString};
+use ciqadamq_core::{Binding, QueueDeclaration, QueueError, QueueReply, QueueRequest};
 
 use super::consumers::Consumer;
 use super::frames::MethodId;
-use super::{Code, Connection, Delivery, Event, Exception, Exchange};
+use super::{Code, Connection, DIRECT_REPLY_TO, Delivery, Event, Exception, exchanges, tables};
 
 /// Names with this prefix belong to the server.
 const RESERVED: &str = "amq.";
 /// RabbitMQ's queues for MQTT sessions. A device has rights to these names, which must not give it a queue without limits.
-const SESSION_PREFIX: &str = "mqtt-subscription-";
-/// RabbitMQ's pseudo-queue for replies.
-pub(super) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+pub(crate) const SESSION_PREFIX: &str = "mqtt-subscription-";
 
 /// A client's request about a queue.
 pub(crate) struct Request {
@@ -27,14 +25,23 @@ pub(crate) struct Request {
 /// What the client gets if a request succeeds.
 pub(super) enum Response {
     None,
-    Declared { nowait: bool },
+    Declared {
+        nowait: bool,
+    },
     Bound,
     Unbound,
     Purged,
     Deleted,
-    Consuming { consumer: Consumer, nowait: bool },
+    Consuming {
+        consumer: Consumer,
+        nowait: bool,
+    },
     Cancelled(ShortString),
-    Message { no_ack: bool },
+    Message {
+        no_ack: bool,
+    },
+    /// The response is that of another request.
+    Then(Box<Request>),
 }
 
 impl Response {
@@ -47,14 +54,24 @@ impl Connection {
     /// Takes the result of a request, after the [`Self::progress`] that followed it. Returns the message of a `basic.get`.
     pub(crate) fn complete(&mut self, request: Request, result: Result<QueueReply, QueueError>) -> Option<Delivery> {
         use {basic::AMQPMethod as Basic, queue::AMQPMethod as Queue};
-        let is_removal =
-            matches!(request.request, QueueRequest::Delete { .. } | QueueRequest::Unbind(_) | QueueRequest::Cancel);
+        let is_removal = matches!(
+            request.request,
+            QueueRequest::Delete { .. } | QueueRequest::Unbind(_) | QueueRequest::UnbindFrom(_) | QueueRequest::Cancel
+        );
         let reply = match result {
             _ if !self.is_running() => return None,
             Ok(reply) => reply,
-            Err(QueueError::NotFound) if is_removal => QueueReply::default(),
+            Err(QueueError::NotFound | QueueError::NoExchange(_)) if is_removal => QueueReply::default(),
             // The consumer's queue was deleted, and another connection has taken its name.
             Err(QueueError::Locked) if request.request == QueueRequest::Cancel => QueueReply::default(),
+            // A responder asks whether the reply consumer of another connection still exists.
+            Err(QueueError::Locked)
+                if request.request == QueueRequest::Inspect && request.queue.starts_with(DIRECT_REPLY_TO) =>
+            {
+                let mut reply = QueueReply::default();
+                reply.consumers = 1;
+                reply
+            }
             Err(error) => {
                 let exception = Exception::of(&error, &format!("queue '{}'", request.queue));
                 self.raise(request.channel, request.method, exception);
@@ -65,6 +82,10 @@ impl Connection {
         let channel = request.channel;
         let method = match request.response {
             Response::None => return None,
+            Response::Then(next) => {
+                self.continue_with(*next);
+                return None;
+            }
             Response::Declared { nowait } => {
                 let queue = ShortString::truncated(&request.queue);
                 self.channels.get_mut(&channel)?.last_queue = Some(request.queue);
@@ -78,12 +99,12 @@ impl Connection {
             Response::Consuming { consumer, nowait } => {
                 let consumer_tag = consumer.tag.clone();
                 let serial = self.next_serial();
-                self.consumers.add(serial, Consumer { queue: reply.id, ..consumer });
+                self.consumers.add(serial, Consumer { queue: reply.id, is_quorum: reply.is_quorum, ..consumer });
                 (!nowait).then_some(AMQPClass::Basic(Basic::ConsumeOk(basic::ConsumeOk { consumer_tag })))?
             }
             Response::Cancelled(consumer_tag) => AMQPClass::Basic(Basic::CancelOk(basic::CancelOk { consumer_tag })),
             Response::Message { no_ack } => match self.consumers.take(reply.id) {
-                Some(assignment) => return Some(Delivery::of_get(assignment, request, no_ack, message_count)),
+                Some(assignment) => return Some(Delivery::of_get(assignment, request, no_ack, &reply)),
                 None => AMQPClass::Basic(Basic::GetEmpty(basic::GetEmpty {})),
             },
         };
@@ -91,36 +112,28 @@ impl Connection {
         None
     }
 
-    /// Takes the verdict on an [`Event::DeclareExchange`].
-    pub(crate) fn declare_exchange(&mut self, channel: u16, nowait: bool, verdict: Result<(), QueueError>) {
-        match verdict {
-            Ok(()) if nowait => {}
-            Ok(()) => self
-                .output
-                .method(channel, AMQPClass::Exchange(exchange::AMQPMethod::DeclareOk(exchange::DeclareOk {}))),
-            Err(error) => {
-                let exception = Exception::of(&error, &format!("exchange '{MQTT_EXCHANGE}'"));
-                self.raise(channel, MethodId::DECLARE_EXCHANGE, exception);
-            }
-        }
-    }
-
     pub(super) fn request(&mut self, channel: u16, method: AMQPClass) -> Result<Option<Event>, Exception> {
         use {basic::AMQPMethod as Basic, queue::AMQPMethod as Queue};
         let id = MethodId::of(&method);
         let (queue, request, response) = match method {
-            AMQPClass::Exchange(method) => return self.exchange_method(channel, method),
+            AMQPClass::Exchange(method) => return exchanges::call(channel, id, method).map(Some),
+            AMQPClass::Queue(Queue::Declare(declare)) if declare.queue.as_str() == DIRECT_REPLY_TO => {
+                self.declare_replies(channel, declare.nowait);
+                return Ok(None);
+            }
             AMQPClass::Queue(Queue::Declare(declare)) => {
                 let (queue, request) = self.declaration(channel, &declare)?;
                 (queue, request, Response::Declared { nowait: declare.nowait })
             }
             AMQPClass::Queue(Queue::Bind(bind)) => {
-                let (queue, key) = self.binding(channel, &bind.queue, &bind.exchange, &bind.routing_key)?;
-                (queue, QueueRequest::Bind(key), Response::Bound.unless(bind.nowait))
+                let (queue, binding) =
+                    self.binding(channel, &bind.queue, &bind.exchange, &bind.routing_key, &bind.arguments)?;
+                (queue, QueueRequest::bind(binding), Response::Bound.unless(bind.nowait))
             }
             AMQPClass::Queue(Queue::Unbind(unbind)) => {
-                let (queue, key) = self.binding(channel, &unbind.queue, &unbind.exchange, &unbind.routing_key)?;
-                (queue, QueueRequest::Unbind(key), Response::Unbound)
+                let queue::Unbind { queue, exchange, routing_key, arguments } = &unbind;
+                let (queue, binding) = self.binding(channel, queue, exchange, routing_key, arguments)?;
+                (queue, QueueRequest::unbind(binding), Response::Unbound)
             }
             AMQPClass::Queue(Queue::Purge(purge)) => {
                 (self.queue_name(channel, &purge.queue)?, QueueRequest::Purge, Response::Purged.unless(purge.nowait))
@@ -130,9 +143,7 @@ impl Connection {
                 (self.queue_name(channel, &queue)?, request, Response::Deleted.unless(nowait))
             }
             AMQPClass::Basic(Basic::Consume(consume)) => {
-                let consumer = self.new_consumer(channel, &consume)?;
-                let request = QueueRequest::Consume { is_exclusive: consume.exclusive };
-                (consumer.queue_name.clone(), request, Response::Consuming { consumer, nowait: consume.nowait })
+                return self.consume(channel, id, &consume).map(|request| Some(Event::Request(request)));
             }
             AMQPClass::Basic(Basic::Cancel(basic::Cancel { consumer_tag, nowait })) => {
                 let queue = self.consumers.remove_tag(channel, &consumer_tag).map(|consumer| consumer.queue_name);
@@ -155,35 +166,24 @@ impl Connection {
         Ok(Some(Event::Request(Request { queue, request, channel, method: id, response })))
     }
 
-    fn exchange_method(&mut self, channel: u16, method: exchange::AMQPMethod) -> Result<Option<Event>, Exception> {
-        let declare = match method {
-            exchange::AMQPMethod::Declare(declare) => declare,
-            exchange::AMQPMethod::Delete(delete) if Exchange::named(&delete.exchange).is_ok() => {
-                return Err(Code::AccessRefused.with("the server's exchanges cannot be deleted"));
-            }
-            exchange::AMQPMethod::Delete(_) => return Err(Exchange::unsupported()),
-            _ => return Err(Exception::unsupported("bindings between exchanges")),
+    fn consume(&mut self, channel: u16, method: MethodId, consume: &basic::Consume) -> Result<Request, Exception> {
+        let mut consumer = self.new_consumer(channel, consume)?;
+        let wants_replies = consume.queue.as_str() == DIRECT_REPLY_TO;
+        if wants_replies {
+            consumer.queue_name = self.new_reply_queue(&consumer)?;
+        }
+        let request = Request {
+            queue: consumer.queue_name.clone(),
+            request: QueueRequest::Consume { is_exclusive: consume.exclusive },
+            channel,
+            method,
+            response: Response::Consuming { consumer, nowait: consume.nowait },
         };
-        match Exchange::named(&declare.exchange) {
-            Ok(Exchange::Topic) => {}
-            Ok(Exchange::Default) => return Err(Code::AccessRefused.with("the default exchange cannot be declared")),
-            Err(missing) => return Err(if declare.passive { missing } else { Exchange::unsupported() }),
-        }
-        if declare.passive {
-            self.declare_exchange(channel, declare.nowait, Ok(()));
-            return Ok(None);
-        }
-        if declare.kind.as_str() != "topic" || !declare.durable || declare.auto_delete || declare.internal {
-            return Err(Code::PreconditionFailed.with(format!("'{MQTT_EXCHANGE}' is a durable exchange of type topic")));
-        }
-        if declare.arguments.contains_key("alternate-exchange") {
-            return Err(Exception::unsupported("alternate exchanges"));
-        }
-        Ok(Some(Event::DeclareExchange { channel, nowait: declare.nowait }))
+        Ok(if wants_replies { self.consume_replies(request) } else { request })
     }
 
     fn declaration(&mut self, channel: u16, declare: &queue::Declare) -> Result<(String, QueueRequest), Exception> {
-        if declare.passive {
+        if declare.passive || declare.queue.as_str().starts_with(DIRECT_REPLY_TO) {
             return Ok((self.queue_name(channel, &declare.queue)?, QueueRequest::Inspect));
         }
         let name = match declare.queue.as_str() {
@@ -201,12 +201,13 @@ impl Connection {
             }
             name => name.into(),
         };
-        let mut settings =
-            settings(&declare.arguments).map_err(|error| Exception::of(&error, &format!("queue '{name}'")))?;
-        settings.is_durable = declare.durable;
-        settings.is_exclusive = declare.exclusive;
-        settings.is_auto_delete = declare.auto_delete;
-        Ok((name, QueueRequest::Declare(settings)))
+        let arguments = declare.arguments.inner().iter().map(|(name, value)| (name.as_str(), tables::argument(value)));
+        let mut declaration = QueueDeclaration::from_arguments(arguments)
+            .map_err(|error| Exception::of(&error, &format!("queue '{name}'")))?;
+        declaration.settings.is_durable = declare.durable;
+        declaration.settings.is_exclusive = declare.exclusive;
+        declaration.settings.is_auto_delete = declare.auto_delete;
+        Ok((name, declaration.into_request()))
     }
 
     fn binding(
@@ -215,19 +216,18 @@ impl Connection {
         queue: &ShortString,
         exchange: &ShortString,
         key: &ShortString,
-    ) -> Result<(String, Box<str>), Exception> {
-        if Exchange::named(exchange)? == Exchange::Default {
-            return Err(Code::AccessRefused.with("the default exchange takes no bindings"));
-        }
+        arguments: &FieldTable,
+    ) -> Result<(String, Binding), Exception> {
         let name = self.queue_name(channel, queue)?;
-        let key = if queue.is_empty() && key.is_empty() { name.as_str() } else { key.as_str() }.into();
-        Ok((name, key))
+        let key = if queue.is_empty() && key.is_empty() { name.as_str() } else { key.as_str() };
+        let binding = exchanges::binding(exchange, key, arguments);
+        Ok((name, binding))
     }
 
     fn new_consumer(&mut self, channel: u16, consume: &basic::Consume) -> Result<Consumer, Exception> {
-        if consume.queue.as_str() == DIRECT_REPLY_TO {
-            return Err(Exception::unsupported("direct reply-to queues"));
-        }
+        let priority = consume.arguments.inner().get("x-priority").map_or(Some(0), tables::integer);
+        let priority =
+            priority.ok_or_else(|| Code::PreconditionFailed.with("the argument 'x-priority' must be an integer"))?;
         let tag = match consume.consumer_tag.as_str() {
             "" => ShortString::truncated(format!("amq.ctag-{}", self.next_serial())),
             _ => consume.consumer_tag.clone(),
@@ -235,7 +235,17 @@ impl Connection {
         self.consumers.check_new(channel, &tag)?;
         let queue_name = self.queue_name(channel, &consume.queue)?;
         let prefetch = self.channel(channel)?.consumer_prefetch;
-        Ok(Consumer { channel, tag, queue_name, queue: 0, prefetch, no_ack: consume.no_ack, unacknowledged: 0 })
+        Ok(Consumer {
+            channel,
+            tag,
+            queue_name,
+            queue: 0,
+            is_quorum: false,
+            priority,
+            prefetch,
+            no_ack: consume.no_ack,
+            unacknowledged: 0,
+        })
     }
 
     fn queue_name(&mut self, channel: u16, name: &ShortString) -> Result<String, Exception> {
@@ -244,33 +254,4 @@ impl Connection {
         }
         self.channel(channel)?.last_queue.clone().ok_or_else(|| Code::NotFound.with("no previously declared queue"))
     }
-}
-
-fn settings(arguments: &FieldTable) -> Result<QueueSettings, QueueError> {
-    let mut settings = QueueSettings::default();
-    for (name, value) in arguments {
-        let value = match value {
-            AMQPValue::Boolean(flag) => QueueArgument::Flag(*flag),
-            AMQPValue::LongString(text) => {
-                std::str::from_utf8(text.as_bytes()).map_or(QueueArgument::Other, QueueArgument::Text)
-            }
-            other => integer(other).map_or(QueueArgument::Other, QueueArgument::Number),
-        };
-        settings.set_argument(name.as_str(), value)?;
-    }
-    Ok(settings)
-}
-
-/// The value of any integer type.
-pub(crate) fn integer(value: &AMQPValue) -> Option<i64> {
-    Some(match *value {
-        AMQPValue::ShortShortInt(number) => number.into(),
-        AMQPValue::ShortShortUInt(number) => number.into(),
-        AMQPValue::ShortInt(number) => number.into(),
-        AMQPValue::ShortUInt(number) => number.into(),
-        AMQPValue::LongInt(number) => number.into(),
-        AMQPValue::LongUInt(number) => number.into(),
-        AMQPValue::LongLongInt(number) => number,
-        _ => return None,
-    })
 }

@@ -2,7 +2,7 @@
 
 use amq_protocol::frame::{AMQPContentHeader, WriteContext, gen_frame, parse_frame};
 use amq_protocol::protocol::{basic, channel, confirm};
-use ciqadamq_core::{Assignment, PublishOutcome, QueueError, QueueReply, QueueRequest, Settlement};
+use ciqadamq_core::{Assignment, ExchangeName, PublishOutcome, QueueError, QueueReply, QueueRequest};
 
 use super::*;
 
@@ -12,7 +12,12 @@ struct Peer(Connection);
 
 impl Peer {
     fn new() -> Self {
-        Self(Connection::new(Config { body_bytes_max: 100, name_prefix: "amq.gen-a".into(), version: "0" }))
+        Self(Connection::new(Config {
+            body_bytes_max: 100,
+            name_prefix: "amq.gen-a".into(),
+            reply_prefix: format!("{DIRECT_REPLY_TO}.a"),
+            version: "0",
+        }))
     }
 
     /// After the handshake, with channel 1 open.
@@ -97,7 +102,7 @@ impl Peer {
         for delivery in self.0.next_deliveries() {
             delivered.push(delivery.assignment.position);
             let content =
-                Content { exchange: Exchange::Topic, key: "key".into(), properties: vec![0, 0], body: "x".into() };
+                Content { exchange: ExchangeName::Mqtt, key: "key".into(), properties: vec![0, 0], body: "x".into() };
             self.0.deliver(delivery, Some(content));
         }
         delivered
@@ -205,11 +210,11 @@ fn credit_follows_the_prefetch_and_a_closed_channel_returns_its_messages() {
     assert_eq!(peer.assign(&[10, 11, 12, 13]), [10, 11]);
     peer.basic(basic::AMQPMethod::Ack(basic::Ack { delivery_tag: 1, multiple: false }));
     assert_eq!(peer.assign(&[]), [12]);
-    assert_eq!(peer.0.take_flow().settlements, [(Settlement::Remove, vec![10])]);
+    assert_eq!(peer.0.take_flow().settlements, [(Ending::Remove, vec![10])]);
 
     let event = peer.channel(channel::AMQPMethod::Close(channel::Close::default()));
     assert!(matches!(event, Some(Event::Request(request)) if request.request == QueueRequest::Cancel));
-    assert_eq!(peer.0.take_flow().settlements, [(Settlement::Requeue, vec![11, 12]), (Settlement::Unsent, vec![13])]);
+    assert_eq!(peer.0.take_flow().settlements, [(Ending::Requeue, vec![11, 12]), (Ending::Unsent, vec![13])]);
 }
 
 #[test]

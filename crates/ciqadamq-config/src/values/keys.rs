@@ -253,6 +253,7 @@ keys! {
 
     rabbitmq.compatible = Bool;
     rabbitmq.default_vhost = Checked(|name| if name.is_empty() { Err("is empty; name a vhost".into()) } else { Ok(()) });
+    rabbitmq.mqtt_exchange = Checked(|name| ciqadamq_core::check_mqtt_exchange(name).map_err(|error| error.to_string()));
     rabbitmq.amqp_addr = Opt(Addr);
     rabbitmq.amqp_tls_addr = Opt(Addr);
     rabbitmq.amqp_proxy_protocol_from = Networks;

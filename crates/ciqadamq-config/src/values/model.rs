@@ -286,6 +286,8 @@ pub struct Rabbitmq {
     pub compatible: bool,
     /// The virtual host of logins that name none.
     pub default_vhost: String,
+    /// The name of the exchange that MQTT clients use.
+    pub mqtt_exchange: String,
     /// The AMQP listener. `None` turns it off.
     pub amqp_addr: Option<SocketAddr>,
     /// The same with TLS, and the certificate of the MQTT listeners.
@@ -321,6 +323,7 @@ impl Default for Rabbitmq {
         Self {
             compatible: false,
             default_vhost: "/".into(),
+            mqtt_exchange: ciqadamq_core::MQTT_EXCHANGE.into(),
             amqp_addr: None,
             amqp_tls_addr: None,
             amqp_proxy_protocol_from: Vec::new(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ciqadamq_codec::message_annex;
-use ciqadamq_core::{Assignment, QueueError, QueueProgress, Settlement, StoredMessage};
+use ciqadamq_core::{Assignment, DeathReason, QueueError, QueueProgress, Settlement, StoredMessage};
 use ciqadamq_session_state::Blob;
 use rmqtt::types::{Publish, Reason};
 
@@ -62,8 +62,9 @@ impl QueueClient {
             // An event has no date.
             message.publish.create_time.get_or_insert(now);
             // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
-            if message.expires_at(Duration::ZERO) <= now {
-                replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
+            if message.expires_at(Duration::ZERO) <= now && !stored.delivery.is_dead_letter() {
+                let id = self.session.connection;
+                replica.with_node(|node, state| node.give_up(state, id, &[*position], DeathReason::Expired));
                 let hooks = self.broker.scx().extends.hook_mgr();
                 hooks.message_dropped(None, message.from, message.publish, Reason::MessageExpiration).await;
                 messages.push(None);

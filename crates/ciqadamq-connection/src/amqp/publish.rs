@@ -1,11 +1,12 @@
 //! An AMQP client's messages, and their results in order.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use ciqadamq_core::{Publication, PublishOutcome, QueueError, ServiceRefusal};
+use ciqadamq_core::{Publication, PublishOutcome, QueueError, Routing, ServiceRefusal};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
-use rmqtt::types::{From, Publish};
+use rmqtt::types::{ClientId, From, Publish};
 use tokio::time::Instant;
 
 use super::QueueClient;
@@ -16,8 +17,12 @@ use crate::publish::{Entry, Envelope, Origin, Outcome, Refused, Sender};
 use crate::replica::failure::Failure;
 
 impl QueueClient {
-    pub(super) async fn stage(&mut self, publication: Publication<Publish>) -> Result<(), QueueError> {
-        let Publication { message, reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed } = publication;
+    pub(super) async fn stage(
+        &mut self,
+        publication: Publication<Publish>,
+        routing: Routing,
+    ) -> Result<(), QueueError> {
+        let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed, .. } = publication;
         let broker = self.broker.clone();
         let replica = broker.replica();
         let availability = replica.hold().await;
@@ -26,19 +31,20 @@ impl QueueClient {
             return Err(unavailable(Failure::NoQuorum));
         }
         let from = From::from_custom(self.session.engine.id.clone());
+        let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
         if reaches_mqtt {
             publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
         }
         let message = Arc::new(Message::new(from, publish));
         if reaches_mqtt {
-            self.authorize(&message).await?;
+            self.authorize(&message, addressee).await?;
         }
         if let Some(pause) = self.session.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
             broker.metrics().throttled.inc();
             self.throttled_until = Some(Instant::now() + pause.min(THROTTLE_MAX));
         }
-        let envelope = Envelope { reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed };
+        let envelope = Box::new(Envelope { reaches_mqtt, routing, expiry_millis, annex, is_confirmed });
         let origin = Origin::Amqp { engine: &self.session.engine, connection: self.session.connection, envelope };
         let staged = broker.publisher().stage(&message, origin, self.pipeline.has_uncommitted_messages()).await;
         let entry = match staged {
@@ -85,11 +91,17 @@ impl QueueClient {
         }
     }
 
-    async fn authorize(&self, message: &Message) -> Result<(), QueueError> {
+    /// The ACL lets only a superuser name a recipient. The `addressee` of a message for a session's queue is part of its
+    /// topic, so the topic decides. One that a hook has set stays for the ACL to see.
+    async fn authorize(&self, message: &Message, addressee: Option<ClientId>) -> Result<(), QueueError> {
         let principal = self.session.principal.as_deref();
         let sender =
             Sender { id: &self.session.engine.id, hooks: &*self.hooks, principal, is_superuser: self.is_superuser };
-        let Err(refused) = self.broker.publisher().authorize(sender, &message.publish).await else { return Ok(()) };
+        let mut judged = Cow::Borrowed(&message.publish);
+        if addressee.is_some() && judged.target_clientid == addressee {
+            judged.to_mut().target_clientid = None;
+        }
+        let Err(refused) = self.broker.publisher().authorize(sender, &judged).await else { return Ok(()) };
         self.broker.publisher().refuse(message, &refused).await;
         if refused.code == code::NOT_AUTHORIZED {
             return Err(QueueError::Denied("the ACL does not allow this topic; `ciqadamq acl check` shows why".into()));

@@ -1,7 +1,7 @@
 //! Requests about named queues, and the queues as administrators see them.
 
 use async_trait::async_trait;
-use ciqadamq_core::{Page, QueueError, QueueReply, QueueRequest, QueueStatus, Queues};
+use ciqadamq_core::{ExchangeName, Exchanges, Page, QueueError, QueueReply, QueueRequest, QueueStatus, Queues};
 use ciqadamq_session_state::{Operation, QueueCommand, queue_result};
 
 use crate::Connections;
@@ -30,9 +30,30 @@ impl Queues for Connections {
     async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
         let replica = self.started().map_err(unavailable)?.replica();
         replica.hold().await;
+        let request = within_version(replica, request)?;
         let command = QueueCommand { session: None, name: name.into(), request: request.clone() };
         let commit = replica.propose_operation(Operation::Queue(Box::new(command)), None).await.map_err(unavailable)?;
         complete(replica, name, &request, commit).await
+    }
+
+    fn exchanges(&self) -> Option<&dyn Exchanges> {
+        Some(self)
+    }
+}
+
+/// Checks a request, and returns it as the cluster version in force takes it.
+pub(crate) fn within_version(replica: &Replica, request: QueueRequest) -> Result<QueueRequest, QueueError> {
+    if let Some(binding) = request.binding() {
+        binding.validate()?;
+    }
+    match request {
+        _ if request.version() < 4 || replica.version() >= 4 => Ok(request),
+        // Version 3 ignores the arguments of a binding.
+        QueueRequest::BindTo(binding) if binding.source == ExchangeName::Mqtt => Ok(QueueRequest::Bind(binding.key)),
+        QueueRequest::UnbindFrom(binding) if binding.source == ExchangeName::Mqtt => {
+            Ok(QueueRequest::Unbind(binding.key))
+        }
+        _ => Err(unavailable(Failure::OldVersion(4))),
     }
 }
 
@@ -60,13 +81,22 @@ pub(crate) async fn complete(
         Err(failure) => return Err(unavailable(failure)),
     };
     let status = replica.read(|state| state.queue(name));
-    let discarded = queue_result(request, status.as_ref().map(|status| &status.settings), outcome)?;
+    let discarded = match queue_result(request, status.as_ref().map(|status| &status.settings), outcome) {
+        // `queue_result` does not see the arguments for dead-lettering.
+        Err(QueueError::Differs(field)) => {
+            let both = status.zip(request.declaration());
+            let exact = both.and_then(|(status, wanted)| status.declaration().difference(&wanted));
+            return Err(QueueError::Differs(exact.unwrap_or(field)));
+        }
+        result => result?,
+    };
     let status = status.unwrap_or_default();
     let is_discarding = matches!(request, QueueRequest::Purge | QueueRequest::Delete { .. });
     let mut reply = QueueReply::default();
     reply.id = status.id;
     reply.messages = if is_discarding { discarded } else { status.ready };
     reply.consumers = status.consumers;
+    reply.is_quorum = status.settings.is_quorum;
     Ok(reply)
 }
 

@@ -1,5 +1,6 @@
 //! Where a message comes from. This decides the command that carries it.
 
+use ciqadamq_core::Routing;
 use ciqadamq_session_state::{ConnectionId, Inbound};
 use rmqtt::types::{MsgID, QoS};
 
@@ -15,7 +16,7 @@ pub(crate) enum Origin<'a> {
     Amqp {
         engine: &'a EngineSession,
         connection: ConnectionId,
-        envelope: Envelope,
+        envelope: Box<Envelope>,
     },
     /// The REST API.
     Api(&'a EngineSession),
@@ -27,9 +28,7 @@ pub(crate) enum Origin<'a> {
 pub(crate) struct Envelope {
     /// Whether it also goes to the subscribers of its topic.
     pub(crate) reaches_mqtt: bool,
-    pub(crate) key: String,
-    /// The key is the name of a queue.
-    pub(crate) is_direct: bool,
+    pub(crate) routing: Routing,
     pub(crate) expiry_millis: Option<u64>,
     /// See [`ciqadamq_codec::message_annex`].
     pub(crate) annex: Vec<u8>,

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_core::ExchangeName;
 use ciqadamq_session_log::Fault;
-use ciqadamq_session_state::{self as state, Audience, Command, KeyedMessage, Request, Retain};
+use ciqadamq_session_state::{
+    self as state, Audience, Command, ConnectionId, KeyedMessage, Request, Retain, RoutedMessage, SessionIdentity,
+};
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::{Envelope, Origin, Publisher, Staged};
@@ -109,9 +112,6 @@ impl Publisher {
     fn is_reported_as_unrouted(&self, origin: &Origin<'_>) -> bool {
         match origin {
             Origin::Plugin(_) => false,
-            Origin::Amqp { envelope, .. } if envelope.is_direct => {
-                self.replica.read(|state| state.queue(&envelope.key).is_none())
-            }
             Origin::Amqp { envelope, .. } => !self.has_queues(envelope),
             Origin::Mqtt { .. } | Origin::Api(_) => true,
         }
@@ -122,7 +122,7 @@ impl Publisher {
     }
 
     fn has_queues(&self, envelope: &Envelope) -> bool {
-        envelope.is_direct || self.replica.read(|state| state.has_bound_queue(&envelope.key))
+        self.replica.read(|state| state.leads_to_queue(&envelope.routing))
     }
 
     /// `None` if nobody waits for the commit.
@@ -157,20 +157,34 @@ impl Publisher {
             }
             Origin::Amqp { connection, envelope, .. } => {
                 let flush = Flush::now_if(envelope.is_confirmed || message.publish.qos != QoS::AtMostOnce);
-                let keyed = KeyedMessage {
-                    message: *encoded,
-                    reaches_sessions: envelope.reaches_mqtt,
-                    key: envelope.key.into(),
-                    is_direct: envelope.is_direct,
-                    expiry_millis: envelope.expiry_millis,
-                };
-                replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await
+                self.propose_routed(connection, *encoded, *envelope, identities.addressee, flush).await
             }
             Origin::Api(_) | Origin::Plugin(_) => {
                 replica.propose_checked(Command::Publish(encoded), identities, flush).await
             }
         };
         commit.map(Some)
+    }
+
+    async fn propose_routed(
+        &self,
+        connection: ConnectionId,
+        message: state::Message,
+        Envelope { reaches_mqtt: reaches_sessions, routing, expiry_millis, .. }: Envelope,
+        addressee: Option<SessionIdentity>,
+        flush: Flush,
+    ) -> Result<Commit, Failure> {
+        if self.replica.version() >= 4 {
+            let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
+            return self.replica.submit(flush, |node| node.publish_routed(connection, routed, addressee)).await;
+        }
+        let is_direct = match routing.address.exchange {
+            ExchangeName::Default if addressee.is_none() => true,
+            ExchangeName::Mqtt => false,
+            _ => return Err(Failure::OldVersion(4)),
+        };
+        let keyed = KeyedMessage { message, reaches_sessions, key: routing.address.key, is_direct, expiry_millis };
+        self.replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await
     }
 
     /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps Retained Messages, it gets this one.

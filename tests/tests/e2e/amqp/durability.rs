@@ -55,7 +55,7 @@ fn check_work(node: &Native) {
     }
 }
 
-fn connect_when_available(addr: SocketAddr, account: &Account) -> Client {
+pub fn connect_when_available(addr: SocketAddr, account: &Account) -> Client {
     eventually_within(4 * WAIT, "the node is available", || {
         let mut client = Client::open(addr);
         client.timeout = 4 * WAIT;

@@ -132,15 +132,13 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
     let named = |name: &str| Fields::new().short(0).short_text(name);
     let no_arguments = |fields: Fields| fields.bits(&[false]).table(&Table::new());
     let queue = |name, value| named("refused").bits(&[false, true]).table(&table([(name, value)]));
-    let direct_replies = named("amq.rabbitmq.reply-to").short_text("").bits(&[false, true]).table(&Table::new());
     for (feature, method, arguments) in [
-        ("exchange", method::EXCHANGE_DECLARE, no_arguments(named("events").short_text("fanout"))),
-        ("exchange", method::EXCHANGE_BIND, no_arguments(named(TOPIC).short_text(TOPIC).short_text("#"))),
+        ("exchange types", method::EXCHANGE_DECLARE, no_arguments(named("later").short_text("x-delayed-message"))),
         ("transaction", method::TX_SELECT, Fields::new()),
-        ("dead-letter", method::QUEUE_DECLARE, queue("x-dead-letter-exchange", TOPIC.into())),
+        ("dead letters for the mqtt", method::QUEUE_DECLARE, queue("x-dead-letter-exchange", TOPIC.into())),
+        ("reject-publish-dlx", method::QUEUE_DECLARE, queue("x-overflow", "reject-publish-dlx".into())),
         ("priority", method::QUEUE_DECLARE, queue("x-max-priority", 5.into())),
         ("stream", method::QUEUE_DECLARE, queue("x-queue-type", "stream".into())),
-        ("reply-to", method::BASIC_CONSUME, direct_replies),
     ] {
         let mut backend = node.backend();
         backend.cast(method, &arguments);

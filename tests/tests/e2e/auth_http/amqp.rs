@@ -1,7 +1,7 @@
 //! Service users on AMQP connections.
 
 use ciqadamq_tests::BrokerOptions;
-use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Queue, TOPIC};
+use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Login, Message, Queue, TOPIC};
 
 use super::Site;
 use crate::amqp::site::closes_channel;
@@ -39,6 +39,35 @@ fn the_service_decides_on_logins_queues_and_keys() {
     site.service.allow_all();
     closes_channel(ann, 403, |ann| ann.bind("inbox", "$events.#"));
     assert_eq!(root.drain("private"), ["allowed"]);
+}
+
+#[test]
+fn no_chain_of_exchanges_takes_a_service_user_beyond_its_keys() {
+    let site = Site::start(BrokerOptions::new().set("auth_http.cache_ttl_secs", 0));
+    let mut root = Login::from(&site.broker.superuser("root")).connect(site.amqp).unwrap();
+    root.link("amq.fanout", TOPIC, "").unwrap();
+    root.link(TOPIC, "amq.direct", "#").unwrap();
+    let ann = &mut site.connect_amqp("ann").unwrap();
+    ann.create_exchange(&Exchange::new("own", "fanout")).unwrap();
+    ann.link("own", "amq.fanout", "").unwrap();
+    ann.declare(&Queue::durable("relayed").with("x-dead-letter-exchange", "own")).unwrap();
+    for key in ["ann.x", "bob.x"] {
+        ann.bind_to("amq.direct", "relayed", key).unwrap();
+    }
+    closes_channel(ann, 403, |ann| ann.link("own", TOPIC, "ann.#"));
+    closes_channel(ann, 403, |ann| ann.link(TOPIC, "own", "bob.#"));
+    closes_channel(ann, 403, |ann| ann.publish(&Message::to("own", "bob.x", "forged")));
+    closes_channel(ann, 403, |ann| ann.publish(&Message::direct("mqtt-subscription-phoneqos1", "forged")));
+    assert_eq!(ann.publish(&Message::to("own", "ann.x", "own")), Ok(Confirm::Routed));
+    assert_eq!(root.publish(&Message::new("bob.x", "foreign")), Ok(Confirm::Routed));
+    assert_eq!(ann.get("relayed", true).unwrap().unwrap().message.text(), "own");
+    closes_channel(ann, 403, |ann| ann.get("relayed", true));
+
+    site.service.deny("name", "own");
+    closes_channel(ann, 403, |ann| ann.delete_exchange("own", false));
+    closes_channel(ann, 403, |ann| ann.bind_to("own", "relayed", ""));
+    closes_channel(ann, 403, |ann| ann.publish(&Message::to("own", "ann.x", "revoked")));
+    closes_channel(ann, 403, |ann| ann.declare(&Queue::durable("other").with("x-dead-letter-exchange", "own")));
 }
 
 #[test]

@@ -1,0 +1,102 @@
+//! Changes to exchanges, and the exchanges as administrators and publishers see them.
+
+use async_trait::async_trait;
+use ciqadamq_core::{
+    Address, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, Page,
+    QueueError,
+};
+use ciqadamq_session_state::{ExchangeCommand, Identities, Node, Operation, ProposeError, exchange_result};
+
+use super::named_queues::unavailable;
+use crate::Connections;
+use crate::replica::failure::Failure;
+use crate::replica::{Flush, Replica};
+
+#[async_trait]
+impl Exchanges for Connections {
+    fn list_exchanges(&self, after: Option<&str>, limit: usize) -> Page<ExchangeStatus> {
+        // The configured name of the MQTT exchange hides any other exchange with that name.
+        let is_visible = |name: &ExchangeName| ExchangeName::new(name.as_str()) == *name;
+        self.sessions().replica().read(|state| {
+            let built_in = ExchangeName::all_built_in().filter(|name| after.is_none_or(|after| name.as_str() > after));
+            let declared = state.declared_exchanges(after).filter(is_visible).take(limit.saturating_add(1));
+            let mut names: Vec<_> = built_in.filter(is_visible).chain(declared).collect();
+            names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+            let has_more = names.len() > limit;
+            names.truncate(limit);
+            let next = names.last().filter(|_| has_more).map(|last| last.as_str().into());
+            Page::new(names.into_iter().filter_map(|name| state.exchange_status(name)).collect(), next)
+        })
+    }
+
+    fn exchange(&self, name: &ExchangeName) -> Option<ExchangeSettings> {
+        name.built_in().or_else(|| self.sessions().replica().read(|state| state.exchange(name)))
+    }
+
+    fn bindings_from(&self, source: &ExchangeName) -> Vec<(Destination, Binding)> {
+        self.sessions().replica().read(|state| state.bindings_from(source))
+    }
+
+    fn bindings_to(&self, destination: &Destination) -> Vec<Binding> {
+        self.sessions().replica().read(|state| state.bindings_to(destination))
+    }
+
+    fn retain_routing_headers(&self, names: &mut Vec<&str>) {
+        self.sessions().replica().read(|state| names.retain(|name| state.is_routing_header(name)));
+    }
+
+    fn leads_to_mqtt(&self, address: &Address) -> bool {
+        match address.exchange {
+            ExchangeName::Default => false,
+            ExchangeName::Mqtt => true,
+            ExchangeName::Named(_) => self.sessions().replica().read(|state| state.leads_to_mqtt(address)),
+        }
+    }
+
+    async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {
+        let propose = |node: &mut Node, name, request| {
+            let command = ExchangeCommand { session: None, name, request };
+            node.propose_operation(Operation::Exchange(Box::new(command)), Identities::default())
+        };
+        change(self.started().map_err(unavailable)?.replica(), name, request, propose).await
+    }
+}
+
+/// Returns when the change is durable and in effect on every node.
+pub(crate) async fn change(
+    replica: &Replica,
+    name: &ExchangeName,
+    request: ExchangeRequest,
+    propose: impl FnOnce(&mut Node, ExchangeName, ExchangeRequest) -> Result<u64, ProposeError>,
+) -> Result<(), QueueError> {
+    match (&request, name.built_in()) {
+        _ if *name == ExchangeName::Default => {
+            return Err(QueueError::Denied("the default exchange cannot be changed".into()));
+        }
+        // These need no log, so they work under every cluster version.
+        (ExchangeRequest::Declare(wanted), Some(existing)) => {
+            return existing.difference(wanted).map_or(Ok(()), |field| Err(QueueError::ExchangeDiffers(field)));
+        }
+        (ExchangeRequest::Delete { .. }, Some(_)) => {
+            return Err(QueueError::Denied("the server's exchanges cannot be deleted".into()));
+        }
+        (ExchangeRequest::Bind(binding) | ExchangeRequest::Unbind(binding), _) => binding.validate()?,
+        _ => {}
+    }
+    replica.hold().await;
+    if replica.version() < 4 {
+        return Err(unavailable(Failure::OldVersion(4)));
+    }
+    let commit = replica.submit(Flush::Now, |node| propose(node, name.clone(), request.clone()));
+    let outcome = match commit.await.map_err(unavailable)?.done().await {
+        Ok(committed) => {
+            committed.durable().map_err(unavailable)?;
+            // A publisher's node looks for exchanges and bindings in its own replica.
+            replica.reach_everywhere(committed.index).await.map_err(unavailable)?;
+            Ok(committed.reply)
+        }
+        Err(Failure::Refused(refusal)) => Err(refusal),
+        Err(failure) => return Err(unavailable(failure)),
+    };
+    exchange_result(name, &request, replica.read(|state| state.exchange(name)).as_ref(), outcome)
+}
