@@ -229,6 +229,19 @@ async function purgeAndDeleteAmqpQueue () {
   await see('There are no AMQP queues.')
 }
 
+async function deleteAmqpExchange () {
+  await follow('AMQP exchanges')
+  await see('amq.fanout', region('Exchanges'))
+  await shoot('amqp-exchanges')
+  await follow('amq.topic', region('Exchanges'))
+  await follow('device-status', region('Outgoing bindings'))
+  await see('status.#', region('Incoming bindings'))
+  await shoot('amqp-exchange')
+  await confirm('Delete exchange', 'amqp-exchange-delete')
+  await follow('amq.topic', region('Exchanges'))
+  await see('None.', region('Outgoing bindings'))
+}
+
 async function kickAmqpConnection () {
   const socket = await connectAmqp()
   await follow('Sessions')
@@ -376,6 +389,7 @@ async function story () {
   await findBacklog()
   await rankQueues()
   await purgeAndDeleteAmqpQueue()
+  await deleteAmqpExchange()
   await kickAmqpConnection()
   await pageAndDeleteRetained()
   await editUser()

@@ -2,6 +2,7 @@
 
 import { call, canWrite } from "./api.js";
 import { badge, box, bytes, card, code, duration, facts, go, heading, hint, link, number, table } from "./dom.js";
+import { bindingColumns, exchangeLink } from "./exchanges.js";
 import { confirmed } from "./forms.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 
@@ -35,15 +36,18 @@ export const amqpQueue = ({ name = "" }, signal) => [
   live(
     signal,
     () => call("GET queues/{}", { name }),
-    ({ queue, binding_keys }) => [
+    ({ queue, binding_keys, other_bindings }) => [
       summary(queue),
       box(
         "columns",
         card(
           "Bindings",
-          table(binding_keys, "None. Only messages to the default exchange reach this queue.", {
-            "Key in amq.topic": (key) => (key ? code(key) : "(empty)"),
-          }),
+          (binding_keys.length > 0 || other_bindings.length === 0) &&
+            table(binding_keys, "None. Only messages to the default exchange reach this queue.", {
+              "Key in the MQTT exchange": (key) => (key ? code(key) : "(empty)"),
+            }),
+          other_bindings.length > 0 &&
+            table(other_bindings, "", { Exchange: ({ source }) => exchangeLink(source), ...bindingColumns }),
         ),
         settings(queue),
       ),
@@ -110,6 +114,8 @@ function settings(queue) {
       ...(isLimited && { "When full": queue.rejects_publish ? "refuses new messages" : "drops the oldest" }),
       "Expiry if unused": limit(queue.expires_millis, millis),
       "Delivery limit": limit(queue.delivery_limit, number),
+      "Dead-letter exchange": queue.dead_letter_exchange === null ? "none" : exchangeLink(queue.dead_letter_exchange),
+      ...(queue.dead_letter_key !== null && { "Dead-letter key": code(queue.dead_letter_key) }),
     }),
   );
 }

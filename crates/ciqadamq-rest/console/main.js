@@ -6,6 +6,7 @@ import { canWrite, isSignedIn, signIn, signOut } from "./api.js";
 import { cluster } from "./cluster.js";
 import { delayed } from "./delayed.js";
 import { badge, box, button, card, fill, h, heading, hint, href, notice } from "./dom.js";
+import { amqpExchange, amqpExchanges } from "./exchanges.js";
 import { form, input } from "./forms.js";
 import { group, groups } from "./groups.js";
 import { overview } from "./overview.js";
@@ -26,6 +27,8 @@ const PAGES = [
   ["groups/show", group],
   ["queues", amqpQueues, "AMQP queues"],
   ["queues/show", amqpQueue],
+  ["exchanges", amqpExchanges, "AMQP exchanges"],
+  ["exchanges/show", amqpExchange],
   ["store", store, "Store"],
   ["acl", acl, "ACL check"],
   ["publish", publish, "Publish"],

@@ -136,6 +136,28 @@ interface AmqpQueue {
   rejects_publish: boolean;
   expires_millis: number | null;
   delivery_limit: number | null;
+  dead_letter_exchange: string | null;
+  dead_letter_key: string | null;
+}
+
+interface AmqpExchange {
+  name: string;
+  kind: string;
+  mqtt: boolean;
+  built_in: boolean;
+  durable: boolean;
+  auto_delete: boolean;
+  internal: boolean;
+  alternate_exchange: string | null;
+  bindings: number;
+}
+
+interface AmqpBinding {
+  source: string;
+  destination: string;
+  destination_kind: string;
+  key: string;
+  arguments: Record<string, unknown>;
 }
 
 interface Diagnosis {
@@ -233,7 +255,10 @@ interface Responses {
   "GET delayed": { delayed: DelayedMessage[]; next?: string };
   "DELETE delayed/{}": undefined;
   "GET queues": { queues: AmqpQueue[]; next?: string };
-  "GET queues/{}": { queue: AmqpQueue; binding_keys: string[] };
+  "GET queues/{}": { queue: AmqpQueue; binding_keys: string[]; other_bindings: AmqpBinding[] };
+  "GET exchanges": { exchanges: AmqpExchange[]; next?: string };
+  "GET exchanges/{}": { exchange: AmqpExchange; outgoing: AmqpBinding[]; incoming: AmqpBinding[] };
+  "DELETE exchanges/{}": undefined;
   "DELETE queues/{}": { purged: number };
   "DELETE queues/{}/messages": { purged: number };
   "POST acl/check": { allowed: boolean; rule: string; reason: string; permitted?: Permitted };

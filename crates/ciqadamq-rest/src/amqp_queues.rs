@@ -1,18 +1,19 @@
 //! `/api/v1/queues`: the named queues of AMQP clients.
 
-use ciqadamq_core::{AUDIT, Page, QueueError, QueueRequest, QueueStatus, Queues, excerpt};
+use ciqadamq_core::{AUDIT, Destination, Page, QueueError, QueueRequest, QueueStatus, Queues, excerpt};
 use salvo::Depot;
 use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
 use serde::Serialize;
 
+use crate::amqp_exchanges::{self, BindingView};
 use crate::app::Call;
 use crate::error::ApiError;
 use crate::query::Query;
 use crate::queues::Purged;
 use crate::reply::{Answer, Reply};
 
-const LIMIT_DEFAULT: usize = 100;
+pub(crate) const LIMIT_DEFAULT: usize = 100;
 
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = Queue))]
@@ -26,7 +27,7 @@ struct QueueView {
     unacknowledged: u64,
     /// consumers on all nodes
     consumers: u32,
-    /// the number of bindings to `amq.topic`
+    /// the number of its bindings
     bindings: usize,
     /// `x-queue-type`: `classic` or `quorum`; both are replicated and stored
     kind: &'static str,
@@ -48,6 +49,10 @@ struct QueueView {
     expires_millis: Option<u64>,
     /// `x-delivery-limit`
     delivery_limit: Option<u64>,
+    /// `x-dead-letter-exchange`; empty for the default exchange
+    dead_letter_exchange: Option<String>,
+    /// `x-dead-letter-routing-key`
+    dead_letter_key: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -65,8 +70,9 @@ struct QueueList {
 #[salvo(schema(name = QueueDetails))]
 struct QueueDetails {
     queue: QueueView,
-    /// the keys of its bindings to `amq.topic`
+    /// the keys of its bindings to the MQTT exchange that have no arguments
     binding_keys: Vec<String>,
+    other_bindings: Vec<BindingView>,
 }
 
 /// List AMQP queues
@@ -97,7 +103,11 @@ pub(crate) async fn read_queue(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let queues = queues(call)?;
     let queue = queues.queue(&call.parameter).ok_or(QueueError::NotFound)?;
-    Reply::json(&QueueDetails { queue: queue.into(), binding_keys: queues.bindings(&call.parameter) })
+    let destination = Destination::Queue(call.parameter.as_str().into());
+    let all = queues.exchanges().map(|exchanges| exchanges.bindings_to(&destination)).unwrap_or_default();
+    let others = all.iter().filter(|binding| !binding.is_plain());
+    let other_bindings = others.map(|binding| BindingView::new(&destination, binding)).collect();
+    Reply::json(&QueueDetails { queue: queue.into(), binding_keys: queues.bindings(&call.parameter), other_bindings })
 }
 
 /// Discard the messages that wait in an AMQP queue
@@ -144,7 +154,7 @@ async fn discard(call: Call, action: &'static str, request: QueueRequest) -> Ans
     Reply::json(&Purged { purged: reply.messages.try_into().unwrap_or(usize::MAX) })
 }
 
-fn queues(call: &Call) -> Result<&dyn Queues, ApiError> {
+pub(crate) fn queues(call: &Call) -> Result<&dyn Queues, ApiError> {
     call.operations()?.queues().ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "this broker has no queues"))
 }
 
@@ -152,6 +162,7 @@ impl From<QueueError> for ApiError {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::NotFound => Self::new(StatusCode::NOT_FOUND, "no such queue"),
+            QueueError::NoExchange(_) => amqp_exchanges::missing(),
             QueueError::Unavailable(reason) => Self::unavailable(reason),
             other => Self::bad_request(other.to_string()),
         }
@@ -178,6 +189,8 @@ impl From<QueueStatus> for QueueView {
             rejects_publish: settings.rejects_publish,
             expires_millis: settings.expires_millis,
             delivery_limit: settings.delivery_limit,
+            dead_letter_exchange: queue.dead_lettering.as_ref().map(|target| target.exchange.as_str().into()),
+            dead_letter_key: queue.dead_lettering.and_then(|target| target.key).map(Into::into),
         }
     }
 }

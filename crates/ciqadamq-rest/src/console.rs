@@ -24,8 +24,9 @@ const FILES: &[(&str, &str, &str)] = embed! {
     "text/css; charset=utf-8": "style.css";
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8":
-        "acl.js" "amqp.js" "api.js" "chart.js" "cluster.js" "delayed.js" "dom.js" "forms.js" "groups.js" "history.js"
-        "live.js" "main.js" "overview.js" "publish.js" "queue.js" "retained.js" "sessions.js" "store.js" "trace.js"
+        "acl.js" "amqp.js" "api.js" "chart.js" "cluster.js" "delayed.js" "dom.js" "exchanges.js" "forms.js" "groups.js"
+        "history.js" "live.js" "main.js" "overview.js" "publish.js" "queue.js" "retained.js" "sessions.js" "store.js"
+        "trace.js"
         "users.js";
 };
 

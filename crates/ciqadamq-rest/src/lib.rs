@@ -23,6 +23,7 @@
 //! [`Peers`]: ciqadamq_core::Peers
 
 mod acl;
+mod amqp_exchanges;
 mod amqp_queues;
 mod app;
 mod body;

@@ -26,6 +26,8 @@ const ALLOWED: &[(Method, &str)] = &[
     (Method::GET, "/api/v1/delayed"),
     (Method::GET, "/api/v1/queues"),
     (Method::GET, "/api/v1/queues/{name}"),
+    (Method::GET, "/api/v1/exchanges"),
+    (Method::GET, "/api/v1/exchanges/{name}"),
     (Method::POST, "/api/v1/presence"),
     (Method::GET, "/api/v1/trace"),
     (Method::GET, "/api/v1/retained"),

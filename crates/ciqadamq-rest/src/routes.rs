@@ -11,8 +11,9 @@ use salvo::routing::{Filter, PathState};
 use salvo::{Handler, Router, async_trait};
 
 use crate::{
-    acl, amqp_queues, cluster, console, delayed, diagnosis, docs, failed_logins, groups, history, import, internal,
-    members, node, presence, publish, queues, read_only, retained, services, sessions, stats, store, trace, users,
+    acl, amqp_exchanges, amqp_queues, cluster, console, delayed, diagnosis, docs, failed_logins, groups, history,
+    import, internal, members, node, presence, publish, queues, read_only, retained, services, sessions, stats, store,
+    trace, users,
 };
 
 /// Who may call a route.
@@ -90,6 +91,8 @@ pub(crate) const ROUTES: &[Route] = &[
     Route { path: "/api/v1/queues", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
     Route { path: "/api/v1/queues/{name}", methods: &["GET", "DELETE"], guard: Guard::Management, query: &[] },
     Route { path: "/api/v1/queues/{name}/messages", methods: &["DELETE"], guard: Guard::Management, query: &[] },
+    Route { path: "/api/v1/exchanges", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
+    Route { path: "/api/v1/exchanges/{name}", methods: &["GET", "DELETE"], guard: Guard::Management, query: &[] },
     Route {
         path: "/api/v1/trace",
         methods: &["GET"],
@@ -207,6 +210,13 @@ pub(crate) fn router() -> Router {
                     Router::with_path("{name}").push(get(amqp_queues::read_queue)).delete(amqp_queues::delete_queue),
                 ))
                 .push(Router::with_path("queues/{name}/messages").delete(amqp_queues::purge_queue))
+                .push(
+                    Router::with_path("exchanges").push(get(amqp_exchanges::list_exchanges)).push(
+                        Router::with_path("{name}")
+                            .push(get(amqp_exchanges::read_exchange))
+                            .delete(amqp_exchanges::delete_exchange),
+                    ),
+                )
                 .push(Router::with_path("trace").push(get(trace::stream_trace)))
                 .push(Router::with_path("publish").post(publish::publish_messages))
                 .push(Router::with_path("retained").push(get(retained::list_retained)).push(

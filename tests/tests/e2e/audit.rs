@@ -8,8 +8,15 @@ use serde_json::{Value, json};
 
 /// What a broker alone, with one configuration, cannot cause; see [`crate::nodes`], [`crate::access_rule`], [`crate::amqp`] and
 /// [`crate::operations::amqp_queues`].
-const ELSEWHERE: [&str; 6] =
-    ["amqp_refused", "delayed_cancelled", "member_added", "member_removed", "queue_changed", "subscription_withdrawn"];
+const ELSEWHERE: [&str; 7] = [
+    "amqp_refused",
+    "delayed_cancelled",
+    "exchange_changed",
+    "member_added",
+    "member_removed",
+    "queue_changed",
+    "subscription_withdrawn",
+];
 
 /// The events of the table in `docs/security.md`, and the fields that each has.
 pub fn documented() -> Vec<(String, Vec<String>)> {

@@ -12,7 +12,7 @@ use super::table::align;
 use super::{Done, Failure};
 
 const COLUMNS: [&str; 6] = ["name", "ready", "ready_bytes", "unacknowledged", "consumers", "bindings"];
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 12] = [
     "kind",
     "durable",
     "exclusive",
@@ -23,6 +23,8 @@ const SETTINGS: [&str; 10] = [
     "rejects_publish",
     "expires_millis",
     "delivery_limit",
+    "dead_letter_exchange",
+    "dead_letter_key",
 ];
 
 #[derive(Debug, Subcommand)]
@@ -96,5 +98,9 @@ fn list_text(body: &Value) -> String {
 fn queue_text(body: &Value) -> String {
     let facts = COLUMNS.iter().chain(&SETTINGS).map(|key| [(*key).to_owned(), cell(&body["queue"][*key])]);
     let keys = items(&body["binding_keys"]).iter().map(|key| ["binding_key".to_owned(), cell(key)]);
-    align(facts.chain(keys)).join("\n")
+    let others = items(&body["other_bindings"]).iter().map(|binding| {
+        let text = format!("{} {} {}", cell(&binding["source"]), cell(&binding["key"]), binding["arguments"]);
+        ["binding".to_owned(), text]
+    });
+    align(facts.chain(keys).chain(others)).join("\n")
 }

@@ -13,6 +13,8 @@ pub(super) enum Step {
     Status { status: Status },
     Apply { apply: Batch },
     Queue { queue: QueueStep },
+    Exchange { exchange: ExchangeStep },
+    Bindings { bindings: BindingsStep },
 }
 
 /// Returns the node's RabbitMQ settings and a page of its RabbitMQ usernames.
@@ -21,6 +23,8 @@ pub(super) enum Step {
 pub(super) struct Status {
     /// the last name of the previous page
     after: Option<String>,
+    /// the request fails unless this is the node's `rabbitmq.mqtt_exchange`
+    mqtt_exchange: Option<String>,
 }
 
 /// Creates or replaces users, and returns an outcome for each.
@@ -54,9 +58,69 @@ struct Queue {
     name: String,
     #[salvo(schema(required = false))]
     settings: QueueSettings,
-    /// binding keys for `amq.topic`
+    /// `x-dead-letter-exchange`
+    dead_letter_exchange: Option<String>,
+    /// `x-dead-letter-routing-key`
+    dead_letter_key: Option<String>,
+    /// binding keys for the MQTT exchange
     #[salvo(schema(max_items = 64))]
     bindings: Vec<String>,
+}
+
+/// Creates an exchange if it is missing, and returns the outcome. An existing exchange keeps its settings.
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportExchangeStep))]
+pub(super) struct ExchangeStep {
+    /// true changes nothing
+    dry_run: bool,
+    /// the exchange's virtual host
+    vhost: String,
+    exchange: Exchange,
+}
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportExchange))]
+struct Exchange {
+    /// 1 to 255 bytes
+    name: String,
+    /// `direct`, `fanout`, `topic` or `headers`
+    kind: String,
+    is_durable: bool,
+    is_auto_delete: bool,
+    is_internal: bool,
+    /// `alternate-exchange`
+    alternate: Option<String>,
+}
+
+/// Creates the bindings that are missing, and returns an outcome for each.
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportBindingsStep))]
+pub(super) struct BindingsStep {
+    /// true changes nothing
+    dry_run: bool,
+    /// the bindings' virtual host
+    vhost: String,
+    #[salvo(schema(max_items = 64))]
+    bindings: Vec<Binding>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportBinding))]
+struct Binding {
+    /// the exchange that it leads from
+    source: String,
+    destination: String,
+    /// the destination is an exchange and not a queue
+    is_to_exchange: bool,
+    key: String,
+    #[salvo(schema(required = false))]
+    arguments: BTreeMap<String, serde_json::Value>,
+    /// a dry run takes the source to exist
+    #[salvo(schema(required = false))]
+    is_source_in_file: bool,
+    /// the same for the destination
+    #[salvo(schema(required = false))]
+    is_destination_in_file: bool,
 }
 
 /// What the queue is declared with. Without this, the queue must exist.
@@ -151,7 +215,7 @@ struct ResourcePermissions {
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = ImportTopicPermissions))]
 struct TopicPermissions {
-    /// only `amq.topic` has an effect
+    /// `amq.topic` stands for the MQTT exchange, whatever its name
     exchange: String,
     write: String,
     read: String,

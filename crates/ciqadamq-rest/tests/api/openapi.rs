@@ -21,6 +21,8 @@ pub const PATHS: &[(&str, &[&str])] = &[
     ("/api/v1/queues", &["get"]),
     ("/api/v1/queues/{name}", &["delete", "get"]),
     ("/api/v1/queues/{name}/messages", &["delete"]),
+    ("/api/v1/exchanges", &["get"]),
+    ("/api/v1/exchanges/{name}", &["delete", "get"]),
     ("/api/v1/stats/history", &["get"]),
     ("/api/v1/trace", &["get"]),
     ("/api/v1/publish", &["post"]),

@@ -20,6 +20,22 @@ pub fn declare_queue(broker: &Broker, name: &str, key: &str) {
     assert_eq!(response.json()["done"]["new_bindings"], 1, "{}", response.text());
 }
 
+/// Creates an exchange that gets the topics under `status` from the MQTT exchange.
+pub fn declare_exchange(broker: &Broker, name: &str) {
+    let exchange =
+        json!({"name": name, "kind": "topic", "is_durable": true, "is_auto_delete": false, "is_internal": false});
+    let binding = json!({"source": "amq.topic", "destination": name, "is_to_exchange": true, "key": "status.#"});
+    for step in [
+        json!({"exchange": {"dry_run": false, "vhost": "/", "exchange": exchange}}),
+        json!({"bindings": {"dry_run": false, "vhost": "/", "bindings": [binding]}}),
+    ] {
+        let response = eventually("the cluster version has exchanges", || {
+            Some(broker.rest.post("/api/v1/import/rabbitmq", &step)).filter(|response| response.status != 503)
+        });
+        assert!(response.text().contains("done"), "{}", response.text());
+    }
+}
+
 #[test]
 fn an_operator_lists_purges_and_deletes_queues() {
     const PATH: &str = "/api/v1/queues/in%2Fbox";

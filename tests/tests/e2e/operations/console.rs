@@ -7,7 +7,7 @@ use ciqadamq_tests::programs::{find, script};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, free_addresses, random_token};
 use serde_json::json;
 
-use super::amqp_queues::declare_queue;
+use super::amqp_queues::{declare_exchange, declare_queue};
 
 #[test]
 fn every_file_of_the_console_is_embedded() {
@@ -33,6 +33,7 @@ fn chromium_operates_three_nodes() {
     });
     cluster.wait_session_voters(&[1, 2, 3]);
     declare_queue(&cluster[1], "backend.device-status.eu-central.processing_v2", "status.*.#");
+    declare_exchange(&cluster[1], "device-status");
     let setup = json!({
         "chromium": find("chromium").get_program().to_str(),
         "api": format!("http://{}", cluster[1].rest.addr),
