@@ -216,7 +216,7 @@ pub enum StoreAction {
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
-    /// Import users, passwords, permissions and queues from a RabbitMQ definitions file. Run it again to resume or update
+    /// Import users, passwords, permissions, exchanges and queues from a RabbitMQ definitions file. Run it again to resume or update
     Rabbitmq {
         /// The file that `rabbitmqctl export_definitions` or GET /api/definitions wrote
         file: PathBuf,
@@ -232,6 +232,9 @@ pub enum ImportCommand {
         /// A regex with one capture group that finds the userid in a topic read regex [default: the node's rabbitmq.userid_pattern]
         #[arg(long, value_name = "REGEX", value_parser = userid_pattern)]
         userid_pattern: Option<String>,
+        /// RabbitMQ's mqtt.exchange; it must equal the node's rabbitmq.mqtt_exchange
+        #[arg(long, value_name = "NAME", default_value = ciqadamq_core::MQTT_EXCHANGE)]
+        mqtt_exchange: String,
     },
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, ResourcePermissions, TopicPermissions};
+use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, ResourcePermissions, TopicPermissions, swap_mqtt_exchange};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -142,7 +142,7 @@ impl<'a> Fields<'a> {
     /// A `topic_permissions` row.
     pub(crate) fn topics(self, mut regex: impl FnMut(Self, &str) -> Input<String>) -> Input<TopicPermissions> {
         Ok(TopicPermissions {
-            exchange: self.text("exchange")?.into(),
+            exchange: swap_mqtt_exchange(self.text("exchange")?).into(),
             write: regex(self, "write")?,
             read: regex(self, "read")?,
         })

@@ -2,13 +2,14 @@
 //!
 //! A batch states what its users or its queue should be, not how to change them. Running an import again therefore resumes it.
 
+mod exchanges;
 mod notes;
 mod plan;
 mod queues;
 mod report;
 mod service;
 
-use ciqadamq_core::Profile;
+use ciqadamq_core::{Profile, mqtt_exchange};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,6 +20,7 @@ use self::queues::QueueOutcome;
 use self::report::Kind;
 pub use self::report::Report;
 use crate::accounts::{CONCURRENT_CHANGES, Effect};
+use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::password::Password;
 use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry};
 
@@ -42,11 +44,15 @@ pub enum ImportError<E> {
 #[serde(rename_all = "snake_case")]
 enum Step {
     /// Returns a [`Status`].
-    Status { after: Option<String> },
+    Status { after: Option<String>, mqtt_exchange: Option<String> },
     /// Returns an [`Outcome`] for each user.
     Apply { dry_run: bool, vhost: String, userid_pattern: Option<String>, users: Vec<Entry> },
     /// Returns a [`QueueOutcome`].
     Queue { dry_run: bool, vhost: String, queue: QueueEntry },
+    /// Returns the same.
+    Exchange { dry_run: bool, vhost: String, exchange: ExchangeEntry },
+    /// Returns the same for each binding.
+    Bindings { dry_run: bool, vhost: String, bindings: Vec<BindingEntry> },
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -73,7 +79,7 @@ enum Outcome {
 }
 
 impl Plan {
-    /// Imports the users, and then the queues. `post` sends a body to `/api/v1/import/rabbitmq`; `progress` hears how
+    /// Imports the users, exchanges, queues and bindings. `post` sends a body to `/api/v1/import/rabbitmq`; `progress` hears how
     /// many of all users are done.
     pub async fn run<E>(
         mut self,
@@ -81,7 +87,7 @@ impl Plan {
         mut progress: impl FnMut(usize, usize),
     ) -> Result<Report, ImportError<E>> {
         self.compare_with_node(&post).await?;
-        let Self { options, entries, queues, mut report } = self;
+        let Self { options, entries, exchanges, queues, bindings, mut report } = self;
         let mut done = 0;
         while done < entries.len() {
             let batch = next_batch(&entries[done..])?;
@@ -92,8 +98,19 @@ impl Plan {
             done += batch.len();
             progress(done, entries.len());
         }
+        for exchange in exchanges {
+            let name = exchange.name.clone();
+            let step = Step::Exchange { dry_run: options.dry_run, vhost: options.vhost.clone(), exchange };
+            report.exchanges.count(&name, call(&post, &step).await?);
+        }
         for queue in &queues {
             report.queues.count(&queue.name, import_queue(&post, &options, queue).await?);
+        }
+        for batch in bindings.chunks(CONCURRENT_BINDINGS) {
+            let step =
+                Step::Bindings { dry_run: options.dry_run, vhost: options.vhost.clone(), bindings: batch.to_vec() };
+            let outcomes: Vec<QueueOutcome> = call(&post, &step).await?;
+            batch.iter().zip(outcomes).for_each(|(binding, outcome)| report.count_binding(binding, outcome));
         }
         Ok(report)
     }
@@ -103,7 +120,8 @@ impl Plan {
         &mut self,
         post: &impl AsyncFn(&Value) -> Result<Value, E>,
     ) -> Result<(), ImportError<E>> {
-        let mut status: Status = call(post, &Step::Status { after: None }).await?;
+        let page = |after| Step::Status { after, mqtt_exchange: Some(mqtt_exchange().into()) };
+        let mut status: Status = call(post, &page(None)).await?;
         self.report.notes.extend(notes::on_settings(&status, &self.options.vhost));
         while !status.users.is_empty() {
             for name in &status.users {
@@ -112,7 +130,7 @@ impl Plan {
                     self.report.add(Kind::Notice, name, "exists on the broker but not in the file", remedy);
                 }
             }
-            status = call(post, &Step::Status { after: status.users.pop() }).await?;
+            status = call(post, &page(status.users.pop())).await?;
         }
         Ok(())
     }
@@ -128,7 +146,13 @@ async fn import_queue<E>(
     let mut total = Merged::default();
     loop {
         let bindings = keys.by_ref().take(CONCURRENT_BINDINGS).collect();
-        let queue = QueueEntry { name: entry.name.clone(), settings: entry.settings.clone(), bindings };
+        let queue = QueueEntry {
+            name: entry.name.clone(),
+            settings: entry.settings.clone(),
+            dead_letter_exchange: entry.dead_letter_exchange.clone(),
+            dead_letter_key: entry.dead_letter_key.clone(),
+            bindings,
+        };
         let step = Step::Queue { dry_run: options.dry_run, vhost: options.vhost.clone(), queue };
         let part = match call(post, &step).await? {
             QueueOutcome::Done(part) => part,

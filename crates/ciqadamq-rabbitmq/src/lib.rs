@@ -7,6 +7,7 @@
 
 mod accounts;
 mod definitions;
+mod exchanges;
 mod fields;
 mod hooks;
 pub mod import;

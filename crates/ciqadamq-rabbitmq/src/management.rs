@@ -4,6 +4,7 @@ mod bindings;
 mod certificates;
 mod connections;
 mod definitions;
+mod exchanges;
 mod listing;
 mod node;
 mod permissions;
@@ -18,11 +19,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ciqadamq_core::{Profile, User};
+use ciqadamq_core::{Destination, ExchangeName, Profile, User};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use self::bindings::Exchange;
 use self::permissions::Table;
 use self::reply::{Reply, Response};
 pub(crate) use self::server::{bind, serve};
@@ -53,9 +53,7 @@ impl Role {
         match (method, path) {
             ("GET", ["whoami" | "overview" | "version" | "cluster-name" | "vhosts"])
             | ("GET", ["health" | "healthchecks" | "aliveness-test" | "vhost-limits", ..])
-            | ("GET", ["exchanges", ..])
-            | (_, ["queues" | "bindings", ..])
-            | ("POST", ["exchanges", _, _, "publish"]) => Self::Management,
+            | (_, ["queues" | "exchanges" | "bindings", ..]) => Self::Management,
             ("GET", ["connections" | "nodes", ..]) => Self::Monitoring,
             _ => Self::Administrator,
         }
@@ -151,7 +149,8 @@ impl Call {
     }
 
     async fn route_queues(&self, method: &str, path: &[&str]) -> Response {
-        let exchange = Exchange::named;
+        let exchange = ExchangeName::from_resource;
+        let queue = |name: &str| Destination::Queue(name.into());
         match (method, path) {
             ("GET", ["queues"] | ["queues", "detailed"]) => self.list_queues().await,
             ("GET", ["queues", vhost]) => self.viewing(vhost)?.list_queues().await,
@@ -159,31 +158,25 @@ impl Call {
             ("PUT", ["queues", vhost, name]) => self.viewing(vhost)?.put_queue(name).await,
             ("DELETE", ["queues", vhost, name]) => self.viewing(vhost)?.delete_queue(name).await,
             ("DELETE", ["queues", vhost, name, "contents"]) => self.viewing(vhost)?.purge_queue(name).await,
-            ("GET", ["queues", vhost, name, "bindings"]) => self.viewing(vhost)?.list_bindings(None, Some(name)).await,
+            ("GET", ["queues", vhost, name, "bindings"]) => self.viewing(vhost)?.list_bindings_to(&queue(name), None),
 
             ("GET", ["exchanges"]) => self.list_exchanges().await,
             ("GET", ["exchanges", vhost]) => self.viewing(vhost)?.list_exchanges().await,
-            ("GET", ["exchanges", vhost, name]) => self.show(self.viewing(vhost)?.describe_exchange(exchange(name)?)),
+            ("GET", ["exchanges", vhost, name]) => self.viewing(vhost)?.get_exchange(&exchange(name)),
+            ("PUT", ["exchanges", vhost, name]) => self.viewing(vhost)?.put_exchange(&exchange(name)).await,
+            ("DELETE", ["exchanges", vhost, name]) => self.viewing(vhost)?.delete_exchange(&exchange(name)).await,
             ("GET", ["exchanges", vhost, name, "bindings", "source"]) => {
-                self.viewing(vhost)?.list_bindings(Some(exchange(name)?), None).await
+                self.viewing(vhost)?.list_bindings(Some(&exchange(name))).await
             }
             ("GET", ["exchanges", vhost, name, "bindings", "destination"]) => {
-                self.viewing(vhost).and(exchange(name)).and(Reply::ok(&json!([])))
+                self.viewing(vhost)?.list_bindings_to(&Destination::Exchange(exchange(name)), None)
             }
 
-            ("GET", ["bindings"]) => self.list_bindings(None, None).await,
-            ("GET", ["bindings", vhost]) => self.viewing(vhost)?.list_bindings(None, None).await,
-            ("GET", ["bindings", vhost, "e", source, "q", name]) => {
-                self.viewing(vhost)?.list_bindings(Some(exchange(source)?), Some(name)).await
-            }
-            ("POST", ["bindings", vhost, "e", source, "q", name]) => {
-                self.viewing(vhost)?.bind(exchange(source)?, name).await
-            }
-            ("GET", ["bindings", vhost, "e", source, "q", name, properties]) => {
-                self.viewing(vhost)?.get_binding(exchange(source)?, name, properties)
-            }
-            ("DELETE", ["bindings", vhost, "e", source, "q", name, properties]) => {
-                self.viewing(vhost)?.unbind(exchange(source)?, name, properties).await
+            ("GET", ["bindings"]) => self.list_bindings(None).await,
+            ("GET", ["bindings", vhost]) => self.viewing(vhost)?.list_bindings(None).await,
+            (_, ["bindings", vhost, "e", source, kind @ ("q" | "e"), name, rest @ ..]) => {
+                let destination = if *kind == "q" { queue(name) } else { Destination::Exchange(exchange(name)) };
+                self.viewing(vhost)?.route_binding(method, exchange(source), &destination, rest).await
             }
             _ => Err(Reply::unsupported()),
         }

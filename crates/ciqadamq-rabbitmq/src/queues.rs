@@ -5,13 +5,16 @@ mod settings;
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{AUDIT, QueueError, QueueRequest, QueueSettings, QueueStatus, Queues, SessionControl};
+use ciqadamq_core::{
+    AUDIT, DeadLettering, QueueArgument, QueueDeclaration, QueueError, QueueRequest, QueueSettings, QueueStatus,
+    Queues, SessionControl,
+};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
 pub(crate) use self::layout::{Gap, Layout, SESSION_QUEUE, reserved_name};
-pub(crate) use self::settings::{arguments, read_settings};
+pub(crate) use self::settings::{arguments, read_declaration};
 use crate::accounts::Order;
 use crate::plugin::App;
 
@@ -26,15 +29,48 @@ pub(crate) struct QueueEntry {
     pub(crate) name: String,
     /// `None` if only bindings name the queue.
     pub(crate) settings: Option<QueueSettings>,
-    /// Binding keys for `amq.topic`.
+    pub(crate) dead_letter_exchange: Option<String>,
+    pub(crate) dead_letter_key: Option<String>,
+    /// The keys of its plain bindings to the MQTT exchange.
     pub(crate) bindings: BTreeSet<String>,
 }
 
-/// What merging a [`QueueEntry`] did.
+impl QueueEntry {
+    fn named(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            settings: None,
+            dead_letter_exchange: None,
+            dead_letter_key: None,
+            bindings: BTreeSet::new(),
+        }
+    }
+
+    fn set_declaration(&mut self, declaration: QueueDeclaration) {
+        self.settings = Some(declaration.settings);
+        if let Some(DeadLettering { exchange, key }) = declaration.dead_lettering {
+            self.dead_letter_exchange = Some(exchange.as_str().into());
+            self.dead_letter_key = key.map(Into::into);
+        }
+    }
+
+    fn declaration(&self) -> Result<Option<QueueDeclaration>, QueueError> {
+        let Some(settings) = &self.settings else { return Ok(None) };
+        let texts = [
+            ("x-dead-letter-exchange", &self.dead_letter_exchange),
+            ("x-dead-letter-routing-key", &self.dead_letter_key),
+        ];
+        let arguments =
+            texts.into_iter().filter_map(|(name, text)| Some((name, QueueArgument::Text(text.as_deref()?))));
+        Ok(Some(QueueDeclaration::new(settings.clone(), QueueDeclaration::from_arguments(arguments)?.dead_lettering)))
+    }
+}
+
+/// What merging a queue or an exchange did.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Merged {
     pub(crate) is_created: bool,
-    /// The existing queue keeps its own value of this flag or argument.
+    /// The existing one keeps its own value of this flag or argument.
     pub(crate) differs_in: Option<String>,
     pub(crate) new_bindings: usize,
 }
@@ -73,12 +109,12 @@ impl App {
     /// Creates the queue and the bindings that are missing. As in RabbitMQ, an existing queue keeps its settings.
     pub(crate) async fn merge_queue(&self, order: Order<'_>, entry: &QueueEntry) -> Result<Merged, QueueError> {
         let mut merged = Merged::default();
-        match (self.queue(&entry.name), &entry.settings) {
+        match (self.queue(&entry.name), entry.declaration()?) {
             (Some(queue), _) if queue.settings.is_exclusive => return Err(QueueError::Locked),
-            (Some(queue), Some(settings)) => merged.differs_in = queue.settings.difference(settings).map(Into::into),
+            (Some(queue), Some(wanted)) => merged.differs_in = queue.declaration().difference(&wanted).map(Into::into),
             (Some(_), None) => {}
-            (None, Some(settings)) => {
-                self.change_queue(order, &entry.name, QueueRequest::Declare(settings.clone())).await?;
+            (None, Some(wanted)) => {
+                self.change_queue(order, &entry.name, wanted.into_request()).await?;
                 merged.is_created = true;
             }
             (None, None) => return Err(QueueError::NotFound),
@@ -106,12 +142,13 @@ impl App {
         if self.queue(name).is_some_and(|queue| queue.settings.is_exclusive) {
             return Err(QueueError::Locked);
         }
-        let (action, key) = match &request {
-            QueueRequest::Declare(_) => ("declare", None),
-            QueueRequest::Bind(key) => ("bind", Some(key.to_string())),
-            QueueRequest::Unbind(key) => ("unbind", Some(key.to_string())),
-            QueueRequest::Purge => ("purge", None),
-            QueueRequest::Delete { .. } => ("delete", None),
+        let binding = request.binding();
+        let action = match &request {
+            QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) => "declare",
+            QueueRequest::Bind(_) | QueueRequest::BindTo(_) => "bind",
+            QueueRequest::Unbind(_) | QueueRequest::UnbindFrom(_) => "unbind",
+            QueueRequest::Purge => "purge",
+            QueueRequest::Delete { .. } => "delete",
             _ => return Err(QueueError::Unsupported("consumers without a connection")),
         };
         let discards = matches!(request, QueueRequest::Purge | QueueRequest::Delete { .. });
@@ -124,7 +161,9 @@ impl App {
             // Messages may be gone although the result is unknown.
             if outcome.is_ok() || (discards && matches!(outcome, Err(QueueError::Unavailable(_)))) {
                 let count = outcome.as_ref().ok().filter(|_| discards).map(|reply| reply.messages);
-                info!(target: AUDIT, event = "queue_changed", queue, action, key, count, by, peer, "queue changed");
+                let source = binding.as_ref().map(|binding| binding.source.as_str());
+                let key = binding.as_ref().map(|binding| &*binding.key);
+                info!(target: AUDIT, event = "queue_changed", queue, action, source, key, count, by, peer, "queue changed");
             }
             outcome.map(drop)
         });

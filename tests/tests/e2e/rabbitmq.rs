@@ -3,6 +3,7 @@
 #[cfg(target_os = "linux")]
 mod benchmark;
 mod compatible;
+mod exchanges;
 mod import;
 mod listener;
 mod live;

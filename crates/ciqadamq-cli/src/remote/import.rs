@@ -13,7 +13,8 @@ use crate::args::ImportCommand;
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 pub(super) async fn run(api: &Api, command: &ImportCommand, as_json: bool) -> Result<Done, Failure> {
-    let ImportCommand::Rabbitmq { file, dry_run, vhost, unrestricted, userid_pattern } = command;
+    let ImportCommand::Rabbitmq { file, dry_run, vhost, unrestricted, userid_pattern, mqtt_exchange } = command;
+    ciqadamq_core::set_mqtt_exchange(mqtt_exchange);
     let options = Options {
         dry_run: *dry_run,
         vhost: vhost.clone(),

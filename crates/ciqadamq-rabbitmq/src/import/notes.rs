@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{MQTT_EXCHANGE, Pattern};
+use ciqadamq_core::{Pattern, mqtt_exchange};
 use serde_json::Value;
 
 use super::Status;
@@ -40,30 +40,16 @@ pub(super) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
         ));
     }
 
-    let mut exchanges = BTreeSet::new();
-    for exchange in rows("exchanges")? {
-        exchanges.insert(exchange.text("name")?);
-    }
     let mut session_sources = BTreeSet::new();
     for binding in rows("bindings")? {
         let source = binding.text("source")?;
-        let name = binding.text("destination")?;
-        if binding.value["destination_type"] == "exchange" {
-            exchanges.extend([source, name]);
-        } else if !name.starts_with(SESSION_QUEUE) {
-            exchanges.insert(source);
-        } else if source != MQTT_EXCHANGE && session_sources.insert(source) {
+        let is_of_session = binding.text("destination")?.starts_with(SESSION_QUEUE);
+        if is_of_session && source != mqtt_exchange() && session_sources.insert(source) {
             notes.push(format!(
-                "MQTT sessions are bound to exchange {source:?}, but only permissions for amq.topic apply here. If mqtt.exchange is set, \
-                 replace that name with amq.topic in the file's permissions."
+                "MQTT sessions are bound to exchange {source:?}. If mqtt.exchange names it, set rabbitmq.mqtt_exchange on all nodes, \
+                 and import with --mqtt-exchange."
             ));
         }
-    }
-    for exchange in exchanges.into_iter().filter(|name| !["", MQTT_EXCHANGE].contains(name)) {
-        notes.push(format!(
-            "Exchange {exchange:?} and its bindings are not imported. Only amq.topic and the default exchange exist; \
-             move its clients to one of them, or keep them on RabbitMQ."
-        ));
     }
     let mut sessions = BTreeSet::new();
     for queue in rows("queues")? {

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use ciqadamq_core::{MQTT_EXCHANGE, Pattern, Profile, Username};
+use ciqadamq_core::{Pattern, Profile, Username, mqtt_exchange};
 
 use super::report::{Kind, Report};
 use super::{Entry, notes};
 use crate::definitions::{Rows, by_user};
+use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::fields::{self, Fields, Input, InputError};
 use crate::password::Password;
-use crate::queues::QueueEntry;
+use crate::queues::{Layout, QueueEntry};
 
 /// The options of `ciqadamq import rabbitmq`.
 #[derive(Debug, Clone)]
@@ -29,7 +30,9 @@ pub struct Plan {
     pub(super) options: Options,
     /// Sorted by name.
     pub(super) entries: Vec<Entry>,
+    pub(super) exchanges: Vec<ExchangeEntry>,
     pub(super) queues: Vec<QueueEntry>,
+    pub(super) bindings: Vec<BindingEntry>,
     pub(super) report: Report,
 }
 
@@ -53,8 +56,18 @@ impl Plan {
             return Err(InputError(format!("there is no user {name:?}; check --unrestricted")));
         }
         let mut report = Report::new(&options, notes::on_file(top, &options.vhost)?);
-        let queues = report.queues.plan(top, &options.vhost)?;
-        let mut plan = Self { options, entries: Vec::with_capacity(users.len()), queues, report };
+        let mut layout = Layout::read(top, &options.vhost, false)?;
+        let queues = report.queues.plan(top, &options.vhost, &mut layout)?;
+        layout.plugin_exchanges.iter().for_each(|name| report.exchanges.skip_plugin_exchange(name));
+        let exchanges = layout.exchanges.into_values().collect();
+        let mut plan = Self {
+            options,
+            entries: Vec::with_capacity(users.len()),
+            exchanges,
+            queues,
+            bindings: layout.bindings,
+            report,
+        };
         let mut valid_regexes = HashSet::new();
         for (name, rows) in users {
             plan.add(name, &rows, &mut valid_regexes)?;
@@ -133,7 +146,7 @@ impl Plan {
             return add(Kind::Notice, reason, "Set its permissions if it needs MQTT.");
         };
         let opens_exchange =
-            |regex: &str| !regex.is_empty() && Pattern::new(regex).is_ok_and(|regex| regex.is_match(MQTT_EXCHANGE));
+            |regex: &str| !regex.is_empty() && Pattern::new(regex).is_ok_and(|regex| regex.is_match(mqtt_exchange()));
         match (profile.mqtt_topics().is_some(), self.options.unrestricted.contains(name)) {
             (true, false) => {}
             (true, true) => add(
@@ -143,15 +156,15 @@ impl Plan {
             ),
             (false, _) if !opens_exchange(&resources.read) && !opens_exchange(&resources.write) => add(
                 Kind::Notice,
-                "has no access to amq.topic, so it is probably an AMQP client",
-                "It can consume from queues, and publish to them if its write regex matches amq.default. If it needs another exchange, keep it on RabbitMQ.",
+                &format!("has no access to {}, so it is probably an AMQP client", mqtt_exchange()),
+                "It can use the queues and the other exchanges that its permissions allow.",
             ),
             (false, true) => {
                 add(Kind::Notice, "is unrestricted and may use every topic", "Set a topic row to restrict it.")
             }
             (false, false) => add(
                 Kind::Narrowed,
-                "has no topic row for amq.topic: RabbitMQ allows it every topic, ciqadamq none",
+                &format!("has no topic row for {}: RabbitMQ allows it every topic, ciqadamq none", mqtt_exchange()),
                 "For a backend, import again with --unrestricted USER. For a device, set its topic permissions.",
             ),
         }

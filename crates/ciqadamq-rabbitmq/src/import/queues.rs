@@ -1,6 +1,6 @@
 //! Chooses the queues to import, and reports what they lose and who can read them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use ciqadamq_core::{Pattern, QueueSettings};
@@ -15,7 +15,7 @@ use crate::queues::{Gap, Layout, Merged, QueueEntry};
 /// Topic read regexes that allow every topic.
 const UNLIMITED: [&str; 3] = [".*", "^.*", "^.*$"];
 
-/// A node's result for one queue.
+/// A node's result for one queue, exchange or binding.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum QueueOutcome {
@@ -24,15 +24,22 @@ pub(super) enum QueueOutcome {
     Refused(String),
 }
 
+impl QueueOutcome {
+    /// Why it was not done.
+    pub(super) fn reason(&self) -> &str {
+        if let Self::Refused(reason) = self { reason } else { "there is no such queue" }
+    }
+}
+
 /// The queues' part of the report.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct QueueReport {
     created: usize,
-    /// They existed, and got a binding.
+    /// They existed, and got a binding to the MQTT exchange.
     updated: usize,
     unchanged: usize,
     skipped: usize,
-    new_bindings: usize,
+    pub(super) new_bindings: usize,
     /// Users with limited topics whose read permission matches an imported queue.
     limited_readers: usize,
     findings: Vec<Finding>,
@@ -56,27 +63,31 @@ struct Policy<'a> {
 }
 
 impl QueueReport {
-    /// Returns the queues to import.
-    pub(super) fn plan(&mut self, top: Fields<'_>, vhost: &str) -> Input<Vec<QueueEntry>> {
-        let Layout { queues, gaps } = Layout::read(top, vhost, false)?;
-        for (queue, gap) in &gaps {
+    /// Takes the queues to import out of the layout, and removes the bindings of the others.
+    pub(super) fn plan(&mut self, top: Fields<'_>, vhost: &str, layout: &mut Layout) -> Input<Vec<QueueEntry>> {
+        let bound: HashSet<_> =
+            layout.bindings.iter().filter(|one| !one.is_to_exchange).map(|one| one.destination.clone()).collect();
+        let mut skipped = HashSet::new();
+        for (queue, gap) in &layout.gaps {
             self.add_gap(queue, gap);
         }
         let policies = [read_policies(top, "policies", vhost)?, read_policies(top, "parameters", vhost)?];
         let mut planned = Vec::new();
-        for entry in queues.into_values() {
+        for entry in std::mem::take(&mut layout.queues).into_values() {
             match &entry.settings {
                 // Its name may be random. Nobody would then consume it, and it would never end.
                 Some(settings) if settings.is_auto_delete => {
                     let reason = "is auto-delete, so it ends when its consumers leave RabbitMQ";
                     self.add(Kind::Skipped, &entry.name, reason, "Its consumer declares it again.");
+                    skipped.insert(entry.name);
                     continue;
                 }
-                Some(settings) => self.review(&entry, settings, &policies),
+                Some(settings) => self.review(&entry, settings, bound.contains(&entry.name), &policies),
                 None => {}
             }
             planned.push(entry);
         }
+        layout.bindings.retain(|one| one.is_to_exchange || !skipped.contains(&one.destination));
         Ok(planned)
     }
 
@@ -142,19 +153,25 @@ impl QueueReport {
         })
     }
 
-    fn review(&mut self, entry: &QueueEntry, settings: &QueueSettings, policies: &[Vec<Policy<'_>>]) {
+    fn review(
+        &mut self,
+        entry: &QueueEntry,
+        settings: &QueueSettings,
+        has_other_bindings: bool,
+        policies: &[Vec<Policy<'_>>],
+    ) {
         // Of each kind of policy, only the match with the highest priority applies.
         for kind in policies {
             let matching = kind.iter().filter(|policy| policy.matches(&entry.name, settings));
             if let Some(Policy { name, keys, .. }) = matching.max_by_key(|policy| policy.priority) {
                 let reason = format!("is imported without the policy {name:?}, which sets {keys:?}");
-                let remedy = "There are no policies. Give a TTL, an expiry or a length limit as a queue argument, \
+                let remedy = "There are no policies. Give a TTL, an expiry, a length limit or a dead-letter exchange as a queue argument, \
                               both in the file and in the backend's declaration.";
                 self.add(Kind::Narrowed, &entry.name, &reason, remedy);
             }
         }
         let limits = [settings.message_ttl_millis, settings.messages_max, settings.bytes_max, settings.expires_millis];
-        if !entry.bindings.is_empty() && limits.iter().all(Option::is_none) {
+        if (has_other_bindings || !entry.bindings.is_empty()) && limits.iter().all(Option::is_none) {
             let reason = "has no TTL or length limit, and collects messages from now on";
             let remedy = "If no backend will consume it, run `ciqadamq queues delete QUEUE` before it fills the store.";
             self.add(Kind::Notice, &entry.name, reason, remedy);
@@ -174,7 +191,7 @@ impl QueueReport {
             }
             Gap::Exchange(exchange) => {
                 let reason = format!("loses its bindings to the exchange {exchange:?}");
-                let remedy = "Bind it to amq.topic, or publish to its name through the default exchange.";
+                let remedy = "Bind it to another exchange, or publish to its name through the default exchange.";
                 self.add(Kind::Narrowed, queue, &reason, remedy);
             }
             Gap::ReservedKey(key) => {
@@ -184,7 +201,7 @@ impl QueueReport {
         }
     }
 
-    fn add(&mut self, kind: Kind, queue: &str, reason: &str, remedy: &str) {
+    pub(super) fn add(&mut self, kind: Kind, queue: &str, reason: &str, remedy: &str) {
         self.skipped += usize::from(kind == Kind::Skipped);
         self.findings.push(Finding { kind, queue: queue.into(), reason: reason.into(), remedy: remedy.into() });
     }

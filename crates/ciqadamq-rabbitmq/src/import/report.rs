@@ -5,9 +5,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::queues::QueueReport;
+use super::exchanges::ExchangeReport;
+use super::queues::{QueueOutcome, QueueReport};
 use super::{Options, Outcome};
 use crate::accounts::Effect;
+use crate::exchanges::BindingEntry;
 
 /// The result of an import.
 #[derive(Debug, Default, Serialize)]
@@ -21,6 +23,7 @@ pub struct Report {
     /// Users whose regex names no userid.
     own_userids: usize,
     findings: Vec<Finding>,
+    pub(super) exchanges: ExchangeReport,
     pub(super) queues: QueueReport,
     pub(super) notes: Vec<String>,
 }
@@ -28,7 +31,7 @@ pub struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
-    /// The user or queue is not imported.
+    /// The user, exchange or queue is not imported.
     Skipped,
     /// The user may do less than in RabbitMQ, or the queue loses a binding or a policy.
     Narrowed,
@@ -51,6 +54,24 @@ impl Report {
     pub(super) fn add(&mut self, kind: Kind, user: &str, reason: &str, remedy: &str) {
         self.skipped += usize::from(kind == Kind::Skipped);
         self.findings.push(Finding { kind, user: user.into(), reason: reason.into(), remedy: remedy.into() });
+    }
+
+    /// A binding counts for its destination.
+    pub(super) fn count_binding(&mut self, binding: &BindingEntry, outcome: QueueOutcome) {
+        let BindingEntry { source, destination, is_to_exchange, .. } = binding;
+        let remedy = "Add the missing exchange or queue to the file, or let the backend declare and bind it.";
+        match outcome {
+            QueueOutcome::Done(merged) if *is_to_exchange => self.exchanges.new_bindings += merged.new_bindings,
+            QueueOutcome::Done(merged) => self.queues.new_bindings += merged.new_bindings,
+            refusal => {
+                let reason = format!("loses a binding to the exchange {source:?}: {}", refusal.reason());
+                if *is_to_exchange {
+                    self.exchanges.add(Kind::Narrowed, destination, &reason, remedy);
+                } else {
+                    self.queues.add(Kind::Narrowed, destination, &reason, remedy);
+                }
+            }
+        }
     }
 
     pub(super) fn count(&mut self, user: &str, outcome: Outcome) {
@@ -96,7 +117,7 @@ pub(super) fn write_findings<'a>(
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_findings(f, "", self.findings.iter().map(|one| (one.kind, &*one.reason, &*one.remedy, &*one.user)))?;
-        write!(f, "{}", self.queues)?;
+        write!(f, "{}{}", self.exchanges, self.queues)?;
         self.notes.iter().try_for_each(|note| writeln!(f, "Note: {note}"))?;
         let Self { vhost, created, updated, unchanged, skipped, own_userids, .. } = self;
         if *own_userids > 0 {
@@ -105,7 +126,11 @@ impl fmt::Display for Report {
                 "Note: Users whose read regex names no single userid get their own ({own_userids}). See --userid-pattern."
             )?;
         }
-        self.queues.summary().iter().try_for_each(|summary| writeln!(f, "{summary}"))?;
+        self.exchanges
+            .summary()
+            .iter()
+            .chain(&self.queues.summary())
+            .try_for_each(|summary| writeln!(f, "{summary}"))?;
         write!(f, "Vhost {vhost:?}: {created} created, {updated} updated, {unchanged} unchanged, {skipped} skipped.")?;
         if self.dry_run { f.write_str(" This was a dry run; nothing was changed.") } else { Ok(()) }
     }

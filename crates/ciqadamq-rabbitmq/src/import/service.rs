@@ -1,13 +1,14 @@
 //! The node's side of an import.
 
 use async_trait::async_trait;
-use ciqadamq_core::{InternalService, Pattern, Profile, QueueError, ServiceError};
+use ciqadamq_core::{InternalService, Pattern, Profile, QueueError, ServiceError, mqtt_exchange};
 use futures::future::try_join_all;
 
 use super::{Entry, Outcome, QueueOutcome, Status, Step};
 use crate::accounts::{CONCURRENT_CHANGES, ChangeError, Order};
+use crate::exchanges::BindingEntry;
 use crate::plugin::App;
-use crate::queues::{CONCURRENT_BINDINGS, QueueEntry, reserved_name};
+use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry, reserved_name};
 use crate::userid;
 
 const NAMES_PER_PAGE: usize = 10_000;
@@ -21,7 +22,13 @@ impl InternalService for App {
         let step = serde_json::from_slice(&body).map_err(invalid)?;
         self.deps.directory.up_to_date().await.map_err(unavailable)?;
         let response = match step {
-            Step::Status { after } => serde_json::to_vec(&self.status(after).await?),
+            Step::Status { mqtt_exchange: Some(name), .. } if name != mqtt_exchange() => {
+                let own = mqtt_exchange();
+                let reason =
+                    format!("the node has rabbitmq.mqtt_exchange = {own:?}; give that name to --mqtt-exchange");
+                return Err(ServiceError::BadRequest(reason));
+            }
+            Step::Status { after, .. } => serde_json::to_vec(&self.status(after).await?),
             Step::Apply { dry_run, vhost, userid_pattern, users } => {
                 self.check_batch(&vhost, &users).await?;
                 let pattern = userid_pattern.as_deref().map(Pattern::with_one_group).transpose();
@@ -34,6 +41,17 @@ impl InternalService for App {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&self.import_queue(order, &queue).await?)
+            }
+            Step::Exchange { dry_run, vhost, exchange } => {
+                self.check_batch(&vhost, &[]).await?;
+                let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
+                serde_json::to_vec(&outcome(self.merge_exchange(order, &exchange).await)?)
+            }
+            Step::Bindings { dry_run, vhost, bindings } => {
+                self.check_batch(&vhost, &[]).await?;
+                check_binding_count(bindings.len())?;
+                let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
+                serde_json::to_vec(&try_join_all(bindings.iter().map(|one| self.import_binding(order, one))).await?)
             }
         };
         response.map_err(unavailable)
@@ -79,18 +97,30 @@ impl App {
     }
 
     async fn import_queue(&self, order: Order<'_>, entry: &QueueEntry) -> Result<QueueOutcome, ServiceError> {
-        if entry.bindings.len() > CONCURRENT_BINDINGS {
-            return Err(ServiceError::BadRequest(format!("a request may have {CONCURRENT_BINDINGS} bindings")));
-        }
+        check_binding_count(entry.bindings.len())?;
         if let Some(prefix) = reserved_name(&entry.name) {
             return Ok(QueueOutcome::Refused(format!("names that start with {prefix} are reserved")));
         }
-        match self.merge_queue(order, entry).await {
-            Ok(merged) => Ok(QueueOutcome::Done(merged)),
-            Err(QueueError::NotFound) => Ok(QueueOutcome::Missing),
-            Err(QueueError::Unavailable(reason)) => Err(unavailable(format!("cannot import the queues: {reason}"))),
-            Err(error) => Ok(QueueOutcome::Refused(error.to_string())),
-        }
+        outcome(self.merge_queue(order, entry).await)
+    }
+
+    async fn import_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<QueueOutcome, ServiceError> {
+        let is_new = self.merge_binding(order, entry).await;
+        outcome(is_new.map(|is_new| Merged { new_bindings: is_new.into(), ..Merged::default() }))
+    }
+}
+
+fn check_binding_count(count: usize) -> Result<(), ServiceError> {
+    let too_many = || ServiceError::BadRequest(format!("a request may have {CONCURRENT_BINDINGS} bindings"));
+    if count > CONCURRENT_BINDINGS { Err(too_many()) } else { Ok(()) }
+}
+
+fn outcome(result: Result<Merged, QueueError>) -> Result<QueueOutcome, ServiceError> {
+    match result {
+        Ok(merged) => Ok(QueueOutcome::Done(merged)),
+        Err(QueueError::NotFound) => Ok(QueueOutcome::Missing),
+        Err(QueueError::Unavailable(reason)) => Err(unavailable(format!("cannot import the queues: {reason}"))),
+        Err(error) => Ok(QueueOutcome::Refused(error.to_string())),
     }
 }
 

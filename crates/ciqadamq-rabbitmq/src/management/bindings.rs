@@ -1,135 +1,150 @@
-//! `/api/bindings` and `/api/exchanges`. The two exchanges are `amq.topic` and the default exchange.
+//! `/api/bindings`, under the caller's permissions.
 
-use ciqadamq_core::{MQTT_EXCHANGE, QueueRequest, ResourceAccess, Subject};
-use hyper::StatusCode;
+use ciqadamq_core::{Binding, Destination, ExchangeName, ExchangeRequest, HeaderValue, Headers, QueueRequest};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::Call;
-use super::publish::UNFILLED_CLIENT_ID;
 use super::reply::{Reply, Response};
+use crate::exchanges::{binding_row, read_arguments};
 use crate::fields::Fields;
 
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+/// So many bytes of a hash tell bindings apart that differ only in their arguments.
+const HASH_BYTES: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Exchange {
-    Default,
-    Topic,
-}
-
-impl Exchange {
-    /// By its name in a path.
-    pub(super) fn named(name: &str) -> Result<Self, Reply> {
-        match name {
-            "amq.default" | "" => Ok(Self::Default),
-            MQTT_EXCHANGE => Ok(Self::Topic),
-            _ => Err(Reply::error(StatusCode::NOT_FOUND, "Object Not Found", "only amq.topic and amq.default exist")),
-        }
-    }
-
-    fn name(self) -> &'static str {
-        if self == Self::Topic { MQTT_EXCHANGE } else { "" }
-    }
+enum Change {
+    Bind,
+    Unbind,
 }
 
 impl Call {
-    pub(super) async fn list_exchanges(&self) -> Response {
-        let visible = [Exchange::Default, Exchange::Topic].into_iter().filter(|_| self.sees_queues());
-        let named = visible.map(|exchange| (exchange.name().to_owned(), exchange)).collect();
-        self.list(named, |exchange| self.describe_exchange(*exchange)).await
+    /// The calls on the bindings between two ends. `rest` may have a `properties_key`.
+    pub(super) async fn route_binding(
+        &self,
+        method: &str,
+        source: ExchangeName,
+        destination: &Destination,
+        rest: &[&str],
+    ) -> Response {
+        self.find_exchange(&source)?;
+        match (method, rest) {
+            ("GET", []) => self.list_bindings_to(destination, Some(&source)),
+            ("POST", []) => self.bind(source, destination).await,
+            ("GET", [properties]) => {
+                self.show(self.describe_binding(destination, &self.find_binding(&source, destination, properties)?))
+            }
+            ("DELETE", [properties]) => {
+                let binding = self.find_binding(&source, destination, properties)?;
+                self.change_binding(Change::Unbind, destination, binding).await?;
+                Reply::done()
+            }
+            _ => Err(Reply::unsupported()),
+        }
     }
 
-    pub(super) fn describe_exchange(&self, exchange: Exchange) -> Value {
-        json!({
-            "name": exchange.name(),
-            "vhost": self.profile.vhost,
-            "type": if exchange == Exchange::Topic { "topic" } else { "direct" },
-            "durable": true,
-            "auto_delete": false,
-            "internal": false,
-            "arguments": {},
-        })
+    /// The bindings that lead from one exchange, or from all.
+    pub(super) async fn list_bindings(&self, source: Option<&ExchangeName>) -> Response {
+        source.map(|name| self.find_exchange(name)).transpose()?;
+        let queues = self.visible_queues().await.into_iter().map(|queue| Destination::Queue(queue.name.into()));
+        let exchanges = self.app.exchanges().into_iter().filter(|_| self.sees_queues());
+        let destinations: Vec<_> =
+            queues.chain(exchanges.map(|exchange| Destination::Exchange(exchange.name))).collect();
+        Reply::rendered(self.render(&destinations, |destination| self.binding_rows(destination, source)).await)
     }
 
-    /// The bindings of one queue or of all, to one exchange or to both.
-    pub(super) async fn list_bindings(&self, source: Option<Exchange>, queue: Option<&str>) -> Response {
-        let queues = match queue {
-            Some(name) => vec![self.find_queue(name)?],
-            None => self.visible_queues().await,
-        };
-        Reply::rendered(self.render(&queues, |queue| self.bindings_of(&queue.name, source)).await)
+    pub(super) fn list_bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Response {
+        self.find_destination(destination)?;
+        Reply::ok(&self.binding_rows(destination, source).into())
     }
 
-    pub(super) fn get_binding(&self, source: Exchange, queue: &str, properties: &str) -> Response {
-        self.show(self.describe_binding(source, queue, &self.find_key(source, queue, properties)?))
-    }
-
-    /// The binding's arguments are ignored, as a topic exchange ignores them.
-    pub(super) async fn bind(&self, source: Exchange, queue: &str) -> Response {
+    async fn bind(&self, source: ExchangeName, destination: &Destination) -> Response {
         let body = self.json()?;
-        let key = if body["routing_key"].is_null() { "" } else { Fields::new(&body).short_text("routing_key")? };
-        self.authorize_binding(source, queue, key)?;
-        self.app.change_queue(self.order(), queue, QueueRequest::Bind(key.into())).await?;
+        let fields = Fields::new(&body);
+        let key = if body["routing_key"].is_null() { "" } else { fields.short_text("routing_key")? };
+        let given = read_arguments(fields)?;
+        let arguments = given.iter().map(|(name, value)| (name.as_str().into(), HeaderValue::new(value))).collect();
+        let binding = Binding { source, key: key.into(), arguments };
         // Terraform reads the binding's identity from the last segment.
-        Reply::created_at(format!("{}/{}", encode(queue), encode(&properties_key(key))))
+        let location = format!("{}/{}", encode(destination.name()), encode(&properties_key(&binding)));
+        self.change_binding(Change::Bind, destination, binding).await?;
+        Reply::created_at(location)
     }
 
-    pub(super) async fn unbind(&self, source: Exchange, queue: &str, properties: &str) -> Response {
-        let key = self.find_key(source, queue, properties)?;
-        self.authorize_binding(source, queue, &key)?;
-        self.app.change_queue(self.order(), queue, QueueRequest::Unbind(key.into())).await?;
-        Reply::done()
-    }
-
-    fn authorize_binding(&self, source: Exchange, queue: &str, key: &str) -> Result<(), Reply> {
-        if source == Exchange::Default {
+    async fn change_binding(&self, change: Change, destination: &Destination, binding: Binding) -> Result<(), Reply> {
+        if binding.source == ExchangeName::Default {
             return Err(Reply::refused("Access refused: the bindings of the default exchange cannot be changed"));
         }
-        if key.starts_with('$') && !self.user.superuser {
+        if binding.source == ExchangeName::Mqtt && binding.key.starts_with('$') && !self.user.superuser {
             return Err(Reply::refused("Access refused: a binding key that starts with $ needs a superuser"));
         }
-        self.require(queue, |own| own.resource(ResourceAccess::Write, queue))?;
-        self.require(key, |own| own.read(&Subject::of(&self.user, UNFILLED_CLIENT_ID), key))
-    }
-
-    /// The binding key with this `properties_key`. Some clients do not encode that again, so the key itself is accepted too.
-    fn find_key(&self, source: Exchange, queue: &str, properties: &str) -> Result<String, Reply> {
-        let keys = self.keys(source, &self.find_queue(queue)?.name);
-        let exact = keys.iter().find(|key| properties_key(key) == properties);
-        exact.or_else(|| keys.iter().find(|key| *key == properties)).cloned().ok_or_else(Reply::not_found)
-    }
-
-    fn keys(&self, source: Exchange, queue: &str) -> Vec<String> {
-        if source == Exchange::Topic { self.app.bindings(queue) } else { vec![queue.into()] }
-    }
-
-    fn bindings_of(&self, queue: &str, only: Option<Exchange>) -> Vec<Value> {
-        let mut rows = Vec::new();
-        for source in [Exchange::Default, Exchange::Topic] {
-            if only.is_none_or(|only| only == source) {
-                rows.extend(self.keys(source, queue).iter().map(|key| self.describe_binding(source, queue, key)));
+        match (destination, change) {
+            (Destination::Queue(name), Change::Bind) => self.change_queue(name, QueueRequest::bind(binding)).await,
+            (Destination::Queue(name), Change::Unbind) => self.change_queue(name, QueueRequest::unbind(binding)).await,
+            (Destination::Exchange(name), Change::Bind) => {
+                self.change_exchange(name, ExchangeRequest::Bind(binding)).await
+            }
+            (Destination::Exchange(name), Change::Unbind) => {
+                self.change_exchange(name, ExchangeRequest::Unbind(binding)).await
             }
         }
-        rows
     }
 
-    fn describe_binding(&self, source: Exchange, queue: &str, key: &str) -> Value {
-        json!({
-            "source": source.name(),
-            "vhost": self.profile.vhost,
-            "destination": queue,
-            "destination_type": "queue",
-            "routing_key": key,
-            "arguments": {},
-            "properties_key": properties_key(key),
-        })
+    fn find_destination(&self, destination: &Destination) -> Result<(), Reply> {
+        match destination {
+            Destination::Queue(name) => self.find_queue(name).map(drop),
+            Destination::Exchange(name) => self.find_exchange(name).map(drop),
+        }
+    }
+
+    /// The binding with this `properties_key`. Some clients do not encode that again, so the key itself is accepted too.
+    fn find_binding(
+        &self,
+        source: &ExchangeName,
+        destination: &Destination,
+        properties: &str,
+    ) -> Result<Binding, Reply> {
+        self.find_destination(destination)?;
+        let all = self.bindings_to(destination, Some(source));
+        let exact = all.iter().find(|binding| properties_key(binding) == properties);
+        let has_key = |binding: &&Binding| *binding.key == *properties && binding.arguments.is_empty();
+        exact.or_else(|| all.iter().find(has_key)).cloned().ok_or_else(Reply::not_found)
+    }
+
+    /// A queue's first binding is the one to the default exchange.
+    fn bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Vec<Binding> {
+        let mut all = self.app.bindings_to(destination);
+        if let Destination::Queue(name) = destination {
+            all.insert(0, Binding { source: ExchangeName::Default, key: name.clone(), arguments: Headers::new() });
+        }
+        all.retain(|binding| source.is_none_or(|source| binding.source == *source));
+        all
+    }
+
+    fn binding_rows(&self, destination: &Destination, source: Option<&ExchangeName>) -> Vec<Value> {
+        self.bindings_to(destination, source)
+            .iter()
+            .map(|binding| self.describe_binding(destination, binding))
+            .collect()
+    }
+
+    fn describe_binding(&self, destination: &Destination, binding: &Binding) -> Value {
+        let mut row = binding_row(destination, binding);
+        row["vhost"] = self.profile.vhost.as_str().into();
+        row["properties_key"] = properties_key(binding).into();
+        row
     }
 }
 
 /// Identifies a binding in a path.
-fn properties_key(key: &str) -> String {
-    if key.is_empty() { "~".into() } else { encode(key) }
+fn properties_key(binding: &Binding) -> String {
+    if binding.arguments.is_empty() {
+        return if binding.key.is_empty() { "~".into() } else { encode(&binding.key) };
+    }
+    let hash = Sha256::digest(binding.arguments_json().to_string());
+    hash.iter().take(HASH_BYTES).fold(encode(&binding.key) + "~", |key, byte| format!("{key}{byte:02x}"))
 }
 
 fn encode(text: &str) -> String {

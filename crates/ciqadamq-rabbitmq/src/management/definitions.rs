@@ -1,8 +1,8 @@
-//! `/api/definitions`: users, permissions, queues and bindings. Exchanges, policies and other virtual hosts are ignored.
+//! `/api/definitions`: users, permissions, exchanges, queues and bindings. Policies and other virtual hosts are ignored.
 
 use std::collections::BTreeMap;
 
-use ciqadamq_core::{MQTT_EXCHANGE, Profile, QueueError, ResourcePermissions, TopicPermissions};
+use ciqadamq_core::{Destination, Profile, QueueError, ResourcePermissions, TopicPermissions};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
@@ -15,9 +15,10 @@ use super::reply::{Reply, Response};
 use super::{Call, users};
 use crate::accounts::{CONCURRENT_CHANGES, Order};
 use crate::definitions::by_user;
+use crate::exchanges::{BindingEntry, binding_row, exchange_row};
 use crate::fields::{self, Fields};
 use crate::password::Password;
-use crate::queues::{Layout, arguments, reserved_name};
+use crate::queues::{CONCURRENT_BINDINGS, Layout, arguments, reserved_name};
 
 /// What a document adds to one user or overwrites.
 struct Update {
@@ -40,7 +41,7 @@ impl Call {
             row
         };
         let mut queues = Vec::new();
-        let mut bindings = Vec::new();
+        let mut destinations = Vec::new();
         for queue in self.app.queues().await {
             let settings = &queue.settings;
             if settings.is_exclusive || reserved_name(&queue.name).is_some() {
@@ -48,21 +49,28 @@ impl Call {
             }
             queues.push(placed(json!({
                 "name": queue.name, "durable": settings.is_durable, "auto_delete": settings.is_auto_delete,
-                "arguments": arguments(settings),
+                "arguments": arguments(&queue.declaration()),
             })));
-            for key in self.app.bindings(&queue.name) {
-                bindings.push(placed(json!({
-                    "source": MQTT_EXCHANGE, "destination": queue.name, "destination_type": "queue",
-                    "routing_key": key, "arguments": {},
-                })));
+            destinations.push(Destination::Queue(queue.name.into()));
+            consume_budget().await;
+        }
+        let mut exchanges = Vec::new();
+        for exchange in self.app.exchanges() {
+            if !exchange.name.is_reserved() {
+                exchanges.push(placed(exchange_row(&exchange.name, &exchange.settings)));
             }
+            destinations.push(Destination::Exchange(exchange.name));
+        }
+        let mut bindings = Vec::new();
+        for destination in &destinations {
+            bindings.extend(self.app.bindings_to(destination).iter().map(|one| placed(binding_row(destination, one))));
             consume_budget().await;
         }
         json!({
             "rabbit_version": API_VERSION, "rabbitmq_version": API_VERSION,
             "product_name": PRODUCT, "product_version": self.app.config.version,
             "vhosts": [self.vhost()],
-            "parameters": [], "global_parameters": [], "policies": [], "exchanges": [],
+            "parameters": [], "global_parameters": [], "policies": [], "exchanges": exchanges,
             "queues": queues, "bindings": bindings,
         })
     }
@@ -105,7 +113,9 @@ impl Call {
                 try_join_all(batch.iter().map(|update| self.merge(order, update))).await?;
                 yield_now().await;
             }
+            self.merge_exchanges(order, &layout).await?;
             self.merge_queues(order, &layout).await?;
+            self.merge_bindings(order, &layout).await?;
         }
         Reply::done()
     }
@@ -113,10 +123,7 @@ impl Call {
     /// The response has no body, so the log names what is left out.
     async fn merge_queues(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
         for (queue, entry) in &layout.queues {
-            let merged = self.app.merge_queue(order, entry).await.map_err(|error| match error {
-                QueueError::Unavailable(_) => Reply::from(error),
-                _ => Reply::bad_request(format!("queue {queue:?}: {error}")),
-            })?;
+            let merged = self.app.merge_queue(order, entry).await.map_err(|error| refusal("queue", queue, error))?;
             if let Some(setting) = merged.differs_in.filter(|_| !order.dry_run) {
                 warn!(
                     queue,
@@ -135,6 +142,34 @@ impl Call {
         Ok(())
     }
 
+    async fn merge_exchanges(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
+        let by = order.by;
+        for (exchange, entry) in &layout.exchanges {
+            let merged =
+                self.app.merge_exchange(order, entry).await.map_err(|error| refusal("exchange", exchange, error))?;
+            if let Some(setting) = merged.differs_in.filter(|_| !order.dry_run) {
+                warn!(exchange, setting, by, "an existing exchange keeps a setting that differs from the definitions");
+            }
+            consume_budget().await;
+        }
+        for exchange in layout.plugin_exchanges.iter().filter(|_| !order.dry_run) {
+            warn!(exchange, by, "the type of an exchange of the definitions is not supported");
+        }
+        Ok(())
+    }
+
+    async fn merge_bindings(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
+        for batch in layout.bindings.chunks(CONCURRENT_BINDINGS) {
+            try_join_all(batch.iter().map(|entry| self.merge_binding(order, entry))).await?;
+            yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn merge_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<bool, Reply> {
+        self.app.merge_binding(order, entry).await.map_err(|error| refusal("a binding of", &entry.destination, error))
+    }
+
     async fn merge(&self, order: Order<'_>, update: &Update) -> Result<(), Reply> {
         let edit = |profile: &mut Profile| {
             if let Some(tags) = &update.tags {
@@ -149,6 +184,13 @@ impl Call {
             Err(error) if error.is_temporary() => Err(error.into()),
             Err(error) => Err(Reply::bad_request(format!("user {:?}: {error}", update.name))),
         }
+    }
+}
+
+fn refusal(kind: &str, name: &str, error: QueueError) -> Reply {
+    match error {
+        QueueError::Unavailable(_) => Reply::from(error),
+        _ => Reply::bad_request(format!("{kind} {name:?}: {error}")),
     }
 }
 

@@ -93,7 +93,8 @@ impl Call {
             "cluster_name": PRODUCT, "cluster_tags": {}, "node": node, "node_tags": {},
             "listeners": self.listeners().filter(|_| sees_all).map(listener).collect::<Vec<_>>(),
             "object_totals": {
-                "connections": online, "queues": queues, "consumers": consumers, "exchanges": 2, "channels": 0,
+                "connections": online, "queues": queues, "consumers": consumers, "channels": 0,
+                "exchanges": self.app.exchanges().len(),
             },
             "queue_totals": {
                 "messages": ready + unacknowledged, "messages_details": rate,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Profile, ResourcePermissions, TopicPermissions, User};
+use ciqadamq_core::{Profile, ResourcePermissions, TopicPermissions, User, swap_mqtt_exchange};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -35,9 +35,9 @@ impl Table {
                 "user": user, "vhost": vhost, "configure": configure, "write": write, "read": read,
             })
         };
-        let topic_row = |TopicPermissions { exchange, write, read }| {
+        let topic_row = |TopicPermissions { exchange, write, read }: TopicPermissions| {
             json!({
-                "user": user, "vhost": vhost, "exchange": exchange, "write": write, "read": read,
+                "user": user, "vhost": vhost, "exchange": swap_mqtt_exchange(&exchange), "write": write, "read": read,
             })
         };
         match self {
@@ -94,7 +94,11 @@ impl Call {
     /// RabbitMQ then allows the user every topic. Here it has none.
     pub(super) async fn delete_topics(&self, name: &str, exchange: Option<&str>) -> Response {
         let edit = |profile: &mut Profile| {
-            profile.topics.extract_if(.., |row| exchange.is_none_or(|exchange| row.exchange == exchange)).count() > 0
+            profile
+                .topics
+                .extract_if(.., |row| exchange.is_none_or(|exchange| row.exchange == swap_mqtt_exchange(exchange)))
+                .count()
+                > 0
         };
         Reply::deleted(self.app.accounts.change(self.order(), name, None, edit).await?.value)
     }

@@ -1,10 +1,10 @@
-//! `POST /api/exchanges/{vhost}/amq.topic/publish`, under the caller's own permissions.
+//! `POST /api/exchanges/{vhost}/{name}/publish` for the MQTT exchange, under the caller's own permissions.
 
 use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use ciqadamq_core::{MQTT_EXCHANGE, Permissions, Subject, USER_PROPERTIES_MAX, excerpt};
+use ciqadamq_core::{ExchangeName, Permissions, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange};
 use ciqadamq_protocol::has_control_characters;
 use hyper::StatusCode;
 use rmqtt::codec::v5::PublishProperties;
@@ -23,15 +23,12 @@ pub(super) const UNFILLED_CLIENT_ID: &str = "{client_id}";
 
 impl Call {
     pub(super) async fn publish(&self, exchange: &str) -> Response {
-        if exchange == "amq.default" {
-            return Err(Reply::error(
-                StatusCode::BAD_REQUEST,
-                "bad_request",
-                "Only amq.topic takes messages over HTTP",
-            ));
-        }
-        if exchange != MQTT_EXCHANGE {
-            return Err(Reply::error(StatusCode::NOT_FOUND, "not_found", "exchange_not_found"));
+        let exchange = ExchangeName::from_resource(exchange);
+        if exchange != ExchangeName::Mqtt {
+            return Err(match self.app.exchange(&exchange) {
+                Some(_) => Reply::bad_request(format!("Only {} takes messages over HTTP", mqtt_exchange())),
+                None => Reply::error(StatusCode::NOT_FOUND, "not_found", "exchange_not_found"),
+            });
         }
         if self.is_at_limit().await {
             let reason = "Access refused: the user has reached max-connections or max-channels";

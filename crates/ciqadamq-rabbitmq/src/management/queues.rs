@@ -1,14 +1,15 @@
 //! `/api/queues`, under the caller's permissions. MQTT sessions are not listed as queues.
 
 use ciqadamq_core::{
-    Permissions, QUEUE_NAME_BYTES_MAX, QueueError, QueueRequest, QueueStatus, ResourceAccess, Ruling, excerpt,
+    Permissions, QUEUE_NAME_BYTES_MAX, QueueError, QueueRequest, QueueStatus, ResourceAccess, Ruling, Subject, excerpt,
 };
 use serde_json::{Value, json};
 
+use super::publish::UNFILLED_CLIENT_ID;
 use super::reply::{Reply, Response};
 use super::{Call, Role, node};
 use crate::fields::Fields;
-use crate::queues::{arguments, read_settings, reserved_name};
+use crate::queues::{arguments, read_declaration, reserved_name};
 
 impl Call {
     /// Whether the caller may see queues, bindings and exchanges.
@@ -30,16 +31,17 @@ impl Call {
         self.app.queue(name).ok_or_else(Reply::not_found)
     }
 
-    /// Refuses unless the caller is a superuser or `judge` allows the use of `resource`.
-    pub(super) fn require(&self, resource: &str, judge: impl Fn(&Permissions) -> Ruling<'_>) -> Result<(), Reply> {
+    /// Refuses unless the caller is a superuser or `judge` has nothing against the use of `resource`.
+    pub(super) fn require(
+        &self,
+        resource: &str,
+        judge: impl Fn(&Permissions) -> Option<Ruling<'_>>,
+    ) -> Result<(), Reply> {
         if self.user.superuser {
             return Ok(());
         }
         let permissions = Permissions::of(&self.user).ok_or_else(|| Reply::refused("Access refused"))?;
-        let ruling = judge(&permissions);
-        if ruling.allowed {
-            return Ok(());
-        }
+        let Some(ruling) = judge(&permissions).filter(|ruling| !ruling.allowed) else { return Ok(()) };
         Err(Reply::refused(format!("Access refused to '{}': {ruling}", excerpt(resource))))
     }
 
@@ -53,21 +55,21 @@ impl Call {
     }
 
     pub(super) async fn put_queue(&self, name: &str) -> Response {
-        self.require(name, |own| own.resource(ResourceAccess::Configure, name))?;
+        self.require(name, |own| Some(own.resource(ResourceAccess::Configure, name)))?;
         if name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX {
             return Err(Reply::bad_request(format!("a queue's name has 1 to {QUEUE_NAME_BYTES_MAX} bytes")));
         }
         if let Some(prefix) = reserved_name(name) {
             return Err(Reply::bad_request(format!("queue names that start with '{prefix}' are reserved")));
         }
-        let settings = read_settings(Fields::new(&self.json()?))?.map_err(QueueError::Unsupported)?;
+        let declaration = read_declaration(Fields::new(&self.json()?))?.map_err(QueueError::Unsupported)?;
         let is_new = self.app.queue(name).is_none();
-        self.app.change_queue(self.order(), name, QueueRequest::Declare(settings)).await?;
+        self.change_queue(name, declaration.into_request()).await?;
         Reply::stored(is_new)
     }
 
     pub(super) async fn delete_queue(&self, name: &str) -> Response {
-        self.require(name, |own| own.resource(ResourceAccess::Configure, name))?;
+        self.require(name, |own| Some(own.resource(ResourceAccess::Configure, name)))?;
         self.find_queue(name)?;
         let request = QueueRequest::Delete { if_unused: self.is_set("if-unused"), if_empty: self.is_set("if-empty") };
         self.app.change_queue(self.order(), name, request).await?;
@@ -75,9 +77,14 @@ impl Call {
     }
 
     pub(super) async fn purge_queue(&self, name: &str) -> Response {
-        self.require(name, |own| own.resource(ResourceAccess::Read, name))?;
-        self.app.change_queue(self.order(), name, QueueRequest::Purge).await?;
+        self.change_queue(name, QueueRequest::Purge).await?;
         Reply::done()
+    }
+
+    pub(super) async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<(), Reply> {
+        let subject = Subject::of(&self.user, UNFILLED_CLIENT_ID);
+        self.require(name, |own| own.queue_request(&subject, name, &request))?;
+        Ok(self.app.change_queue(self.order(), name, request).await?)
     }
 
     /// Every node has every queue, so `node` is the one that answers. Rates are not measured.
@@ -91,7 +98,7 @@ impl Call {
             "durable": settings.is_durable,
             "auto_delete": settings.is_auto_delete,
             "exclusive": settings.is_exclusive,
-            "arguments": arguments(settings),
+            "arguments": arguments(&queue.declaration()),
             "node": node::name(self.app.scx.node.id()),
             "state": "running",
             "policy": null,

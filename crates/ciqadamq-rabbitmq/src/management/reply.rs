@@ -113,7 +113,7 @@ impl From<DirectoryError> for Reply {
 impl From<QueueError> for Reply {
     fn from(error: QueueError) -> Self {
         match error {
-            QueueError::NotFound => Self::not_found(),
+            QueueError::NotFound | QueueError::NoExchange(_) => Self::not_found(),
             QueueError::Denied(_) => Self::refused(error),
             QueueError::Unavailable(_) => Self::unavailable(error),
             _ => Self::bad_request(error),

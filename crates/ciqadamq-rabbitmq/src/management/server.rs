@@ -96,7 +96,7 @@ impl Server {
             }
             Some(_) => {}
         }
-        let is_publish = path.first() == Some(&"exchanges");
+        let is_publish = matches!(path[..], ["exchanges", _, _, "publish"]);
         let bytes_max = match path[..] {
             ["definitions"] | ["definitions", _] => DEFINITIONS_BYTES_MAX,
             _ if is_publish => BODY_BYTES_MAX + 2 * self.app.config.payload_bytes_max,

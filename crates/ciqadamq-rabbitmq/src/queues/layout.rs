@@ -1,22 +1,29 @@
-//! The queues and bindings of a definitions document, and the parts of them that this broker lacks.
+//! The exchanges, queues and bindings of a definitions document, and the parts of them that this broker lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ciqadamq_core::{MQTT_EXCHANGE, QueueSettings};
+use ciqadamq_core::{ExchangeName, QueueDeclaration};
 
-use super::{QueueEntry, read_settings};
+use super::{QueueEntry, read_declaration};
+use crate::exchanges::{BindingEntry, ExchangeEntry, read_arguments, read_exchange};
 use crate::fields::{Fields, Input};
 
 /// Starts the names of the queues in which RabbitMQ keeps MQTT sessions.
 pub(crate) const SESSION_QUEUE: &str = "mqtt-subscription-";
 const WILL_QUEUE: &str = "mqtt-will-";
 
-/// The queues of one virtual host, without those of MQTT sessions.
+/// The contents of one virtual host, without the built-in exchanges and the queues of MQTT sessions.
 #[derive(Default)]
 pub(crate) struct Layout {
     /// By name.
     pub(crate) queues: BTreeMap<String, QueueEntry>,
-    /// Each with the name of its queue.
+    /// By name.
+    pub(crate) exchanges: BTreeMap<String, ExchangeEntry>,
+    /// Those that [`QueueEntry::bindings`] cannot hold.
+    pub(crate) bindings: Vec<BindingEntry>,
+    /// The exchanges that are left out, because a plugin of RabbitMQ has their type.
+    pub(crate) plugin_exchanges: BTreeSet<String>,
+    /// Each with the name of its queue, or of the destination of its binding.
     pub(crate) gaps: BTreeSet<(String, Gap)>,
 }
 
@@ -27,7 +34,7 @@ pub(crate) enum Gap {
     Feature(&'static str),
     /// RabbitMQ chose the queue's name.
     GeneratedName,
-    /// The binding is to this exchange.
+    /// The binding is to this exchange, which is left out.
     Exchange(String),
     /// The binding has this key, which starts with `$`.
     ReservedKey(String),
@@ -42,13 +49,16 @@ impl Layout {
     /// The export of a single virtual host has rows without `vhost`, so such rows count too.
     pub(crate) fn read(top: Fields<'_>, vhost: &str, is_superuser: bool) -> Input<Self> {
         let mut layout = Self::default();
+        for row in rows_of(top, "exchanges", vhost)? {
+            layout.declare_exchange(row)?;
+        }
         let mut declared = BTreeMap::new();
         for row in rows_of(top, "queues", vhost)? {
             let name = row.text("name")?;
             if name.starts_with(SESSION_QUEUE) || name.starts_with(WILL_QUEUE) {
                 continue;
             }
-            let settings = read_settings(row)?;
+            let settings = read_declaration(row)?;
             if declared.insert(queue_name(row, "name")?, settings.clone()).is_some_and(|earlier| earlier != settings) {
                 return Err(row.error("name", "an earlier row for this queue differs; remove one"));
             }
@@ -56,51 +66,86 @@ impl Layout {
         }
         for row in rows_of(top, "bindings", vhost)? {
             let destination = row.text("destination")?;
-            let is_left_out = declared.contains_key(destination) && !layout.queues.contains_key(destination);
-            let is_to_queue = match row.optional_text("destination_type")? {
-                None | Some("queue") => true,
-                Some("exchange") => false,
+            let is_to_exchange = match row.optional_text("destination_type")? {
+                None | Some("queue") => false,
+                Some("exchange") => true,
                 Some(_) => return Err(row.error("destination_type", "must be queue or exchange")),
             };
-            if is_to_queue && !is_left_out && reserved_name(destination).is_none() {
-                layout.bind(row, is_superuser)?;
+            let is_left_out = if is_to_exchange {
+                layout.plugin_exchanges.contains(destination)
+            } else {
+                reserved_name(destination).is_some()
+                    || declared.contains_key(destination) && !layout.queues.contains_key(destination)
+            };
+            if !is_left_out {
+                layout.bind(row, is_to_exchange, is_superuser)?;
             }
         }
         Ok(layout)
     }
 
-    fn declare(&mut self, name: &str, settings: Result<QueueSettings, &'static str>) {
+    fn declare_exchange(&mut self, row: Fields<'_>) -> Input<()> {
+        let name = row.short_text("name")?;
+        if ExchangeName::new(name).is_reserved() {
+            return Ok(());
+        }
+        let entry = read_exchange(name, row)?;
+        if entry.settings().is_err() {
+            self.plugin_exchanges.insert(name.into());
+        } else if self.exchanges.insert(name.into(), entry.clone()).is_some_and(|earlier| earlier != entry) {
+            return Err(row.error("name", "an earlier row for this exchange differs; remove one"));
+        }
+        Ok(())
+    }
+
+    fn declare(&mut self, name: &str, settings: Result<QueueDeclaration, &'static str>) {
         let gap = match settings {
             _ if reserved_name(name).is_some() => Gap::GeneratedName,
             Err(feature) => Gap::Feature(feature),
-            Ok(settings) => {
-                self.entry(name).settings = Some(settings);
-                return;
-            }
+            Ok(declaration) => return self.entry(name).set_declaration(declaration),
         };
         self.gaps.insert((name.into(), gap));
     }
 
-    fn bind(&mut self, row: Fields<'_>, is_superuser: bool) -> Input<()> {
-        let name = queue_name(row, "destination")?;
-        let key = row.short_text("routing_key")?;
-        let gap = match row.text("source")? {
-            // Every queue has its binding to the default exchange.
-            "" => return Ok(()),
-            MQTT_EXCHANGE if key.starts_with('$') && !is_superuser => Gap::ReservedKey(key.into()),
-            MQTT_EXCHANGE => {
-                self.entry(name).bindings.insert(key.into());
-                return Ok(());
-            }
-            other => Gap::Exchange(other.into()),
+    fn bind(&mut self, row: Fields<'_>, is_to_exchange: bool, is_superuser: bool) -> Input<()> {
+        let destination = queue_name(row, "destination")?;
+        let source = row.short_text("source")?;
+        let is_declared_queue = self.queues.get(destination).is_some_and(|queue| queue.settings.is_some());
+        let entry = BindingEntry {
+            source: source.into(),
+            destination: destination.into(),
+            is_to_exchange,
+            key: row.short_text("routing_key")?.into(),
+            arguments: read_arguments(row)?,
+            is_source_in_file: self.exchanges.contains_key(source),
+            is_destination_in_file: if is_to_exchange {
+                self.exchanges.contains_key(destination)
+            } else {
+                is_declared_queue
+            },
         };
-        self.gaps.insert((name.into(), gap));
+        let binding = entry.binding();
+        match &binding.source {
+            // Every queue has its binding to the default exchange.
+            ExchangeName::Default => {}
+            ExchangeName::Mqtt if entry.key.starts_with('$') && !is_superuser => {
+                self.gaps.insert((entry.destination, Gap::ReservedKey(entry.key)));
+            }
+            // RabbitMQ has further exchanges under `amq.`, such as those for its log and its events.
+            other if self.plugin_exchanges.contains(source) || other.is_reserved() && other.built_in().is_none() => {
+                self.gaps.insert((entry.destination, Gap::Exchange(entry.source)));
+            }
+            _ if binding.is_plain() && !is_to_exchange => drop(self.entry(destination).bindings.insert(entry.key)),
+            _ => {
+                binding.validate().map_err(|error| row.error("arguments", error))?;
+                self.bindings.push(entry);
+            }
+        }
         Ok(())
     }
 
     fn entry(&mut self, name: &str) -> &mut QueueEntry {
-        let new = || QueueEntry { name: name.into(), settings: None, bindings: BTreeSet::new() };
-        self.queues.entry(name.into()).or_insert_with(new)
+        self.queues.entry(name.into()).or_insert_with(|| QueueEntry::named(name))
     }
 }
 

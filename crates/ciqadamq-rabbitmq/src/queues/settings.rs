@@ -1,37 +1,35 @@
 //! A queue's flags and arguments in RabbitMQ's JSON.
 
-use ciqadamq_core::{QueueArgument, QueueError, QueueSettings};
+use ciqadamq_core::{QueueArgument, QueueDeclaration, QueueError};
 use serde_json::Value;
 
 use crate::fields::{Fields, Input, entries};
 
 /// Reads a row of `queues`, or the body of a PUT. The inner error names a feature that is not supported.
-pub(crate) fn read_settings(row: Fields<'_>) -> Input<Result<QueueSettings, &'static str>> {
-    let mut settings = QueueSettings::default();
-    settings.is_durable = row.flag("durable")?.unwrap_or(true);
-    settings.is_auto_delete = row.flag("auto_delete")?.unwrap_or(false);
+pub(crate) fn read_declaration(row: Fields<'_>) -> Input<Result<QueueDeclaration, &'static str>> {
     let given = entries(&row.value["arguments"]).ok_or_else(|| row.error("arguments", "must be an object"))?;
     // `rabbitmqctl` also exports the type, which is then known for a queue that was declared without one.
     let kind = Some(&row.value["type"]).filter(|kind| matches!(kind.as_str(), Some("quorum" | "stream")));
-    for (name, value) in kind.map(|kind| ("x-queue-type", kind)).into_iter().chain(given) {
-        match settings.set_argument(name, argument(value)) {
-            Ok(()) => {}
-            Err(QueueError::Unsupported(feature)) => return Ok(Err(feature)),
-            Err(error) => return Err(row.error("arguments", error)),
-        }
-    }
-    Ok(Ok(settings))
+    let all = kind.map(|kind| ("x-queue-type", kind)).into_iter().chain(given);
+    let mut declaration = match QueueDeclaration::from_arguments(all.map(|(name, value)| (name, argument(value)))) {
+        Ok(declaration) => declaration,
+        Err(QueueError::Unsupported(feature)) => return Ok(Err(feature)),
+        Err(error) => return Err(row.error("arguments", error)),
+    };
+    declaration.settings.is_durable = row.flag("durable")?.unwrap_or(true);
+    declaration.settings.is_auto_delete = row.flag("auto_delete")?.unwrap_or(false);
+    Ok(Ok(declaration))
 }
 
 /// The object `arguments` of a queue.
-pub(crate) fn arguments(settings: &QueueSettings) -> Value {
+pub(crate) fn arguments(declaration: &QueueDeclaration) -> Value {
     let json = |argument: QueueArgument<'_>| match argument {
         QueueArgument::Number(number) => Value::from(number),
         QueueArgument::Text(text) => Value::from(text),
         QueueArgument::Flag(flag) => Value::from(flag),
         QueueArgument::Other => Value::Null,
     };
-    settings.arguments().into_iter().map(|(name, argument)| (name, json(argument))).collect()
+    declaration.arguments().into_iter().map(|(name, argument)| (name, json(argument))).collect()
 }
 
 fn argument(value: &Value) -> QueueArgument<'_> {

@@ -84,7 +84,7 @@ fn the_report_names_what_a_queue_loses() {
     temporary["auto_delete"] = true.into();
     let queues = [
         queue("changed", json!({"x-max-length": 6})),
-        queue("retries", json!({"x-dead-letter-exchange": "failed"})),
+        queue("retries", json!({"x-dead-letter-exchange": "amq.topic"})),
         queue("urgent", json!({"x-max-priority": 5})),
         queue("history", json!({"x-queue-type": "stream"})),
         queue("amq.gen-1", json!({})),
@@ -99,6 +99,7 @@ fn the_report_names_what_a_queue_loses() {
         binding("shop", "orders", "new"),
     ];
     let mut file = file(&queues, &bindings);
+    file["exchanges"] = json!([{"name": "shop", "vhost": "/", "type": "x-consistent-hash"}]);
     file["vhosts"] = json!([{"name": "/", "metadata": {"default_queue_type": "quorum"}}]);
     let policy = |name: &str, priority: u8, kind: &str| {
         json!({
@@ -117,7 +118,7 @@ fn the_report_names_what_a_queue_loses() {
     let report = import(&broker, &file, &[]);
     for (queue, finding) in [
         ("changed", "notice: exists on the broker with another value of x-max-length"),
-        ("retries", "skipped: depends on dead-letter exchanges"),
+        ("retries", "skipped: depends on dead letters for the MQTT exchange"),
         ("urgent", "skipped: depends on priority queues"),
         ("history", "skipped: depends on streams"),
         ("amq.gen-1", "skipped: has a name that RabbitMQ generated"),
@@ -137,7 +138,8 @@ fn the_report_names_what_a_queue_loses() {
     assert_eq!(stored(&broker)[0]["messages_max"], 5);
 
     let text = String::from_utf8(try_import(&broker, file.to_string(), &[]).stdout).unwrap();
-    for part in ["Skipped queues (1): depends on streams", "Exchange \"shop\"", "default queue type", "2 unchanged"] {
+    for part in ["Skipped queues (1): depends on streams", "Skipped exchanges (1)", "default queue type", "2 unchanged"]
+    {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(text.contains("mqtt.max_mqueue_len = 70") && !text.contains("mqtt.max_mqueue_len = 9"), "{text}");
@@ -229,7 +231,6 @@ fn any_node_declares_binds_purges_and_deletes_a_queue() {
     assert_eq!(listed[1]["properties_key"], "chat.%2A.%23");
     assert_eq!(third.ok("GET", "bindings", &Value::Null), listed);
     assert_eq!(third.ok("GET", "exchanges/%2F/amq.topic/bindings/source", &Value::Null), json!([listed[1]]));
-    assert_eq!(names(&third.ok("GET", "exchanges", &Value::Null)), ["", "amq.topic"]);
 
     third.publish("chat.u1.m", "hello");
     let shown = eventually("it has the message", || {
@@ -248,7 +249,7 @@ fn any_node_declares_binds_purges_and_deletes_a_queue() {
     let unbind = format!("{BINDINGS}/chat.%252A.%2523");
     assert_eq!([status(second, "DELETE", &unbind), status(third, "DELETE", &unbind)], [204, 404]);
     assert_eq!([status(third, "DELETE", QUEUE), status(first, "DELETE", QUEUE)], [204, 404]);
-    for path in [QUEUE, "queues/staging", "exchanges/%2F/amq.fanout"] {
+    for path in [QUEUE, "queues/staging", "exchanges/%2F/missing"] {
         assert_eq!(status(first, "GET", path), 404, "{path}");
     }
     eventually("the deletion is audited", || cluster[3].log().contains("queue_changed").then_some(()));

@@ -1,0 +1,102 @@
+//! The one path by which the import and the management API change exchanges and bindings.
+
+mod entries;
+
+use ciqadamq_core::{
+    AUDIT, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges,
+    QueueError, QueueRequest, SessionControl,
+};
+use tracing::info;
+
+pub(crate) use self::entries::{BindingEntry, ExchangeEntry, binding_row, exchange_row, read_arguments, read_exchange};
+use crate::accounts::Order;
+use crate::plugin::App;
+use crate::queues::Merged;
+
+fn exchanges_of(sessions: &dyn SessionControl) -> Option<&dyn Exchanges> {
+    sessions.operations()?.queues()?.exchanges()
+}
+
+impl App {
+    /// All exchanges, sorted by name. The broker limits their number.
+    pub(crate) fn exchanges(&self) -> Vec<ExchangeStatus> {
+        exchanges_of(&*self.deps.sessions).map(|all| all.list_exchanges(None, usize::MAX).items).unwrap_or_default()
+    }
+
+    pub(crate) fn exchange(&self, name: &ExchangeName) -> Option<ExchangeSettings> {
+        exchanges_of(&*self.deps.sessions)?.exchange(name)
+    }
+
+    pub(crate) fn bindings_to(&self, destination: &Destination) -> Vec<Binding> {
+        exchanges_of(&*self.deps.sessions).map(|all| all.bindings_to(destination)).unwrap_or_default()
+    }
+
+    /// Creates the exchange if it is missing. As in RabbitMQ, an existing one keeps its settings.
+    pub(crate) async fn merge_exchange(&self, order: Order<'_>, entry: &ExchangeEntry) -> Result<Merged, QueueError> {
+        let name = ExchangeName::new(&entry.name);
+        let settings = entry.settings()?;
+        if let Some(existing) = self.exchange(&name) {
+            return Ok(Merged { differs_in: existing.difference(&settings).map(Into::into), ..Merged::default() });
+        }
+        self.change_exchange(order, &name, ExchangeRequest::Declare(settings)).await?;
+        Ok(Merged { is_created: true, ..Merged::default() })
+    }
+
+    /// Adds the binding if it is missing, and returns whether it was.
+    pub(crate) async fn merge_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<bool, QueueError> {
+        let destination = entry.destination();
+        let binding = entry.binding();
+        binding.validate()?;
+        // A dry run has not created what the document declares.
+        if !entry.is_source_in_file && self.exchange(&binding.source).is_none() {
+            return Err(QueueError::NoExchange(entry.source.clone()));
+        }
+        match &destination {
+            _ if entry.is_destination_in_file => {}
+            Destination::Queue(name) => drop(self.queue(name).ok_or(QueueError::NotFound)?),
+            Destination::Exchange(name) => {
+                self.exchange(name).ok_or_else(|| QueueError::NoExchange(entry.destination.clone()))?;
+            }
+        }
+        if self.bindings_to(&destination).contains(&binding) {
+            return Ok(false);
+        }
+        match &destination {
+            Destination::Queue(name) => self.change_queue(order, name, QueueRequest::bind(binding)).await?,
+            Destination::Exchange(name) => self.change_exchange(order, name, ExchangeRequest::Bind(binding)).await?,
+        }
+        Ok(true)
+    }
+
+    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
+    pub(crate) async fn change_exchange(
+        &self,
+        order: Order<'_>,
+        name: &ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<(), QueueError> {
+        if order.dry_run {
+            return Ok(());
+        }
+        let (action, binding) = match &request {
+            ExchangeRequest::Declare(_) => ("declare", None),
+            ExchangeRequest::Bind(binding) => ("bind", Some(binding.clone())),
+            ExchangeRequest::Unbind(binding) => ("unbind", Some(binding.clone())),
+            _ => ("delete", None),
+        };
+        let sessions = self.deps.sessions.clone();
+        let name = name.clone();
+        let by = order.by.to_owned();
+        let peer = order.peer.map(tracing::field::display);
+        let task = tokio::spawn(async move {
+            let exchanges = exchanges_of(&*sessions).ok_or(QueueError::Unsupported("exchanges"))?;
+            exchanges.change_exchange(&name, request).await?;
+            let exchange = name.as_str();
+            let source = binding.as_ref().map(|binding| binding.source.as_str());
+            let key = binding.as_ref().map(|binding| &*binding.key);
+            info!(target: AUDIT, event = "exchange_changed", exchange, action, source, key, by, peer, "exchange changed");
+            Ok(())
+        });
+        task.await.map_err(|error| QueueError::Unavailable(error.to_string()))?
+    }
+}
