@@ -8,6 +8,7 @@ use ciqadamq_connection::UnusedHooks;
 const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "ciqadamq-amqp",
     "ciqadamq-auth",
+    "ciqadamq-auth-http",
     "ciqadamq-cluster",
     "ciqadamq-connection",
     "ciqadamq-delivery",

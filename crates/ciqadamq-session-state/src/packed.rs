@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use self::chunk::{CHUNK_LEN, Chunk};
 use crate::delivery::Class;
 use crate::exact::Exact;
+use crate::named_queue::Place;
 use crate::{Delivery, PayloadId};
 
 /// The encoding is that of a `Vec`.
@@ -27,12 +28,12 @@ pub(crate) struct Packed {
     chunks: VecDeque<Arc<Chunk>>,
     by_class: [u32; 3],
     /// No message is newer.
-    newest: PayloadId,
+    newest: Place,
 }
 
 impl Packed {
     pub(crate) const fn new() -> Self {
-        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: PayloadId(0) }
+        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: (PayloadId(0), 0) }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -45,6 +46,10 @@ impl Packed {
 
     pub(crate) fn front(&self) -> Option<&Delivery> {
         self.front.as_ref()
+    }
+
+    pub(crate) fn back(&self) -> Option<Delivery> {
+        self.chunks.back().map_or_else(|| self.front.clone(), |last| last.iter().last())
     }
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = Delivery> + use<'_> {
@@ -60,18 +65,18 @@ impl Packed {
     }
 
     /// The position of the first message that is not older than this one, or the end.
-    pub(crate) fn place_of(&self, payload: PayloadId) -> usize {
-        if payload > self.newest {
+    pub(crate) fn position_for(&self, place: Place) -> usize {
+        if place > self.newest {
             return self.len();
         }
-        self.position(|chunk| chunk.newest() >= payload, |delivery| delivery.payload >= payload).unwrap_or(self.len())
+        self.position(|chunk| chunk.newest() >= place, |delivery| delivery.place() >= place).unwrap_or(self.len())
     }
 
     /// A position beyond the end appends.
     pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
         let is_last = at >= self.len();
         self.by_class[delivery.class() as usize] += 1;
-        self.newest = self.newest.max(delivery.payload);
+        self.newest = self.newest.max(delivery.place());
         match (&mut self.front, at.checked_sub(1)) {
             (None, _) => self.front = Some(delivery),
             _ if is_last => self.append(delivery),

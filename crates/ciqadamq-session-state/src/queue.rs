@@ -28,9 +28,12 @@ struct Waiting {
     items: Packed,
     bytes: u64,
     sweep_at: Option<Millis>,
+    /// The sum of [`Delivery::envelope_bytes`].
+    #[serde(skip)]
+    envelope_bytes: u64,
 }
 
-impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None });
+impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None, envelope_bytes: 0 });
 
 impl Backlog {
     pub(crate) fn items(&self) -> &Packed {
@@ -43,6 +46,18 @@ impl Backlog {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.0.bytes
+    }
+
+    /// What counts against `x-max-length-bytes`.
+    pub(crate) fn body_bytes(&self) -> u64 {
+        self.0.bytes - self.0.envelope_bytes
+    }
+
+    /// For a decoded backlog of a named queue.
+    pub(crate) fn count_envelopes(&mut self) {
+        if let Some(waiting) = self.0.allocated() {
+            waiting.envelope_bytes = waiting.items.iter().map(|delivery| delivery.envelope_bytes()).sum();
+        }
     }
 
     pub(crate) fn load(&self) -> Usage {
@@ -84,13 +99,14 @@ impl Backlog {
         let sweep_at = self.deadline().min(delivery.expires_at);
         let waiting = &mut *self.0;
         waiting.bytes += u64::from(delivery.size);
+        waiting.envelope_bytes += delivery.envelope_bytes();
         waiting.sweep_at = Some(sweep_at);
         waiting.items.insert(at, delivery);
     }
 
     /// Inserts a message before the first one that is not older, regardless of the limit.
     pub(crate) fn insert_in_order(&mut self, delivery: Delivery) {
-        self.insert(self.items().place_of(delivery.payload), delivery);
+        self.insert(self.items().position_for(delivery.place()), delivery);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
@@ -101,6 +117,7 @@ impl Backlog {
         let waiting = self.0.allocated()?;
         let delivery = waiting.items.remove(at)?;
         waiting.bytes -= u64::from(delivery.size);
+        waiting.envelope_bytes -= delivery.envelope_bytes();
         if waiting.items.is_empty() {
             *self = Self::default();
         }

@@ -5,7 +5,9 @@ use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
 use crate::stream::next_in;
-use crate::{Ack, ConnectionId, Decline, Delivery, Flow, Handle, PayloadId, Process, QoS, Request, Session, State};
+use crate::{
+    Ack, ConnectionId, Decline, Delivery, Handle, PayloadId, Process, QoS, QueueFlow, Request, Session, State,
+};
 
 const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
 
@@ -80,7 +82,7 @@ pub(super) struct Unproposed {
     pub(super) acks: BTreeMap<u64, Ack>,
     pub(super) declined: Vec<(u64, Decline)>,
     /// About named queues.
-    pub(super) flow: Option<Box<Flow>>,
+    pub(super) flow: Option<Box<QueueFlow>>,
 }
 
 impl Outbox {

@@ -1,10 +1,13 @@
 //! A connection's use of named queues. It reads its window by position, and needs no Packet Identifiers.
 
-use ciqadamq_core::{QueueRequest, Settlement};
+use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, QueueRequest, Settlement};
 
 use super::proposer::Purpose;
 use super::{Connection, Node, ProposeError};
-use crate::{ConnectionId, Delivery, Flow, Handle, Identities, KeyedMessage, Operation, QueueCommand, ShareId, State};
+use crate::{
+    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Operation, QueueCommand, QueueFlow,
+    RoutedMessage, SessionIdentity, ShareId, State,
+};
 
 impl Node {
     /// Proposes a request after the connection's settlements, and returns its sequence number. Needs version 3.
@@ -17,6 +20,28 @@ impl Node {
     /// Proposes a connection's message, and returns its sequence number. Needs version 3.
     pub fn publish_keyed(&mut self, id: ConnectionId, message: KeyedMessage) -> Result<u64, ProposeError> {
         self.operate(id, |handle| Operation::PublishKeyed(handle, Box::new(message)))
+    }
+
+    /// The same through any exchange, with the identity of the message's [`crate::Audience::Direct`]. Needs version 4.
+    pub fn publish_routed(
+        &mut self,
+        id: ConnectionId,
+        message: RoutedMessage,
+        addressee: Option<SessionIdentity>,
+    ) -> Result<u64, ProposeError> {
+        self.operate_for(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
+    }
+
+    /// Proposes a change after the connection's settlements, and returns its sequence number. Needs version 4.
+    pub fn request_exchange(
+        &mut self,
+        id: ConnectionId,
+        name: ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<u64, ProposeError> {
+        self.flush(id);
+        let command = |handle| ExchangeCommand { session: Some(handle), name, request };
+        self.operate(id, |handle| Operation::Exchange(Box::new(command(handle))))
     }
 
     /// The next message in the window, its position, and the queue or group that it came from.
@@ -32,10 +57,27 @@ impl Node {
     /// Ends assignments. Needs version 3.
     pub fn settle(&mut self, id: ConnectionId, positions: &[u64], settlement: Settlement) {
         if settlement == Settlement::Remove {
-            self.change_flow(id, |flow| flow.removed.extend(positions));
+            self.change_flow(id, |flow| flow.basic.removed.extend(positions));
         } else {
             let returned = positions.iter().map(|position| (*position, settlement == Settlement::Requeue));
-            self.change_flow(id, |flow| flow.returned.extend(returned));
+            self.change_flow(id, |flow| flow.basic.returned.extend(returned));
+            self.has_urgent_acks = true;
+        }
+    }
+
+    /// Ends assignments, so that their queues dead-letter the messages or discard them. Needs version 3.
+    pub fn give_up(&mut self, state: &State, id: ConnectionId, positions: &[u64], reason: DeathReason) {
+        if !state.data.has_version_4() {
+            return self.settle(id, positions, Settlement::Remove);
+        }
+        self.change_flow(id, |flow| flow.given_up.extend(positions.iter().map(|position| (*position, reason))));
+        self.has_urgent_acks = true;
+    }
+
+    /// Says which consumers the connection's credit is for. Before version 4 this does nothing.
+    pub fn set_rank(&mut self, state: &State, id: ConnectionId, queue: ShareId, rank: ConsumerRank) {
+        if state.data.has_version_4() {
+            self.change_flow(id, |flow| flow.ranks.extend([(queue, rank)]));
             self.has_urgent_acks = true;
         }
     }
@@ -43,7 +85,7 @@ impl Node {
     /// Lets a queue assign messages until it has assigned this many to the connection in all. Needs version 3.
     pub fn set_credit(&mut self, state: &State, id: ConnectionId, queue: ShareId, limit: u64) {
         let Some(session) = self.connections.get(&id).map(|connection| connection.handle.session) else { return };
-        self.change_flow(id, |flow| flow.limits.extend([(queue, limit)]));
+        self.change_flow(id, |flow| flow.basic.limits.extend([(queue, limit)]));
         let member = state.data.queue(queue).and_then(|queue| queue.members.get(&session));
         // The new credit can wait for a batch while half of it is in force already.
         self.has_urgent_acks |= member.is_some_and(|member| {
@@ -51,7 +93,7 @@ impl Node {
         });
     }
 
-    fn change_flow(&mut self, id: ConnectionId, change: impl FnOnce(&mut Flow)) {
+    fn change_flow(&mut self, id: ConnectionId, change: impl FnOnce(&mut QueueFlow)) {
         if let Some(Connection { outbox, .. }) = self.connections.get(&id) {
             change(outbox.unproposed(&mut outbox.progress()).flow.get_or_insert_default());
         }
@@ -62,10 +104,19 @@ impl Node {
         id: ConnectionId,
         operation: impl FnOnce(Handle) -> Operation,
     ) -> Result<u64, ProposeError> {
+        self.operate_for(id, None, operation)
+    }
+
+    fn operate_for(
+        &mut self,
+        id: ConnectionId,
+        addressee: Option<SessionIdentity>,
+        operation: impl FnOnce(Handle) -> Operation,
+    ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
         self.check_room()?;
-        let identities = Identities { session: Some(identity), addressee: None };
+        let identities = Identities { session: Some(identity), addressee };
         Ok(self.proposer.push_operation(operation(handle), identities, Purpose::Request(id)))
     }
 }

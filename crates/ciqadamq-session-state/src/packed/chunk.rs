@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::delivery::{Class, Extra};
+use crate::named_queue::Place;
 use crate::sparse::{Sparse, impl_empty};
 use crate::{Delivery, PayloadId, QoS};
 
@@ -32,7 +33,7 @@ pub(super) struct Chunk {
     pushed: u8,
     /// One bit for each class.
     classes: u8,
-    newest: PayloadId,
+    newest: Place,
     before_first: Base,
     last: Base,
     /// Those that hold more than Subscription Identifiers, in order.
@@ -72,7 +73,7 @@ impl Chunk {
     }
 
     /// No message is newer.
-    pub(super) fn newest(&self) -> PayloadId {
+    pub(super) fn newest(&self) -> Place {
         self.newest
     }
 
@@ -91,7 +92,7 @@ impl Chunk {
         self.len += 1;
         self.pushed += 1;
         self.classes |= 1 << delivery.class() as u8;
-        self.newest = self.newest.max(delivery.payload);
+        self.newest = self.newest.max(delivery.place());
         let base = Base::of(&delivery);
         let ids = delivery.extra.as_deref().map(Extra::only_ids);
         self.bytes.push(flags(&delivery, ids.map(|ids| ids.is_some())));
