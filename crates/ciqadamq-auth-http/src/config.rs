@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ciqadamq_core::{Secret, mqtt_exchange};
+use ciqadamq_core::{MQTT_EXCHANGE, Secret};
 use reqwest::Url;
 
 /// Where the service is, and the limits on asking it.
@@ -64,7 +64,7 @@ impl AuthHttpConfig {
             authorization: None,
             ca_file: None,
             vhost: "/".into(),
-            exchange: mqtt_exchange().into(),
+            exchange: MQTT_EXCHANGE.into(),
             timeout: Duration::from_secs(5),
             requests_max: 64,
             cache_ttl: Duration::from_secs(60),
