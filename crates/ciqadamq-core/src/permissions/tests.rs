@@ -1,8 +1,8 @@
 use super::*;
 use crate::pattern::includes;
 use crate::{
-    Command, Decision, PasswordHash, Rejection, ResourcePermissions, Revision, TopicPermissions, UserId, UserPatch,
-    Username, decide,
+    Command, Decision, MQTT_EXCHANGE, PasswordHash, Rejection, ResourcePermissions, Revision, TopicPermissions, UserId,
+    UserPatch, Username, decide,
 };
 
 fn user(regex: &str) -> User {
