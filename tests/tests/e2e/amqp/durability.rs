@@ -49,7 +49,9 @@ fn check_work(node: &Native) {
     assert_eq!(backend.publish(&numbered(4)), Ok(Confirm::Routed));
     backend.consume("inbox").unwrap();
     for number in 2..=4 {
-        let delivery = backend.delivery();
+        let mut delivery = backend.delivery();
+        let count = delivery.message.properties.headers.remove("x-delivery-count");
+        assert_eq!(count, (number == 2).then_some(Value::Int(1)), "message {number}");
         assert_eq!(delivery.message, numbered(number));
         assert_eq!(delivery.is_redelivered, number == 2, "message {number}");
     }

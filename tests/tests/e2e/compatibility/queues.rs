@@ -94,7 +94,9 @@ fn check_amqp_queues(addr: SocketAddr) {
     backend.declare(&amqp_queue()).unwrap();
     backend.consume("inbox").unwrap();
     for number in 2..=4 {
-        let delivery = backend.delivery();
+        let mut delivery = backend.delivery();
+        let count = delivery.message.properties.headers.remove("x-delivery-count");
+        assert_eq!(count, (number == 2).then_some(amqp::Value::Int(1)), "message {number}");
         assert_eq!(delivery.message, amqp_message(number));
         assert_eq!(delivery.is_redelivered, number == 2, "message {number}");
     }
