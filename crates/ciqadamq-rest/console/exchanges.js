@@ -8,7 +8,7 @@ import { live, PAGE_SIZE, pager } from "./live.js";
 const DEFAULT_EXCHANGE = "amq.default";
 
 /** @param {string} name */
-export const exchangeLink = (name) => link(name || "(default)", "exchanges/show", { name: name || DEFAULT_EXCHANGE });
+export const exchangeLink = (name) => link(name, "exchanges/show", { name });
 
 /** The columns that every table of bindings has. */
 export const bindingColumns = {
@@ -49,7 +49,7 @@ export const amqpExchange = ({ name = "" }, signal) => [
       card(
         "Outgoing bindings",
         outgoing.length < exchange.bindings && hint(`The first ${number(outgoing.length)} are shown.`),
-        table(outgoing, exchange.name ? "None." : "None. A routing key is the name of a queue.", {
+        table(outgoing, name === DEFAULT_EXCHANGE ? "None. A routing key is the name of a queue." : "None.", {
           To: destination,
           Kind: ({ destination_kind }) => destination_kind,
           ...bindingColumns,

@@ -1,4 +1,6 @@
 //! `/api/v1/exchanges`: the exchanges of AMQP clients.
+//!
+//! A path cannot have an empty name, so the default exchange is `amq.default` in every request and response.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,7 @@ use crate::reply::{Answer, Reply};
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = Exchange))]
 struct ExchangeView {
-    /// empty for the default exchange
+    /// `amq.default` for the default exchange
     name: String,
     /// `direct`, `fanout`, `topic` or `headers`
     kind: &'static str,
@@ -56,7 +58,7 @@ pub(crate) struct BindingView {
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = ExchangeList))]
 struct ExchangeList {
-    /// sorted by name
+    /// the default exchange, and then the others by name
     exchanges: Vec<ExchangeView>,
     /// the value of `after` for the next page, if there is one
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,7 +82,7 @@ const OUTGOING_MAX: usize = 1000;
 #[endpoint(
     operation_id = "list_exchanges", tags("queues"),
     parameters(
-        ("after" = Option<String>, Query, description = "only names that sort after this one"),
+        ("after" = Option<String>, Query, description = "only the exchanges that follow this name"),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "page size; default 100"),
     ),
     responses((status_code = 200, description = "one page", body = ExchangeList))
@@ -89,7 +91,9 @@ pub(crate) async fn list_exchanges(req: &mut Request, depot: &mut Depot) -> Answ
     let call = Call::of(depot)?;
     let mut query = Query::of(req)?;
     let limit = query.limit()?.unwrap_or(LIMIT_DEFAULT);
-    let Page { items, next, .. } = exchanges(call)?.list_exchanges(query.take("after").as_deref(), limit);
+    let after = query.take("after").map(|name| ExchangeName::from_resource(&name));
+    let Page { items, next, .. } = exchanges(call)?.list_exchanges(after.as_ref().map(ExchangeName::as_str), limit);
+    let next = next.map(|name| ExchangeName::new(&name).resource().into());
     Reply::json(&ExchangeList { exchanges: items.into_iter().map(Into::into).collect(), next })
 }
 
@@ -152,7 +156,7 @@ pub(crate) fn missing() -> ApiError {
 impl BindingView {
     pub(crate) fn new(destination: &Destination, binding: &Binding) -> Self {
         Self {
-            source: binding.source.as_str().into(),
+            source: binding.source.resource().into(),
             destination: destination.name().into(),
             destination_kind: destination.kind(),
             key: binding.key.to_string(),
@@ -164,14 +168,14 @@ impl BindingView {
 impl From<ExchangeStatus> for ExchangeView {
     fn from(ExchangeStatus { name, settings, bindings, .. }: ExchangeStatus) -> Self {
         Self {
-            name: name.as_str().into(),
+            name: name.resource().into(),
             kind: settings.kind.name(),
             mqtt: name == ExchangeName::Mqtt,
             built_in: name.is_reserved(),
             durable: settings.is_durable,
             auto_delete: settings.is_auto_delete,
             internal: settings.is_internal,
-            alternate_exchange: settings.alternate.map(|name| name.as_str().into()),
+            alternate_exchange: settings.alternate.map(|name| name.resource().into()),
             bindings,
         }
     }

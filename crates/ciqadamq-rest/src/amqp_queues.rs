@@ -49,7 +49,7 @@ struct QueueView {
     expires_millis: Option<u64>,
     /// `x-delivery-limit`
     delivery_limit: Option<u64>,
-    /// `x-dead-letter-exchange`; empty for the default exchange
+    /// `x-dead-letter-exchange`; `amq.default` for the default exchange
     dead_letter_exchange: Option<String>,
     /// `x-dead-letter-routing-key`
     dead_letter_key: Option<String>,
@@ -189,7 +189,7 @@ impl From<QueueStatus> for QueueView {
             rejects_publish: settings.rejects_publish,
             expires_millis: settings.expires_millis,
             delivery_limit: settings.delivery_limit,
-            dead_letter_exchange: queue.dead_lettering.as_ref().map(|target| target.exchange.as_str().into()),
+            dead_letter_exchange: queue.dead_lettering.as_ref().map(|target| target.exchange.resource().into()),
             dead_letter_key: queue.dead_lettering.and_then(|target| target.key).map(Into::into),
         }
     }

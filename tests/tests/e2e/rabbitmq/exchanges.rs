@@ -63,9 +63,14 @@ fn an_import_creates_exchanges_that_every_api_shows() {
 
     let export = api.ok("GET", "definitions", &Value::Null);
     assert_eq!([&export["exchanges"], &export["queues"], &export["bindings"]], [&exchanges, &queues, &bindings.into()]);
-    let built_in = ["", "amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"];
+    let built_in = ["amq.default", "amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"];
     assert_eq!(listed(&broker, ""), [&built_in[..], &["inbound", "sorted"]].concat());
     assert_eq!(listed(&broker, "?after=amq.match&limit=2"), ["amq.topic", "inbound"]);
+    assert_eq!(broker.rest.get("/api/v1/exchanges?limit=1").json()["next"], "amq.default");
+    assert_eq!(listed(&broker, "?after=amq.default&limit=1"), ["amq.direct"]);
+    for name in listed(&broker, "") {
+        assert_eq!(broker.rest.get(&format!("/api/v1/exchanges/{name}")).json()["exchange"]["name"], name);
+    }
     let shown = broker.rest.get("/api/v1/exchanges/inbound").json();
     assert!(shown["outgoing"][0]["destination"] == "work" && shown["incoming"][0]["key"] == "status.#", "{shown}");
     let work = broker.rest.get("/api/v1/queues/work").json();
@@ -73,6 +78,7 @@ fn an_import_creates_exchanges_that_every_api_shows() {
         work["queue"]["dead_letter_key"] == "dead" && work["other_bindings"][1]["arguments"]["kind"] == 1,
         "{work}"
     );
+    assert_eq!(work["queue"]["dead_letter_exchange"], "amq.default");
 
     let delete = |name: &str| broker.rest.delete(&format!("/api/v1/exchanges/{name}")).status;
     assert_eq!(["inbound", "inbound", "sorted", "amq.topic"].map(delete), [204, 404, 204, 400]);
