@@ -1,6 +1,6 @@
 //! From the protocol header to `connection.open-ok`.
 
-use amq_protocol::protocol::connection::{AMQPMethod, OpenOk, Start, StartOk, Tune, TuneOk};
+use amq_protocol::protocol::connection::{AMQPMethod, OpenOk, Start, StartOk, Tune, TuneOk, UpdateSecretOk};
 use amq_protocol::types::parsing::parse_field_table;
 use amq_protocol::types::{AMQPValue, FieldTable};
 use ciqadamq_core::Secret;
@@ -70,7 +70,11 @@ impl Connection {
             (Phase::Start, AMQPMethod::StartOk(start)) => self.login(&start).map(Some),
             (Phase::Tune, AMQPMethod::TuneOk(tune)) => self.tune(&tune).map(|()| None),
             (Phase::Open, AMQPMethod::Open(open)) => Ok(Some(Event::Open { vhost: open.virtual_host.into() })),
-            (Phase::Running, AMQPMethod::UpdateSecret(_)) => Err(Exception::unsupported("updates of the secret")),
+            // It renews a token that expires. A password does not, so RabbitMQ ignores the new secret too.
+            (Phase::Running, AMQPMethod::UpdateSecret(_)) => {
+                self.send_connection(AMQPMethod::UpdateSecretOk(UpdateSecretOk {}));
+                Ok(None)
+            }
             _ => Err(Code::CommandInvalid.with("this connection method is not expected now")),
         }
     }

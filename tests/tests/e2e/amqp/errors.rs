@@ -10,6 +10,7 @@ use crate::rabbitmq::support::{ADMIN, PASSWORD};
 
 shared_cases![
     a_refused_login_closes_the_connection,
+    an_update_of_the_secret_changes_nothing,
     prefetch_size_and_immediate_close_the_connection,
     a_reserved_queue_name_gives_403,
     an_unknown_queue_or_exchange_gives_404,
@@ -25,6 +26,14 @@ fn a_refused_login_closes_the_connection(site: &Site) {
     assert_eq!(elsewhere.connect(site.amqp).err(), Some(Closed::Connection(530)));
     site.api.ok("PUT", "users/bare", &json!({"password": PASSWORD, "tags": ""}));
     assert_eq!(site.log_in("bare").err(), Some(Closed::Connection(530)));
+}
+
+fn an_update_of_the_secret_changes_nothing(site: &Site) {
+    let mut backend = site.backend();
+    backend.channel = 0;
+    backend.call(method::CONNECTION_UPDATE_SECRET, &Fields::new().long_bytes(b"other").short_text("renewal")).unwrap();
+    backend.open_channel().unwrap();
+    assert!(site.log_in(ADMIN).is_ok());
 }
 
 fn prefetch_size_and_immediate_close_the_connection(site: &Site) {
