@@ -11,7 +11,7 @@ use tracing::info;
 pub(crate) use self::entries::{BindingEntry, ExchangeEntry, binding_row, exchange_row, read_arguments, read_exchange};
 use crate::accounts::Order;
 use crate::plugin::App;
-use crate::queues::Merged;
+use crate::queues::{Merged, reserved_name};
 
 fn exchanges_of(sessions: &dyn SessionControl) -> Option<&dyn Exchanges> {
     sessions.operations()?.queues()?.exchanges()
@@ -75,6 +75,10 @@ impl App {
         name: &ExchangeName,
         request: ExchangeRequest,
     ) -> Result<(), QueueError> {
+        let is_creation = matches!(request, ExchangeRequest::Declare(_)) && !name.is_reserved();
+        if let Some(prefix) = reserved_name(name.as_str()).filter(|_| is_creation) {
+            return Err(QueueError::Invalid(format!("exchange names that start with '{prefix}' are reserved")));
+        }
         if order.dry_run {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use ciqadamq_core::{
 };
 
 use super::frames::MethodId;
+use super::requests::refuse_device_name;
 use super::{Code, Connection, Event, Exception, tables};
 
 /// A client's request about an exchange.
@@ -71,6 +72,7 @@ pub(super) fn binding(source: &ShortString, key: &str, arguments: &FieldTable) -
 }
 
 fn settings(declare: &exchange::Declare) -> Result<ExchangeSettings, Exception> {
+    refuse_device_name("exchange", declare.exchange.as_str())?;
     let refuse = |error: QueueError| Exception::of(&error, &format!("exchange '{}'", declare.exchange));
     let mut settings = ExchangeSettings::new(ExchangeKind::named(declare.kind.as_str()).map_err(refuse)?);
     settings.is_durable = declare.durable;

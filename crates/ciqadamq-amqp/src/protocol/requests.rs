@@ -10,8 +10,10 @@ use super::{Code, Connection, DIRECT_REPLY_TO, Delivery, Event, Exception, excha
 
 /// Names with this prefix belong to the server.
 const RESERVED: &str = "amq.";
-/// RabbitMQ's queues for MQTT sessions. A device has rights to these names, which must not give it a queue without limits.
+/// RabbitMQ's queues for MQTT sessions.
 pub(crate) const SESSION_PREFIX: &str = "mqtt-subscription-";
+/// Its queues for delayed Wills.
+const WILL_PREFIX: &str = "mqtt-will-";
 
 /// A client's request about a queue.
 pub(crate) struct Request {
@@ -194,13 +196,9 @@ impl Connection {
             name if name.starts_with(RESERVED) && !name.starts_with(&self.config.name_prefix) => {
                 return Err(Code::AccessRefused.with(format!("the prefix '{RESERVED}' is reserved (queue '{name}')")));
             }
-            name if name.starts_with(SESSION_PREFIX) => {
-                return Err(
-                    Code::AccessRefused.with(format!("the prefix '{SESSION_PREFIX}' is reserved (queue '{name}')"))
-                );
-            }
             name => name.into(),
         };
+        refuse_device_name("queue", &name)?;
         let arguments = declare.arguments.inner().iter().map(|(name, value)| (name.as_str(), tables::argument(value)));
         let mut declaration = QueueDeclaration::from_arguments(arguments)
             .map_err(|error| Exception::of(&error, &format!("queue '{name}'")))?;
@@ -253,5 +251,14 @@ impl Connection {
             return Ok(name.to_string());
         }
         self.channel(channel)?.last_queue.clone().ok_or_else(|| Code::NotFound.with("no previously declared queue"))
+    }
+}
+
+/// A device has rights to the names of RabbitMQ's queues for MQTT. They must give it neither a queue without limits, nor
+/// an exchange that takes every routing key.
+pub(super) fn refuse_device_name(kind: &str, name: &str) -> Result<(), Exception> {
+    match [SESSION_PREFIX, WILL_PREFIX].into_iter().find(|prefix| name.starts_with(prefix)) {
+        Some(prefix) => Err(Code::AccessRefused.with(format!("the prefix '{prefix}' is reserved ({kind} '{name}')"))),
+        None => Ok(()),
     }
 }

@@ -98,6 +98,19 @@ fn a_user_reads_only_its_topics_through_any_chain() {
 }
 
 #[test]
+fn the_rights_of_a_device_give_it_no_exchange_or_queue() {
+    let (_broker, site) = Site::start(BrokerOptions::new());
+    site.create_user("device", [r"^(amq\.topic|mqtt-.*)$"; 3]);
+    let device = &mut site.log_in("device").unwrap();
+    for name in ["mqtt-subscription-phoneqos1", "mqtt-will-phone"] {
+        closes_channel(device, 403, |device| device.create_exchange(&Exchange::new(name, "fanout")));
+        closes_channel(device, 403, |device| device.declare(&Queue::durable(name)));
+        let fanout = serde_json::json!({"type": "fanout"});
+        assert_eq!(site.api.call("PUT", &format!("exchanges/%2F/{name}"), &fanout).status, 400);
+    }
+}
+
+#[test]
 fn exchanges_and_dead_lettering_need_their_resource_permissions() {
     let (_broker, site) = Site::start(BrokerOptions::new());
     site.backend().create_exchange(&Exchange::new("foreign", "topic")).unwrap();
