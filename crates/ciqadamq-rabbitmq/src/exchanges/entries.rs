@@ -18,8 +18,8 @@ pub(crate) struct ExchangeEntry {
     kind: String,
     is_durable: bool,
     is_auto_delete: bool,
-    is_internal: bool,
-    alternate: Option<String>,
+    pub(crate) is_internal: bool,
+    pub(crate) alternate: Option<String>,
 }
 
 /// The same for a binding that is not [plain](Binding::is_plain), or that leads to an exchange.

@@ -9,6 +9,16 @@ use super::Status;
 use crate::fields::{Fields, Input};
 use crate::queues::SESSION_QUEUE;
 
+pub(super) const REPLACE_EXCHANGE: &str = "Declare an exchange of that name with a supported type, and bind it.";
+
+/// The remedy for devices whose permissions reach a backend's queues or exchanges.
+pub(super) fn narrow_devices() -> String {
+    format!(
+        "Narrow the configure, write and read permissions of devices to ^({}|{SESSION_QUEUE}.*)$, or keep the AMQP port out of their reach.",
+        mqtt_exchange().replace('.', r"\.")
+    )
+}
+
 /// The virtual hosts that the file declares or uses.
 pub(super) fn vhosts(top: Fields<'_>) -> Input<BTreeSet<&str>> {
     let declared = top.rows("vhosts")?.into_iter().map(|row| row.text("name"));

@@ -58,7 +58,7 @@ impl Plan {
         let mut report = Report::new(&options, notes::on_file(top, &options.vhost)?);
         let mut layout = Layout::read(top, &options.vhost, false)?;
         let queues = report.queues.plan(top, &options.vhost, &mut layout)?;
-        layout.plugin_exchanges.iter().for_each(|name| report.exchanges.skip_plugin_exchange(name));
+        report.exchanges.review(&layout);
         let exchanges = layout.exchanges.into_values().collect();
         let mut plan = Self {
             options,
@@ -73,6 +73,8 @@ impl Plan {
             plan.add(name, &rows, &mut valid_regexes)?;
         }
         let warning = plan.report.queues.find_readers(&plan.entries, &plan.queues);
+        plan.report.notes.extend(warning);
+        let warning = plan.report.exchanges.find_writers(&plan.entries, &plan.exchanges);
         plan.report.notes.extend(warning);
         Ok(plan)
     }

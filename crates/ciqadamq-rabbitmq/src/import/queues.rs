@@ -7,13 +7,13 @@ use ciqadamq_core::{Pattern, QueueSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Entry;
 use super::report::{Kind, write_findings};
+use super::{Entry, notes};
 use crate::fields::{Fields, Input, entries};
 use crate::queues::{Gap, Layout, Merged, QueueEntry};
 
-/// Topic read regexes that allow every topic.
-const UNLIMITED: [&str; 3] = [".*", "^.*", "^.*$"];
+/// Topic regexes that allow every topic.
+pub(super) const UNLIMITED: [&str; 3] = [".*", "^.*", "^.*$"];
 
 /// A node's result for one queue, exchange or binding.
 #[derive(Serialize, Deserialize)]
@@ -85,6 +85,12 @@ impl QueueReport {
                 Some(settings) => self.review(&entry, settings, bound.contains(&entry.name), &policies),
                 None => {}
             }
+            if let Some(lost) =
+                entry.dead_letter_exchange.as_ref().filter(|name| layout.plugin_exchanges.contains(*name))
+            {
+                let reason = format!("drops its dead letters, because the exchange {lost:?} is left out");
+                self.add(Kind::Narrowed, &entry.name, &reason, notes::REPLACE_EXCHANGE);
+            }
             planned.push(entry);
         }
         layout.bindings.retain(|one| one.is_to_exchange || !skipped.contains(&one.destination));
@@ -109,9 +115,9 @@ impl QueueReport {
         let (user, queue) = example?;
         Some(format!(
             "Users with limited topics can consume an imported queue over AMQP ({}), such as {user:?} from {queue:?}. As in RabbitMQ, \
-             consuming needs only the read permission on the queue's name, and no topic regex applies. Narrow the read permission of \
-             devices to ^(amq\\.topic|mqtt-subscription-.*)$, or keep the AMQP port out of their reach.",
-            self.limited_readers
+             consuming needs only the read permission on the queue's name, and no topic regex applies. {}",
+            self.limited_readers,
+            notes::narrow_devices()
         ))
     }
 

@@ -89,6 +89,29 @@ fn an_import_creates_exchanges_that_every_api_shows() {
 }
 
 #[test]
+fn the_report_names_lost_forwarding_and_counts_limited_users_who_can_publish() {
+    let (broker, _api) = start();
+    let mut file = definitions([("backend", ".*", ".*"), ("wide", "^a$", "^a$"), ("narrow", "^b$", "^b$")]);
+    for row in 0..2 {
+        file["permissions"][row]["write"] = ".*".into();
+    }
+    file["exchanges"] = json!([
+        exchange("hashed", "x-consistent-hash", &json!({})),
+        exchange("inbound", "topic", &json!({"alternate-exchange": "hashed"})),
+    ]);
+    file["queues"] = json!([{"name": "work", "vhost": "/", "arguments": {"x-dead-letter-exchange": "hashed"}}]);
+    let report = import(&broker, &file, &["--dry-run"]);
+    assert_eq!(report["exchanges"]["limited_writers"], 1);
+    for (part, text) in [
+        ("notes", "can publish to an imported exchange over AMQP (1)"),
+        ("exchanges", "drops unroutable messages"),
+        ("queues", "drops its dead letters"),
+    ] {
+        assert!(report[part].to_string().contains(text), "{text}: {report:#}");
+    }
+}
+
+#[test]
 fn a_caller_changes_exchanges_within_its_permissions() {
     let (_broker, api) = start();
     api.ok("PUT", "users/worker", &json!({"password": PASSWORD, "tags": "management"}));
