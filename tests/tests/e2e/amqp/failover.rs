@@ -49,13 +49,22 @@ fn exchanges_and_dead_letters_survive_a_crash_and_a_restore() {
 }
 
 #[test]
-fn no_message_is_lost_when_a_node_dies_during_dead_lettering_and_during_a_request() {
+fn no_message_is_lost_when_a_follower_dies_during_dead_lettering_and_during_a_request() {
+    kill_during_dead_lettering_and_a_request(Role::Follower);
+}
+
+#[test]
+fn no_message_is_lost_when_the_leader_dies_during_dead_lettering_and_during_a_request() {
+    kill_during_dead_lettering_and_a_request(Role::Leader);
+}
+
+fn kill_during_dead_lettering_and_a_request(role: Role) {
     const JOBS: usize = 200;
     let addrs = free_addresses::<3>();
     let addr = |node: u8| addrs[usize::from(node) - 1];
     let mut cluster = Cluster::start(3, |node| BrokerOptions::new().set("rabbitmq.amqp_addr", addr(node).to_string()));
     let root = cluster[1].superuser("root");
-    let nodes = cluster.by_role(Role::Follower);
+    let nodes = cluster.by_role(role);
     let [mut doomed, mut caller, _] = nodes.map(|node| connect_when_available(addr(node), &root));
     // A job that is not rejected in time dies of its node's loss.
     declare(&mut doomed, Queue::quorum("work").with("x-delivery-limit", 0));
