@@ -1,11 +1,12 @@
 //! `cargo xtask perf-amqp`: CPU time per message between MQTT devices and an AMQP backend, beside RabbitMQ.
 //!
 //! The backend has a quorum queue. The devices have persistent MQTT 5 sessions, for which RabbitMQ uses classic queues.
+//! The later cases pass through exchanges of the backend.
 
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use ciqadamq_tests::amqp::{self, Message, Queue};
+use ciqadamq_tests::amqp::{self, Exchange, Message, Queue, TOPIC};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Client, Outcome};
 
@@ -20,40 +21,51 @@ const DEVICES: usize = 100;
 const WINDOW: usize = 100;
 const BODY_BYTES: usize = 64;
 const QUEUE: &str = "inbox";
+/// The backend's exchanges: behind the MQTT exchange, before it, and apart from it.
+const INBOUND: &str = "inbound";
+const OUTBOUND: &str = "outbound";
+const JOBS: &str = "jobs";
 
 #[test]
 #[ignore = "a measurement that needs RabbitMQ; run `cargo xtask perf-amqp`"]
 fn cpu_per_message_beside_rabbitmq() {
     let messages: usize = env::var("CIQADAMQ_AMQP_MESSAGES").map_or(50_000, |count| count.parse().unwrap());
     let per_device = messages.div_ceil(ROUNDS * DEVICES);
-    let messages = (per_device * ROUNDS * DEVICES) as f64;
+    let messages = per_device * ROUNDS * DEVICES;
     let rabbit = RabbitMq::start();
     let options = BrokerOptions::new().set("limits.publish_messages_per_sec", 0).set("limits.publish_bytes_per_sec", 0);
     let (broker, site) = Site::start(options);
     let mut sides = [Side::connect(&site, broker.pid()), Side::connect(&rabbit.site(), rabbit.pid())];
 
     println!("\n{messages} messages of {BODY_BYTES} bytes in each direction, {DEVICES} devices");
-    for (direction, deliver) in
-        [("devices to backend", Side::upstream as fn(&mut Side, usize)), ("backend to devices", Side::downstream)]
-    {
-        sides.iter_mut().for_each(|side| deliver(side, per_device));
-        let mut costs = [Cost::default(); 2];
-        for _ in 0..ROUNDS {
-            for (side, cost) in sides.iter_mut().zip(&mut costs) {
-                cost.add(side.pid, || deliver(side, per_device));
-            }
-        }
-        let [ours, theirs] = costs.map(|cost| cost.cpu.as_secs_f64() * 1e6 / messages);
-        let [our_rate, their_rate] = costs.map(|cost| messages / cost.elapsed.as_secs_f64());
-        println!(
-            "CPU per message, {direction}: ciqadamq {ours:.1} µs ({our_rate:.0}/s), \
-             RabbitMQ {theirs:.1} µs ({their_rate:.0}/s), ratio {:.2}",
-            ours / theirs
-        );
-    }
+    compare("devices to backend", &mut sides, per_device, Side::upstream);
+    compare("backend to devices", &mut sides, per_device, |side, count| side.downstream(TOPIC, count));
+    sides.iter_mut().for_each(Side::add_exchanges);
+    compare("devices to backend, own exchange", &mut sides, per_device, Side::upstream);
+    compare("backend to devices, own exchange", &mut sides, per_device, |side, count| side.downstream(OUTBOUND, count));
+    compare("backend to backend, own exchange", &mut sides, per_device, Side::jobs);
     for side in &mut sides {
         assert_eq!(side.backend.inspect(QUEUE).unwrap().messages, 0);
     }
+}
+
+/// Measures one case after a round that warms up, and prints the result.
+fn compare(case: &str, sides: &mut [Side; 2], per_device: usize, deliver: fn(&mut Side, usize)) {
+    sides.iter_mut().for_each(|side| deliver(side, per_device));
+    let mut costs = [Cost::default(); 2];
+    for _ in 0..ROUNDS {
+        for (side, cost) in sides.iter_mut().zip(&mut costs) {
+            cost.add(side.pid, || deliver(side, per_device));
+        }
+    }
+    let messages = (per_device * ROUNDS * DEVICES) as f64;
+    let [ours, theirs] = costs.map(|cost| cost.cpu.as_secs_f64() * 1e6 / messages);
+    let [our_rate, their_rate] = costs.map(|cost| messages / cost.elapsed.as_secs_f64());
+    println!(
+        "CPU per message, {case}: ciqadamq {ours:.1} µs ({our_rate:.0}/s), \
+         RabbitMQ {theirs:.1} µs ({their_rate:.0}/s), ratio {:.2}",
+        ours / theirs
+    );
 }
 
 #[derive(Clone, Copy, Default)]
@@ -84,6 +96,8 @@ fn cpu_time(pid: u32) -> Duration {
 struct Side {
     pid: u32,
     backend: amqp::Client,
+    /// A second backend, which may do everything.
+    producer: amqp::Client,
     devices: Vec<Client>,
 }
 
@@ -104,7 +118,22 @@ impl Side {
             device.subscribe(&[&format!("chat/{n}/#")]);
             device
         };
-        Self { pid, backend, devices: (0..DEVICES).map(connect).collect() }
+        let mut producer = site.backend();
+        producer.select_confirms().unwrap();
+        Self { pid, backend, producer, devices: (0..DEVICES).map(connect).collect() }
+    }
+
+    /// Afterwards the devices' messages reach the queue only through [`INBOUND`].
+    fn add_exchanges(&mut self) {
+        let producer = &mut self.producer;
+        for (name, kind) in [(INBOUND, "topic"), (OUTBOUND, "topic"), (JOBS, "direct")] {
+            producer.create_exchange(&Exchange::new(name, kind)).unwrap();
+        }
+        producer.unbind(QUEUE, "chatsync.*").unwrap();
+        producer.link(TOPIC, INBOUND, "chatsync.#").unwrap();
+        producer.bind_to(INBOUND, QUEUE, "chatsync.*").unwrap();
+        producer.link(OUTBOUND, TOPIC, "chat.#").unwrap();
+        producer.bind_to(JOBS, QUEUE, "job").unwrap();
     }
 
     /// The devices publish at QoS 1, and the backend acknowledges each message.
@@ -135,12 +164,12 @@ impl Side {
     }
 
     /// The backend publishes with confirms, and the devices acknowledge each message.
-    fn downstream(&mut self, per_device: usize) {
+    fn downstream(&mut self, exchange: &str, per_device: usize) {
         let messages = || (0..per_device).flat_map(|sequence| (0..DEVICES).map(move |n| (n, body(sequence))));
         thread::scope(|scope| {
             scope.spawn(|| {
                 for (n, body) in messages() {
-                    self.backend.send_publish(&Message::new(&format!("chat.{n}.m"), body), false);
+                    self.backend.send_publish(&Message::to(exchange, &format!("chat.{n}.m"), body), false);
                     assert_eq!(self.backend.await_confirms(WINDOW - 1), Ok(true));
                 }
                 assert_eq!(self.backend.await_confirms(0), Ok(true));
@@ -149,6 +178,26 @@ impl Side {
                 assert_eq!(self.devices[n].expect(&format!("chat/{n}/m"), &body).qos, 1);
             }
         });
+    }
+
+    /// The producer publishes with confirms, and the backend acknowledges each message.
+    fn jobs(&mut self, per_device: usize) {
+        let bodies = || (0..per_device * DEVICES).map(body);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                for body in bodies() {
+                    self.producer.send_publish(&Message::to(JOBS, "job", body), false);
+                    assert_eq!(self.producer.await_confirms(WINDOW - 1), Ok(true));
+                }
+                assert_eq!(self.producer.await_confirms(0), Ok(true));
+            });
+            for body in bodies() {
+                let delivery = self.backend.delivery();
+                assert_eq!(delivery.message.text(), body);
+                self.backend.ack(delivery.tag);
+            }
+        });
+        self.backend.inspect(QUEUE).unwrap();
     }
 }
 
