@@ -74,7 +74,10 @@ pub(super) fn binding(source: &ShortString, key: &str, arguments: &FieldTable) -
 fn settings(declare: &exchange::Declare) -> Result<ExchangeSettings, Exception> {
     refuse_device_name("exchange", declare.exchange.as_str())?;
     let refuse = |error: QueueError| Exception::of(&error, &format!("exchange '{}'", declare.exchange));
-    let mut settings = ExchangeSettings::new(ExchangeKind::named(declare.kind.as_str()).map_err(refuse)?);
+    // A RabbitMQ without the type's plugin closes only the channel, so a client can try whether a type exists.
+    let kind =
+        ExchangeKind::named(declare.kind.as_str()).map_err(|error| refuse(QueueError::Invalid(error.to_string())))?;
+    let mut settings = ExchangeSettings::new(kind);
     settings.is_durable = declare.durable;
     settings.is_auto_delete = declare.auto_delete;
     settings.is_internal = declare.internal;

@@ -1,7 +1,7 @@
 //! Reply codes, and whether they close the channel or the connection.
 
 use ciqadamq_tests::BrokerOptions;
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Queue, TOPIC, Table, method, table};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Queue, TOPIC, method, table};
 use serde_json::json;
 
 use super::native::Native;
@@ -16,6 +16,7 @@ shared_cases![
     an_unknown_queue_or_exchange_gives_404,
     the_exclusive_queue_of_another_connection_gives_405,
     a_different_declaration_gives_406,
+    an_unknown_exchange_type_gives_406,
     a_bad_tag_user_id_expiration_or_size_gives_406,
     a_channel_error_spares_the_other_channels,
 ];
@@ -97,6 +98,14 @@ fn a_different_declaration_gives_406(site: &Site) {
     assert_eq!(backend.declare(&queue().with("x-queue-type", "classic")).unwrap().messages, 1);
 }
 
+fn an_unknown_exchange_type_gives_406(site: &Site) {
+    let backend = &mut site.backend();
+    for kind in ["x-delayed-message", "misspelt"] {
+        closes_channel(backend, 406, |backend| backend.declare_exchange("later", kind, false));
+        assert!(backend.close_text.contains("exchange type"), "{}", backend.close_text);
+    }
+}
+
 fn a_bad_tag_user_id_expiration_or_size_gives_406(site: &Site) {
     let backend = &mut site.backend();
     let queue = backend.declare_bound(&Queue::exclusive(""), &["checked"]);
@@ -139,10 +148,8 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
     let mut observer = node.backend();
     let everything = observer.declare_bound(&Queue::exclusive(""), &["#"]);
     let named = |name: &str| Fields::new().short(0).short_text(name);
-    let no_arguments = |fields: Fields| fields.bits(&[false]).table(&Table::new());
     let queue = |name, value| named("refused").bits(&[false, true]).table(&table([(name, value)]));
     for (feature, method, arguments) in [
-        ("exchange types", method::EXCHANGE_DECLARE, no_arguments(named("later").short_text("x-delayed-message"))),
         ("transaction", method::TX_SELECT, Fields::new()),
         ("dead letters for the mqtt", method::QUEUE_DECLARE, queue("x-dead-letter-exchange", TOPIC.into())),
         ("reject-publish-dlx", method::QUEUE_DECLARE, queue("x-overflow", "reject-publish-dlx".into())),
