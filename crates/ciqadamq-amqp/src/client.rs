@@ -31,7 +31,8 @@ use crate::{mapping, socket};
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// Events after which the task sees to its output and lets other tasks run.
 const TURN: usize = 256;
-const UNAVAILABLE: &str = "logins are throttled, or the broker is not ready; try again later";
+const UNAVAILABLE: &str =
+    "logins are throttled, or the broker or its authentication service is not ready; try again later";
 
 struct Client {
     server: Arc<Server>,
