@@ -1,10 +1,12 @@
 //! Finds the hooks that no plugin handles, so that connections need not fire them for each message.
 
 use ciqadamq_connection::UnusedHooks;
+use tracing::info;
 
 /// The plugins that handle none of the hooks in [`UnusedHooks`], and that cannot start another plugin.
 ///
 /// Any other plugin makes every hook fire. The ACL handles MessagePublish only for Wills, and for the sake of bridges.
+/// Among these plugins, only the ACL handles MessagePublishCheckAcl.
 const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "ciqadamq-amqp",
     "ciqadamq-auth",
@@ -22,12 +24,16 @@ const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "ciqadamq-topic-acl",
     "ciqadamq-user-store",
     "rmqtt-cluster-raft",
+    "rmqtt-shared-subscription",
 ];
 
 /// `rewrites_topics` is `rabbitmq.compatible`, with which `ciqadamq-rabbitmq` handles MessagePublish.
 pub(super) fn unused(running: impl IntoIterator<Item: AsRef<str>>, rewrites_topics: bool) -> UnusedHooks {
     let mut unused = UnusedHooks::default();
-    unused.delivery = running.into_iter().all(|name| WITHOUT_MESSAGE_HOOKS.contains(&name.as_ref()));
+    match running.into_iter().find(|name| !WITHOUT_MESSAGE_HOOKS.contains(&name.as_ref())) {
+        Some(plugin) => info!(plugin = plugin.as_ref(), "all hooks fire for each message"),
+        None => unused.delivery = true,
+    }
     unused.publish = unused.delivery && !rewrites_topics;
     unused
 }

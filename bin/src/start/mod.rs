@@ -73,7 +73,11 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }
     let running = node.scx.plugins.iter().filter(|plugin| plugin.active()).map(|plugin| plugin.key().clone());
-    connections.skip_hooks(hooks::unused(running, config.rabbitmq.compatible));
+    let unused = hooks::unused(running, config.rabbitmq.compatible);
+    connections.skip_hooks(unused);
+    if let Some(acl) = plugins.acl.clone().filter(|_| unused.delivery) {
+        connections.allow_without_hook(move |principal, publish| acl.admits(principal, publish));
+    }
     let restored = async {
         node.users.caught_up().await;
         connections

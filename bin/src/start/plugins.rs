@@ -10,6 +10,7 @@ use ciqadamq_connection::{ConnectionDeps, Connections, RetainedBy};
 use ciqadamq_core::RetainedQuota;
 use ciqadamq_retain::Keeper;
 use ciqadamq_session_log::ClusterDeps;
+use ciqadamq_topic_acl::PublishCheck;
 use tracing::warn;
 
 use super::{Node, has_acl};
@@ -17,6 +18,7 @@ use super::{Node, has_acl};
 /// The plugins that later steps need.
 pub(super) struct Plugins {
     pub(super) auth: Option<Arc<Authenticator>>,
+    pub(super) acl: Option<PublishCheck>,
     pub(super) retained: Option<Arc<Keeper>>,
 }
 
@@ -51,7 +53,8 @@ impl Node<'_> {
             ciqadamq_delivery::register_name(scx).await.context("ciqadamq-delivery")?;
         }
         if self.starts("ciqadamq-router") {
-            ciqadamq_router::register(scx, metrics).await.context("ciqadamq-router")?;
+            let cache = ciqadamq_router::register_with_cache(scx, metrics).await.context("ciqadamq-router")?;
+            connections.use_filter_cache(cache);
         }
         official::register(scx, self.config).await?;
         connections.adapt_storage_plugins().await;
@@ -68,8 +71,8 @@ impl Node<'_> {
             ciqadamq_user_store::register(scx, &self.users).await.context("ciqadamq-user-store")?;
         }
         let retained = self.register_retain().await?;
-        self.register_acl(quota.or_else(|| retained.clone().map(|keeper| keeper as _))).await?;
-        Ok(Plugins { auth: self.register_admission(connections).await.context("ciqadamq-auth")?, retained })
+        let acl = self.register_acl(quota.or_else(|| retained.clone().map(|keeper| keeper as _))).await?;
+        Ok(Plugins { auth: self.register_admission(connections).await.context("ciqadamq-auth")?, acl, retained })
     }
 
     /// Whether the session log keeps the Retained Messages.
@@ -130,16 +133,21 @@ impl Node<'_> {
         Ok(Some(keeper))
     }
 
-    pub(super) async fn register_acl(&self, retained: Option<Arc<dyn RetainedQuota>>) -> anyhow::Result<()> {
+    /// `None` if the ACL is off.
+    pub(super) async fn register_acl(
+        &self,
+        retained: Option<Arc<dyn RetainedQuota>>,
+    ) -> anyhow::Result<Option<PublishCheck>> {
         if !has_acl(self.config) {
             warn!("the ACL is off: every client may publish and subscribe to any topic");
-            return Ok(());
+            return Ok(None);
         }
         let acl = settings::acl(self.config);
         let (rules, principals) = (self.rules.clone(), self.principals.clone());
         let egress = official::egress(self.config);
-        ciqadamq_topic_acl::register_with(&self.scx, acl, egress, rules, principals, retained, &self.metrics)
+        ciqadamq_topic_acl::register_with_check(&self.scx, acl, egress, rules, principals, retained, &self.metrics)
             .await
+            .map(Some)
             .context("ciqadamq-topic-acl")
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Admission, Forwarding, FrameHandler, Health, OperationError, Principals, QueueConnector, RetainedQuota,
-    UserDirectory,
+    Admission, FilterCache, Forwarding, FrameHandler, Health, OperationError, Principal, Principals, QueueConnector,
+    RetainedQuota, UserDirectory,
 };
 use ciqadamq_gate::{Gate, GateHandle};
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
@@ -114,6 +114,18 @@ impl Connections {
     /// Saves the calls of hooks that have no handler, now or later. Without this, every hook fires. Only the first call counts.
     pub fn skip_hooks(&self, unused: crate::UnusedHooks) {
         self.env.set_unused_hooks(unused);
+    }
+
+    /// Skips MessagePublishCheckAcl for the messages that `admits` allows. Only the first call counts.
+    ///
+    /// Use it only if `admits` speaks for all handlers of that hook, now and later.
+    pub fn allow_without_hook(&self, admits: impl Fn(&Principal, &Publish) -> bool + Send + Sync + 'static) {
+        self.env.set_publish_check(Box::new(admits));
+    }
+
+    /// Asks this cache of rmqtt's current router before the router itself. Only the first call counts.
+    pub fn use_filter_cache(&self, cache: Arc<dyn FilterCache>) {
+        self.env.set_filter_cache(cache);
     }
 
     /// Lets rmqtt-retainer and rmqtt-message-storage keep topics such as `a/$b`, which they cannot parse.

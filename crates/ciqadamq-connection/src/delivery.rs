@@ -112,7 +112,9 @@ impl Dispatcher {
 
     /// Hands a message to its direct recipients. Other nodes do so after they have applied the entry `barrier`.
     pub(crate) async fn deliver(&self, mut routed: Routed, barrier: u64) {
-        self.enqueue(std::mem::take(&mut routed.local)).await;
+        if !routed.local.is_empty() {
+            self.enqueue(std::mem::take(&mut routed.local)).await;
+        }
         if !routed.targets.is_empty() {
             let own =
                 routed.targets.extract_if(.., |target| target.connection.0.node == self.env.scx().node.id()).collect();

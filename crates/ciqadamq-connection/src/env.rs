@@ -4,12 +4,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ciqadamq_core::{AUDIT, LogBudget, Principal, excerpt};
+use ciqadamq_core::{AUDIT, FilterCache, LogBudget, Principal, excerpt};
 use ciqadamq_protocol::Violation;
 use futures::FutureExt as _;
 use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
-use rmqtt::types::{Id, ListenerId, NodeId};
+use rmqtt::types::{Id, ListenerId, NodeId, Publish};
 use tracing::warn;
 
 use crate::config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
@@ -25,6 +25,8 @@ pub(crate) const OTHER_LISTENER: ListenerId = 2;
 /// The same for AMQP.
 pub(crate) const AMQP_LISTENER: ListenerId = ciqadamq_core::AMQP_LISTENER;
 
+type PublishCheck = Box<dyn Fn(&Principal, &Publish) -> bool + Send + Sync>;
+
 pub(crate) struct Env {
     scx: ServerContext,
     config: ConnectionConfig,
@@ -36,6 +38,8 @@ pub(crate) struct Env {
     is_v311_lenient: AtomicBool,
     options: RwLock<ConnectionOptions>,
     unused_hooks: OnceLock<UnusedHooks>,
+    publish_check: OnceLock<PublishCheck>,
+    filter_cache: OnceLock<Arc<dyn FilterCache>>,
     /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
     node_names: RwLock<Vec<String>>,
 }
@@ -53,6 +57,8 @@ impl Env {
             is_v311_lenient: AtomicBool::new(false),
             options: RwLock::default(),
             unused_hooks: OnceLock::new(),
+            publish_check: OnceLock::new(),
+            filter_cache: OnceLock::new(),
             node_names: RwLock::default(),
         }
     }
@@ -112,6 +118,23 @@ impl Env {
 
     pub(crate) fn set_unused_hooks(&self, unused: UnusedHooks) {
         self.unused_hooks.get_or_init(|| unused);
+    }
+
+    /// Whether a message is allowed without MessagePublishCheckAcl. It then counts against the publish rate.
+    pub(crate) fn admits(&self, principal: &Principal, publish: &Publish) -> bool {
+        self.publish_check.get().is_some_and(|admits| admits(principal, publish))
+    }
+
+    pub(crate) fn set_publish_check(&self, check: PublishCheck) {
+        self.publish_check.get_or_init(|| check);
+    }
+
+    pub(crate) fn filter_cache(&self) -> Option<&dyn FilterCache> {
+        self.filter_cache.get().map(|cache| &**cache)
+    }
+
+    pub(crate) fn set_filter_cache(&self, cache: Arc<dyn FilterCache>) {
+        self.filter_cache.get_or_init(|| cache);
     }
 
     pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {

@@ -42,6 +42,7 @@ mod compat;
 mod directory;
 mod excerpt;
 mod exchanges;
+mod filter_cache;
 mod forwarding;
 mod health;
 mod host;
@@ -96,6 +97,7 @@ pub use exchanges::{
     ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, HeaderValue, Headers, check_mqtt_exchange,
     mqtt_exchange, set_mqtt_exchange, swap_mqtt_exchange,
 };
+pub use filter_cache::FilterCache;
 pub use forwarding::{Forwarding, FrameHandler};
 pub use health::{Condition, Health};
 pub use host::host_key;

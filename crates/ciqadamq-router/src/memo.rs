@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ahash::RandomState;
+use ciqadamq_core::FilterCache;
 use parking_lot::Mutex;
 use rmqtt::types::TopicFilter;
 
@@ -79,10 +80,14 @@ impl Memo {
 
     /// What is known of a Topic Name, if it holds.
     pub(crate) fn get(&self, topic: &str) -> Option<Arc<Known>> {
+        self.get_up_to(topic, usize::MAX)
+    }
+
+    fn get_up_to(&self, topic: &str, filters_max: usize) -> Option<Arc<Known>> {
         let hash = self.hasher.hash_one(topic);
         let mut set = self.set(hash).lock();
-        let known = set.ways.iter().flatten().find(|known| known.is_of(hash, topic)).cloned();
-        let known = known.filter(|known| self.holds(known))?;
+        let known = set.ways.iter().flatten().find(|known| known.is_of(hash, topic));
+        let known = known.filter(|known| known.filters.len() <= filters_max && self.holds(known))?.clone();
         set.hits += 1;
         Some(known)
     }
@@ -150,6 +155,14 @@ impl Memo {
     }
 }
 
+impl FilterCache for Memo {
+    fn visit_sole_filter(&self, topic: &str, visit: &mut dyn FnMut(&str)) -> bool {
+        let Some(known) = self.get_up_to(topic, 1) else { return false };
+        known.filters.iter().for_each(|filter| visit(filter));
+        true
+    }
+}
+
 impl Known {
     fn is_of(&self, hash: u64, topic: &str) -> bool {
         self.hash == hash && *self.topic == *topic
@@ -181,6 +194,24 @@ mod tests {
         remember(&memo, "chat/u1", &["chat/+", "+/u1"]);
         assert_eq!(memo.get("chat/u1").unwrap().filters.len(), 2);
         assert_eq!(memo.counts(), Counts { hits: 2, misses: 2, evictions: 0 });
+    }
+
+    #[test]
+    fn only_a_current_sole_filter_is_visited() {
+        let memo = Memo::new();
+        let sole = |topic| {
+            let mut visited = Vec::new();
+            memo.visit_sole_filter(topic, &mut |filter| visited.push(filter.to_owned())).then_some(visited)
+        };
+        remember(&memo, "a/none", &[]);
+        remember(&memo, "a/one", &["+/one"]);
+        remember(&memo, "a/two", &["+/two", "a/two"]);
+        assert_eq!(sole("a/none"), Some(Vec::new()));
+        assert_eq!(sole("a/one"), Some(vec!["+/one".to_owned()]));
+        assert_eq!((sole("a/two"), sole("a/unknown")), (None, None));
+        assert_eq!(memo.counts().hits, 2);
+        memo.filter_added("a/#");
+        assert_eq!((sole("a/none"), sole("a/one")), (None, None));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ciqadamq_core::FilterCache;
 use prometheus::Registry;
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
@@ -20,7 +21,13 @@ const NAME: &str = env!("CARGO_PKG_NAME");
 ///
 /// To be called while nobody has subscribed: what the router before knew is not taken over.
 pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
+    register_with_cache(scx, registry).await.map(drop)
+}
+
+/// Like [`register`], and returns the router's cache.
+pub async fn register_with_cache(scx: &ServerContext, registry: &Registry) -> Result<Arc<dyn FilterCache>> {
     let memo = Arc::new(Memo::new());
+    let cache = memo.clone();
     registry.register(Box::new(RouterMetrics::new(memo.clone())?))?;
     let scx1 = scx.clone();
     // Started here and now: started later, over the API, it would begin without the subscriptions that are there.
@@ -30,7 +37,8 @@ pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
             let (scx, memo) = (scx1.clone(), memo.clone());
             Box::pin(async move { Ok(Box::new(RouterPlugin { scx, memo }) as DynPlugin) })
         })
-        .await
+        .await?;
+    Ok(cache)
 }
 
 #[derive(Plugin)]

@@ -65,6 +65,20 @@ impl Handler for EgressFilter {
     }
 }
 
+/// The ACL's verdict on a message, for a caller that knows of no other handler of MessagePublishCheckAcl.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct PublishCheck(pub(crate) Arc<Acl>);
+
+impl PublishCheck {
+    /// Whether the hook would allow the message without waiting. It then counts against the publish rate.
+    ///
+    /// `false` has no effect. The caller fires the hook, which reports a refusal or asks the user's service.
+    pub fn admits(&self, principal: &Principal, publish: &Publish) -> bool {
+        principal.service().is_none() && !principal.has_left() && self.0.judge_publish(Some(principal), publish).is_ok()
+    }
+}
+
 struct Hooks(Arc<Acl>);
 
 #[async_trait]

@@ -19,5 +19,5 @@ mod hooks;
 mod metrics;
 mod plugin;
 
-pub use hooks::{PRIORITY, may_subscribe};
-pub use plugin::{AclConfig, Egress, Limits, OnDeny, register, register_with};
+pub use hooks::{PRIORITY, PublishCheck, may_subscribe};
+pub use plugin::{AclConfig, Egress, Limits, OnDeny, register, register_with, register_with_check};

@@ -14,7 +14,7 @@ use rmqtt::plugin::{DynPlugin, DynPluginResult, Plugin};
 use tracing::{info, warn};
 
 use crate::auto::OwnTopics;
-use crate::hooks::{self, Acl};
+use crate::hooks::{self, Acl, PublishCheck};
 use crate::metrics::AclMetrics;
 
 const NAME: &str = env!("CARGO_PKG_NAME");
@@ -85,8 +85,23 @@ pub async fn register_with(
     retained: Option<Arc<dyn RetainedQuota>>,
     registry: &Registry,
 ) -> Result<()> {
+    register_with_check(scx, config, egress, rules, principals, retained, registry).await.map(drop)
+}
+
+/// Like [`register_with`]. The result checks messages without the cost of a hook.
+#[doc(hidden)]
+pub async fn register_with_check(
+    scx: &ServerContext,
+    config: AclConfig,
+    egress: Egress,
+    rules: Arc<AccessRules>,
+    principals: Arc<Principals>,
+    retained: Option<Arc<dyn RetainedQuota>>,
+    registry: &Registry,
+) -> Result<PublishCheck> {
     let metrics = AclMetrics::new(registry)?;
     let acl = Arc::new(Acl { rules, principals, on_deny: config.on_deny, limits: config.limits, retained, metrics });
+    let check = PublishCheck(acl.clone());
     let scx1 = scx.clone();
     scx.plugins
         .register(NAME, true, false, move || -> DynPluginResult {
@@ -96,7 +111,8 @@ pub async fn register_with(
                 Ok(Box::new(AclPlugin { scx, acl, config, egress, register }) as DynPlugin)
             })
         })
-        .await
+        .await?;
+    Ok(check)
 }
 
 #[derive(Plugin)]

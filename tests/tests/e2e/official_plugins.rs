@@ -32,6 +32,14 @@ pub fn start(options: BrokerOptions, plugin: &str, settings: &str) -> Broker {
     })
 }
 
+#[test]
+fn only_a_further_plugin_makes_all_hooks_fire() {
+    const ALL_HOOKS: &str = "all hooks fire for each message";
+    assert!(!Broker::start_default().log().contains(ALL_HOOKS));
+    let log = start(BrokerOptions::new(), "rmqtt-topic-rewrite", "").log();
+    assert!(log.lines().any(|line| line.contains(ALL_HOOKS) && line.contains("rmqtt-topic-rewrite")), "{log}");
+}
+
 /// Creates a superuser and connects it as `backend`.
 #[track_caller]
 fn backend(broker: &Broker) -> Client {

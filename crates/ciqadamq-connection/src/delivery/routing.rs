@@ -1,10 +1,11 @@
 //! Finds the recipients of a message, and decides which of them it reaches through the log.
 
+mod local;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ciqadamq_codec::to_qos;
-use ciqadamq_core::excerpt;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Audience, ConnectionId, Identities, Matches, NodeId, Process, Recipient, Route, SessionId,
@@ -126,6 +127,14 @@ struct Group {
     members: Vec<(ClientId, Target)>,
 }
 
+/// What the log must know about a message's groups.
+#[derive(Default)]
+struct Choices {
+    members: Vec<(ShareId, SessionId)>,
+    /// The groups without a connected member.
+    idle_groups: Vec<ShareId>,
+}
+
 /// The recipients in the replica.
 #[derive(Default)]
 struct Found {
@@ -230,8 +239,15 @@ impl Routing {
             Box::pin(self.cluster.mark_forwarded(self.env.scx().node.id(), msg_id, std::mem::take(&mut found.names)))
                 .await;
         }
-        let plan =
-            if found.count > 0 || found.is_logged { Box::pin(self.plan(&mut routed, found)).await } else { None };
+        if found.count == 0 && !found.is_logged {
+            return (routed, None);
+        }
+        let choices = if found.groups.is_empty() {
+            Choices::default()
+        } else {
+            Box::pin(self.choose_members(&routed.message, &mut found)).await
+        };
+        let plan = self.plan(&mut routed, found, choices);
         (routed, plan)
     }
 
@@ -261,48 +277,24 @@ impl Routing {
         }
     }
 
-    /// The clean sessions on this node that have subscribed to a message.
-    pub(crate) async fn local_subscribers(&self, message: &Arc<Message>) -> Vec<(Arc<Mailbox>, Delivery)> {
-        // A route names a Client Identifier, which may change hands meanwhile. Newer sessions are therefore left out.
-        let (horizon, Message { from, publish, .. }) = (self.sessions.table().next_serial(), &**message);
-        let relations = match self.router.matches(from.id.clone(), &publish.topic).await {
-            Ok(mut nodes) => nodes.remove(&self.env.scx().node.id()).unwrap_or_default(),
-            Err(error) => {
-                if let Some(suppressed) = self.env.log_budget().spend() {
-                    let (topic, error) = (excerpt(&publish.topic), error.to_string());
-                    warn!(topic, error = excerpt(&error), suppressed, "message cannot be routed");
-                }
-                return Vec::new();
-            }
-        };
-        let template = message.delivery(self.env.config().listener.message_expiry_interval);
-        let mut subscribers = Vec::with_capacity(relations.len());
-        subscribers.extend(relations.into_iter().filter_map(|(_, client_id, options, ids, _)| {
-            if options.no_local() == Some(true) && client_id == from.client_id {
-                return None;
-            }
-            let delivery = Delivery {
-                qos: template.qos.less_value(options.qos()),
-                retain: publish.retain && options.retain_as_published() == Some(true),
-                subscription_ids: ids.map(|ids| ids.iter().map(|id| id.get()).collect()),
-                ..template.clone()
-            };
-            Some((self.sessions.table().mailbox_before(&client_id, horizon)?, delivery))
-        }));
-        subscribers
-    }
-
-    async fn plan(&self, routed: &mut Routed, mut found: Found) -> Option<Plan> {
-        let (mut members, mut idle_groups) = (Vec::new(), Vec::new());
+    /// A chosen member that gets the message directly is added to `found`.
+    async fn choose_members(&self, message: &Message, found: &mut Found) -> Choices {
+        let mut choices = Choices::default();
         // Without a choice in the command, the log gives the message to the next member that has room.
-        let log_chooses = found.is_logged && self.turns.is_some();
-        for group in found.groups.into_iter().filter(|_| !log_chooses) {
-            match (group.id, self.choose(&routed.message, group).await) {
-                (id, Some(member)) if found.is_logged => members.push((id, member.session)),
+        if found.is_logged && self.turns.is_some() {
+            return choices;
+        }
+        for group in std::mem::take(&mut found.groups) {
+            match (group.id, self.choose(message, group).await) {
+                (id, Some(member)) if found.is_logged => choices.members.push((id, member.session)),
                 (_, Some(member)) => found.online.push(member),
-                (id, None) => idle_groups.push(id),
+                (id, None) => choices.idle_groups.push(id),
             }
         }
+        choices
+    }
+
+    fn plan(&self, routed: &mut Routed, found: Found, Choices { members, idle_groups }: Choices) -> Option<Plan> {
         routed.must_follow_log =
             !found.online.is_empty() && self.sessions.replica().has_unawaited_before(found.newest_epoch);
         routed.targets = found.online;
