@@ -77,6 +77,8 @@ struct Client {
     expires_at: Option<Instant>,
     /// Work since the task last yielded; see [`TURN`].
     work: usize,
+    /// The task has waited since its last step.
+    has_waited: bool,
     /// The protocol machine may hold further packets.
     has_input: bool,
     has_assigned_id: bool,
@@ -138,6 +140,11 @@ impl Client {
             return Poll::Ready(Err(Close::expired()));
         }
         let (has_messages, close) = self.poll_session(cx);
+        // The poll after this step sees whatever else has happened.
+        let has_waited = std::mem::take(&mut self.has_waited);
+        if has_waited && has_messages {
+            return Poll::Ready(Ok(true));
+        }
         let takeover = match close {
             Some(close) if close.code != Some(code::SESSION_TAKEN_OVER) || self.session.mailbox.is_superseded() => {
                 return Poll::Ready(Err(close));
@@ -156,10 +163,11 @@ impl Client {
             }
         }
         let has_work = self.pipeline.poll_front(cx).is_ready() || may_read && self.has_input;
-        if self.poll_timer(cx)? || has_work || has_messages {
+        let has_fired = if has_waited && has_work { false } else { self.poll_timer(cx)? };
+        if has_fired || has_work || has_messages {
             return Poll::Ready(Ok(has_messages));
         }
-        self.work = 0;
+        (self.work, self.has_waited) = (0, true);
         Poll::Pending
     }
 
@@ -182,26 +190,28 @@ impl Client {
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Flow<bool> {
-        let stall_timeout = self.broker.config().stall_timeout;
-        let (keep_alive, stall) = (self.socket.keep_alive_deadline(), self.socket.stall_deadline(stall_timeout));
-        let silence = self.pacer.deadline().map(|at| self.socket.instant(at));
+        let stall = self.socket.stall_deadline(self.broker.config().stall_timeout);
+        let (keep_alive, silence) = (self.socket.mqtt.keep_alive_deadline(), self.pacer.deadline());
         let deadlines = [
-            keep_alive,
+            keep_alive.into_iter().chain(silence).min().map(|at| self.socket.instant(at)),
             stall,
-            silence,
             self.throttled_until,
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
         ];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
-        if earliest < timer.deadline() {
-            timer.as_mut().reset(earliest);
+        match &mut self.timer {
+            Some(timer) if earliest < timer.deadline() => timer.as_mut().reset(earliest),
+            // It has this task's waker already.
+            Some(timer) if !timer.is_elapsed() => return Ok(false),
+            _ => {}
         }
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
         if timer.poll_unpin(cx).is_pending() {
             return Ok(false);
         }
+        let [keep_alive, silence] = [keep_alive, silence].map(|at| at.map(|at| self.socket.instant(at)));
         self.timer = None;
         let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= Instant::now());
         if has_passed(silence) {

@@ -275,6 +275,11 @@ impl Connection {
         self.writer.buffer.pending()
     }
 
+    /// Makes room for `bytes` of output at once, which saves moving it while a batch is written.
+    pub fn reserve_output(&mut self, bytes: usize) {
+        self.writer.buffer.reserve(bytes);
+    }
+
     /// Removes the first `written` bytes of the output, and frees the buffer once it is empty.
     pub fn consume(&mut self, written: usize) {
         self.writer.buffer.consume(written);

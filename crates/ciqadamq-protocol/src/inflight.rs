@@ -2,7 +2,7 @@
 //!
 //! A B-tree shrinks as exchanges end. It keeps its root node when it becomes empty, so it is cleared then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 
 use crate::wire::Version;
@@ -65,9 +65,12 @@ pub enum Awaiting {
     Pubcomp,
 }
 
-/// Exchanges that the server started.
+/// Exchanges that the server started, sorted by identifier. They mostly begin and end in that order.
 #[derive(Default)]
-pub struct Outbound(BTreeMap<NonZeroU16, Awaiting>);
+pub struct Outbound(VecDeque<(NonZeroU16, Awaiting)>);
+
+/// Exchanges for which the empty list keeps its memory.
+const IDLE_CAPACITY: usize = 8;
 
 const WRONG_ACK: Violation = Violation::protocol("acknowledgement does not match the open exchange");
 
@@ -77,12 +80,15 @@ impl Outbound {
     }
 
     pub fn set(&mut self, packet_id: NonZeroU16, next: Awaiting) {
-        self.0.insert(packet_id, next);
+        match self.position(packet_id) {
+            Ok(at) => self.0[at].1 = next,
+            Err(at) => self.0.insert(at, (packet_id, next)),
+        }
     }
 
     /// Records a successful PUBREC. MQTT 3 clients may repeat it while they wait for PUBREL.
     pub fn received(&mut self, packet_id: NonZeroU16) -> Result<(), Violation> {
-        match self.0.get_mut(&packet_id) {
+        match self.get_mut(packet_id) {
             Some(Awaiting::Puback) => return Err(WRONG_ACK),
             Some(next @ Awaiting::Pubrec) => *next = Awaiting::Pubrel,
             Some(Awaiting::Pubrel | Awaiting::Pubcomp) | None => {}
@@ -92,21 +98,29 @@ impl Outbound {
 
     /// Records a PUBREL for an exchange that awaits one.
     pub fn released(&mut self, packet_id: NonZeroU16) {
-        if let Some(next @ Awaiting::Pubrel) = self.0.get_mut(&packet_id) {
+        if let Some(next @ Awaiting::Pubrel) = self.get_mut(packet_id) {
             *next = Awaiting::Pubcomp;
         }
     }
 
     /// Ends an exchange with `packet`.
     pub fn finish(&mut self, packet_id: NonZeroU16, packet: Awaiting) -> Result<(), Violation> {
-        match self.0.remove(&packet_id) {
-            Some(next) if next != packet => {
-                self.set(packet_id, next);
-                return Err(WRONG_ACK);
-            }
-            Some(_) if self.0.is_empty() => self.0.clear(),
-            _ => {}
+        let Ok(at) = self.position(packet_id) else { return Ok(()) };
+        if self.0[at].1 != packet {
+            return Err(WRONG_ACK);
+        }
+        self.0.remove(at);
+        if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY {
+            self.0 = VecDeque::new();
         }
         Ok(())
+    }
+
+    fn position(&self, packet_id: NonZeroU16) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&packet_id, |(id, _)| *id)
+    }
+
+    fn get_mut(&mut self, packet_id: NonZeroU16) -> Option<&mut Awaiting> {
+        self.position(packet_id).ok().map(|at| &mut self.0[at].1)
     }
 }

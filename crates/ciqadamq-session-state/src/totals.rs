@@ -85,21 +85,26 @@ impl Counts {
     }
 
     fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
-        if let Some(Tally { node, totals, .. }) = &after
-            && *totals != Totals::default()
-        {
-            self.by_node.entry(*node).or_default().add(totals);
-        }
-        if let Some(Tally { node, totals, .. }) = &before
-            && let Some(sum) = self.by_node.get_mut(node)
-        {
-            sum.combine(totals, |sum, value| sum - value);
-            if *sum == Totals::default() {
-                self.by_node.remove(node);
+        match (&before, &after) {
+            (Some(before), Some(after)) if before.node == after.node => {
+                self.change_node(after.node, &before.totals, &after.totals);
+            }
+            _ => {
+                after.inspect(|after| self.change_node(after.node, &Totals::default(), &after.totals));
+                before.inspect(|before| self.change_node(before.node, &before.totals, &Totals::default()));
             }
         }
         let holding = |tally: Option<Tally>| tally?.holding;
         self.ranking.change(&QueueId::Session(key), holding(before), holding(after));
+    }
+
+    fn change_node(&mut self, node: NodeId, removed: &Totals, added: &Totals) {
+        let sum = self.by_node.entry(node).or_default();
+        sum.add(added);
+        sum.combine(removed, |sum, value| sum - value);
+        if *sum == Totals::default() {
+            self.by_node.remove(&node);
+        }
     }
 
     fn change_stream(&mut self, Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>) {

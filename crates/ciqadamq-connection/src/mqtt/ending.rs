@@ -120,7 +120,9 @@ impl Client {
     }
 
     fn in_flight_messages(&self) -> Vec<OutInflightMessage> {
-        let all = self.logged.in_flight.iter().map(|(id, sent)| {
+        let mut all: Vec<_> = self.logged.in_flight.iter().collect();
+        all.sort_unstable_by_key(|(id, _)| **id);
+        let all = all.into_iter().map(|(id, sent)| {
             let status = match sent.delivery.qos {
                 _ if sent.is_received => MomentStatus::UnComplete,
                 QoS::ExactlyOnce => MomentStatus::UnReceived,

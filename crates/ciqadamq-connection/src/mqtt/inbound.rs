@@ -25,6 +25,7 @@ impl Client {
                 self.has_input = false;
                 break;
             };
+            self.has_input = self.socket.mqtt.has_input();
             self.broker.recorder().received(&self.engine.id, &event);
             let is_ping = matches!(event, Event::Ping);
             self.handle(event).await?;

@@ -1,11 +1,10 @@
 //! Sends the mailbox and the session's window in the log to the client, and handles the client's acknowledgements.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_session_state::{self as state, Decline, PACKET_IDS, PayloadId};
-use rmqtt::types::QoS;
+use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 
 use super::{Client, Flow};
@@ -13,9 +12,14 @@ use crate::delivery::mailbox::State;
 use crate::delivery::message::{Delivery, DropCause};
 use crate::delivery::queue::{InFlight, Outbound, Queue, Window};
 use crate::replica::content::Stored;
+use crate::replica::failure::Failure;
 
 /// The most queued bytes that are encoded for one write. A slow link gets fewer.
 const BATCH_BYTES: usize = 128 * 1024;
+/// The usual bytes of a PUBLISH apart from its topic and payload.
+const PUBLISH_OVERHEAD: usize = 16;
+/// Exchanges for which the empty table keeps its memory.
+const IDLE_CAPACITY: usize = 3;
 /// The window may exceed Receive Maximum by this much, which hides the commit time of acknowledgements.
 const WINDOW_SLACK: u16 = 1024;
 /// Well below the number of Packet Identifiers, so that none is reused before the end of its exchange is on disk.
@@ -28,7 +32,7 @@ pub(super) struct Logged {
     next: Option<PayloadId>,
     /// It is worth asking the log again, although the log has sent no signal.
     is_due: bool,
-    pub(super) in_flight: BTreeMap<NonZeroU16, InFlight>,
+    pub(super) in_flight: HashMap<NonZeroU16, InFlight>,
 }
 
 enum Next {
@@ -56,8 +60,7 @@ impl Budget {
     }
 
     fn spend_direct(&mut self, delivery: &Delivery) {
-        let publish = &delivery.message.publish;
-        self.spend(delivery.size, publish.topic.len() + publish.payload.len());
+        self.spend(delivery.size, approximate_len(delivery));
     }
 }
 
@@ -94,6 +97,11 @@ impl Client {
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
         let clock = self.read_clock();
+        if batch.len() > 1 {
+            self.socket
+                .mqtt
+                .reserve_output(batch.iter().map(|next| approximate_len(&next.delivery) + PUBLISH_OVERHEAD).sum());
+        }
         for next in batch {
             let before = self.socket.mqtt.output().len();
             match (self.send(&next, clock).await, next.packet_id) {
@@ -156,9 +164,8 @@ impl Client {
             sent.is_none().then(|| Stored::new(&replica.log, delivery))
         });
         self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
-        if self.logged.in_flight.is_empty() {
-            // This frees the tree's last node.
-            self.logged.in_flight.clear();
+        if self.logged.in_flight.is_empty() && self.logged.in_flight.capacity() > IDLE_CAPACITY {
+            self.logged.in_flight.shrink_to_fit();
         }
         (sent, resumed)
     }
@@ -222,27 +229,23 @@ impl Client {
     /// The next messages of both kinds, oldest first.
     async fn take_merged(&mut self, budget: Budget) -> Flow<Vec<Outbound>> {
         let (order, stored) = self.merge(budget);
-        let mut loaded = Vec::new();
         match self.broker.sessions().contents().load(&stored).await {
-            Ok(all) => loaded.extend(all.into_iter().map(Some)),
-            Err(failure) => {
-                error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
-                if !self.broker.replica().log.has_only_copy() {
-                    // Another node has a copy.
-                    return Err(failure.into());
-                }
-                // The log drops the messages that cannot be read.
-                for one in stored.chunks(1) {
-                    loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
-                }
-            }
+            Ok(all) => Ok(arrange(order, all.into_iter().map(Some))),
+            Err(failure) => Ok(arrange(order, Box::pin(self.load_readable(&stored, failure)).await?)),
         }
-        let mut loaded = loaded.into_iter();
-        let batch = order.into_iter().filter_map(|next| match next {
-            Next::Direct(outbound) => Some(outbound),
-            Next::Logged(packet_id, dup) => Some(Outbound { delivery: loaded.next()??, packet_id, dup }),
-        });
-        Ok(batch.collect())
+    }
+
+    /// Loads messages one by one after `failure`, unless another node has a copy. The log drops those that cannot be read.
+    async fn load_readable(&self, stored: &[Stored], failure: Failure) -> Flow<Vec<Option<Delivery>>> {
+        error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
+        if !self.broker.replica().log.has_only_copy() {
+            return Err(failure.into());
+        }
+        let mut loaded = Vec::new();
+        for one in stored.chunks(1) {
+            loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
+        }
+        Ok(loaded)
     }
 
     /// Also writes the PUBRELs that are due.
@@ -322,6 +325,20 @@ impl Client {
     }
 }
 
+/// Puts the messages from the log in their places among the direct ones.
+fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>) -> Vec<Outbound> {
+    let mut loaded = loaded.into_iter();
+    let batch = order.into_iter().filter_map(|next| match next {
+        Next::Direct(outbound) => Some(outbound),
+        Next::Logged(packet_id, dup) => Some(Outbound { delivery: loaded.next()??, packet_id, dup }),
+    });
+    batch.collect()
+}
+
 fn is_logged(packet_id: NonZeroU16) -> bool {
     packet_id.get() <= PACKET_IDS
+}
+
+fn approximate_len(delivery: &Delivery) -> usize {
+    delivery.message.publish.topic.len() + delivery.message.publish.payload.len()
 }

@@ -127,10 +127,6 @@ impl Socket {
         !self.is_broken && self.stall.is_none()
     }
 
-    pub(super) fn keep_alive_deadline(&self) -> Option<Instant> {
-        self.mqtt.keep_alive_deadline().map(|at| self.instant(at))
-    }
-
     pub(super) fn restart_keep_alive(&mut self) {
         self.mqtt.touch(self.now());
     }

@@ -86,8 +86,8 @@ impl Default for Contents {
 impl Contents {
     /// Loads deliveries, with at most one trip to the disk.
     pub(crate) async fn load(&self, all: &[Stored]) -> Result<Vec<Delivery>, Failure> {
-        let mut loaded: Vec<Delivery> =
-            all.iter().map_while(|stored| self.decode(stored, || stored.payload.as_ref()?.cached())).collect();
+        let mut loaded = Vec::with_capacity(all.len());
+        loaded.extend(all.iter().map_while(|stored| self.decode(stored, || stored.payload.as_ref()?.cached())));
         let rest = &all[loaded.len()..];
         if !rest.is_empty() {
             let blobs = Box::pin(read(rest.iter().map(|stored| stored.payload.clone()).collect())).await?;

@@ -135,18 +135,21 @@ impl LogFile {
 
     /// Appends a frame to `unsynced`, which holds the file's bytes from the offset `synced` on.
     pub(super) fn encode(self: &Arc<Self>, frame: &Frame, synced: u64, unsynced: &mut Vec<u8>) -> io::Result<Location> {
-        let body = postcard::to_stdvec(frame).map_err(io::Error::other)?;
-        let body_len = u32::try_from(body.len()).map_err(io::Error::other)?;
-        let (start, len) = (unsynced.len(), (HEAD_BYTES + body.len()).next_multiple_of(ALIGN));
+        let start = unsynced.len();
         let offset = synced + start as u64;
-        unsynced.reserve(len);
-        for field in [offset as u32, body_len, crc32fast::hash(&body)] {
-            unsynced.extend_from_slice(&field.to_le_bytes());
-        }
-        unsynced.extend_from_slice(&synced.to_le_bytes());
-        let sum = checksum(&self.listed.salt.to_le_bytes(), &unsynced[start..]);
-        unsynced.extend_from_slice(&sum.to_le_bytes());
-        unsynced.extend_from_slice(&body);
+        unsynced.resize(start + HEAD_BYTES, 0);
+        let body_len = postcard::to_io(frame, &mut *unsynced)
+            .map_err(io::Error::other)
+            .and_then(|written| u32::try_from(written.len() - start - HEAD_BYTES).map_err(io::Error::other))
+            .inspect_err(|_| unsynced.truncate(start))?;
+        let (head, body) = unsynced[start..].split_at_mut(HEAD_BYTES);
+        head[..4].copy_from_slice(&(offset as u32).to_le_bytes());
+        head[4..8].copy_from_slice(&body_len.to_le_bytes());
+        head[8..12].copy_from_slice(&crc32fast::hash(body).to_le_bytes());
+        head[12..20].copy_from_slice(&synced.to_le_bytes());
+        let sum = checksum(&self.listed.salt.to_le_bytes(), &head[..20]);
+        head[20..].copy_from_slice(&sum.to_le_bytes());
+        let len = (HEAD_BYTES + body.len()).next_multiple_of(ALIGN);
         unsynced.resize(start + len, 0);
         Ok(Location { file: self.clone(), offset, len })
     }

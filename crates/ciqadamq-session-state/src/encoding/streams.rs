@@ -102,8 +102,9 @@ impl postcard::ser_flavors::Flavor for Bytes {
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         match bytes {
-            // Most numbers have one byte, which is not worth a call of `memcpy`.
+            // Most numbers are too short to be worth a call of `memcpy`.
             [byte] => self.0.push(*byte),
+            &[first, second] => self.0.extend_from_slice(&[first, second]),
             _ => self.0.extend_from_slice(bytes),
         }
         Ok(())
