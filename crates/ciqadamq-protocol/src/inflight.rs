@@ -1,6 +1,6 @@
 //! Open QoS 1 and QoS 2 exchanges in both directions (§4.3, §4.9).
 //!
-//! A B-tree shrinks as exchanges end. It keeps its root node when it becomes empty, so it is cleared then.
+//! A collection is freed when it becomes empty, so that an idle connection holds no memory.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -69,9 +69,6 @@ pub enum Awaiting {
 #[derive(Default)]
 pub struct Outbound(VecDeque<(NonZeroU16, Awaiting)>);
 
-/// Exchanges for which the empty list keeps its memory.
-const IDLE_CAPACITY: usize = 8;
-
 const WRONG_ACK: Violation = Violation::protocol("acknowledgement does not match the open exchange");
 
 impl Outbound {
@@ -110,7 +107,7 @@ impl Outbound {
             return Err(WRONG_ACK);
         }
         self.0.remove(at);
-        if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY {
+        if self.0.is_empty() {
             self.0 = VecDeque::new();
         }
         Ok(())
