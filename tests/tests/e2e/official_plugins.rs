@@ -36,7 +36,7 @@ pub fn start(options: BrokerOptions, plugin: &str, settings: &str) -> Broker {
 fn only_a_further_plugin_makes_all_hooks_fire() {
     const ALL_HOOKS: &str = "all hooks fire for each message";
     assert!(!Broker::start_default().log().contains(ALL_HOOKS));
-    let log = start(BrokerOptions::new(), "rmqtt-topic-rewrite", "").log();
+    let log = start_sample(BrokerOptions::new(), "rmqtt-topic-rewrite", &[]).log();
     assert!(log.lines().any(|line| line.contains(ALL_HOOKS) && line.contains("rmqtt-topic-rewrite")), "{log}");
 }
 
