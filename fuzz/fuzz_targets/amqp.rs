@@ -88,6 +88,10 @@ impl Broker {
             self.deliver(delivery);
         }
         let mut output = self.amqp.output();
+        if self.amqp.is_closed() && output == HEADER {
+            // The response to another protocol's header is not a frame.
+            output = &[];
+        }
         while !output.is_empty() {
             output = skip_frame(output);
         }
