@@ -55,7 +55,7 @@ pub struct Args {
     /// Also measure this other binary of our broker, as `baseline`
     #[arg(long, value_name = "FILE", conflicts_with = "only_peers")]
     baseline: Option<std::path::PathBuf>,
-    /// Count the instructions and allocations of a delivery to one of 200 subscribers, with callgrind
+    /// Count the instructions and allocations of a delivery to one of 200 subscribers and of a connect, with callgrind
     #[arg(long, conflicts_with_all = ["peers", "subs", "qos", "rate", "persistent"])]
     instructions: bool,
     #[command(flatten)]

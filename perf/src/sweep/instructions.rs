@@ -1,4 +1,4 @@
-//! `cargo xtask perf --instructions`: instructions and allocations per delivery, counted by callgrind.
+//! `cargo xtask perf --instructions`: instructions and allocations per delivery and per connect, counted by callgrind.
 
 use std::ffi::OsString;
 use std::fs;
@@ -10,18 +10,32 @@ use indicatif::ProgressBar;
 
 use super::{Args, bar};
 use crate::broker::{Broker, Kind, Setup};
-use crate::load::{Clients, Fleet, Phase};
+use crate::load::{Clients, Fleet, Outcome, Phase};
 use crate::mqtt::Session;
 use crate::table;
 
 const SUBSCRIBERS: usize = 200;
 /// Messages that fill the caches and buffers before the count starts.
 const WARM_UP: u64 = 500;
-const CASES: [(&str, Session, u8); 3] =
-    [("qos0", Session::Clean, 0), ("clean-qos1", Session::Clean, 1), ("persistent-qos1", Session::Persistent, 1)];
+/// The clients whose connects are counted. They follow the subscribers.
+const CONNECTS: usize = 1000;
+const CASES: [(&str, Work, Session, u8); 4] = [
+    ("qos0", Work::Deliveries, Session::Clean, 0),
+    ("clean-qos1", Work::Deliveries, Session::Clean, 1),
+    ("persistent-qos1", Work::Deliveries, Session::Persistent, 1),
+    ("connect", Work::Connects, Session::Clean, 1),
+];
 /// jemalloc's entry points, as the broker links them.
 const ALLOCATORS: [&str; 5] = ["_rjem_malloc", "_rjem_mallocx", "_rjem_calloc", "_rjem_realloc", "_rjem_rallocx"];
 const HEAD: [&str; 5] = ["broker", "case", "round", "instructions", "allocations"];
+
+/// What is counted.
+#[derive(Clone, Copy)]
+enum Work {
+    Deliveries,
+    /// Logins, each with one subscription.
+    Connects,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 struct Counts {
@@ -39,15 +53,15 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     let progress = bar((args.rounds * CASES.len() * brokers.len()) as u64)?;
     let mut rows = Vec::new();
     for round in 1..=args.rounds {
-        for (case, session, qos) in CASES {
+        for (case, work, session, qos) in CASES {
             for (name, binary) in &brokers {
                 progress.set_prefix(format!("{name}, {case}"));
                 let clients = Clients { session, ..args.common.clients(qos) };
-                let (profile, deliveries) = profile(args, binary, clients, &progress).await?;
+                let (profile, times) = profile(args, binary, work, clients, &progress).await?;
                 fs::write(args.common.result(&format!("callgrind.{name}.{case}"))?, &profile)?;
                 let counts = parse(&profile).context("callgrind's profile has no total")?;
-                let instructions = (counts.instructions / deliveries).to_string();
-                let allocations = table::number(counts.allocations.map(|count| count as f64 / deliveries as f64));
+                let instructions = (counts.instructions / times).to_string();
+                let allocations = table::number(counts.allocations.map(|count| count as f64 / times as f64));
                 let known = if allocations.is_empty() { "unknown" } else { &allocations };
                 progress.suspend(|| println!("{name}, {case}: {instructions} instructions and {known} allocations"));
                 rows.push(vec![(*name).into(), case.into(), round.to_string(), instructions, allocations]);
@@ -59,10 +73,11 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     table::write(&args.common.result("perf-instructions.csv")?, &HEAD, &rows)
 }
 
-/// Returns callgrind's profile of one phase, and the phase's deliveries. Logins are not in it.
+/// Returns callgrind's profile of some work, and the number of its deliveries or connects.
 async fn profile(
     args: &Args,
     binary: &Path,
+    work: Work,
     clients: Clients,
     progress: &ProgressBar,
 ) -> anyhow::Result<(String, u64)> {
@@ -74,10 +89,14 @@ async fn profile(
         "--fair-sched=yes",
         "--callgrind-out-file=profile",
     ];
+    let size = match work {
+        Work::Deliveries => SUBSCRIBERS,
+        Work::Connects => SUBSCRIBERS + CONNECTS,
+    };
     let setup = Setup {
         own: Some(std::path::absolute(binary)?),
         wrapper: wrapper.map(OsString::from).into(),
-        ..args.common.setup(SUBSCRIBERS)
+        ..args.common.setup(size)
     };
     let broker = Broker::start(Kind::Own, &setup).await?;
     let mut fleet = Fleet::new(&broker.listeners, &broker.users, clients)?;
@@ -94,12 +113,20 @@ async fn profile(
     control(pid, &["instrumentation", "on"])?;
     fleet.publish(&phase(WARM_UP), progress).await?;
     control(pid, &["zero"])?;
-    let outcome = fleet.publish(&phase(args.msgs), progress).await?;
+    let times = match work {
+        Work::Deliveries => {
+            let Outcome { delivered, expected, .. } = fleet.publish(&phase(args.msgs), progress).await?;
+            anyhow::ensure!(
+                delivered > 0 && delivered == expected,
+                "{delivered} of {expected} messages were delivered"
+            );
+            delivered
+        }
+        Work::Connects => fleet.grow(size, progress).await.map(|()| CONNECTS as u64)?,
+    };
     control(pid, &["dump"])?;
-    let (delivered, expected) = (outcome.delivered, outcome.expected);
-    anyhow::ensure!(delivered > 0 && delivered == expected, "{delivered} of {expected} messages were delivered");
     let profile = fs::read_to_string(broker.node_dir(0).join("profile.1")).context("callgrind wrote no profile")?;
-    Ok((profile, delivered))
+    Ok((profile, times))
 }
 
 /// Sends callgrind a monitor command, and waits until it has run.
