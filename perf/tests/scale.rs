@@ -54,6 +54,17 @@ fn every_scenario_with_offline_sessions_is_measured_and_drawn() {
 }
 
 #[test]
+fn a_node_that_catches_up_from_a_snapshot_is_measured() {
+    let dir = tempfile::tempdir().unwrap();
+    let args = "--sessions 21x3 --settle-secs 0 --mqtt checkpoint_bytes=1000000 --scenarios catch-up";
+    let figures = figures(args, dir.path());
+    for name in ["catch_up before_mb", "catch_up duration_s", "catch_up peak_mb"] {
+        assert!(value(&figures, &format!("ciqadamq {name}")) > 0.0, "{name}");
+    }
+    assert_eq!(value(&figures, "ciqadamq check messages_received"), 5.0);
+}
+
+#[test]
 fn a_baseline_gets_only_small_sizes_and_none_of_our_settings() {
     let dir = tempfile::tempdir().unwrap();
     let args = "--sessions 3,9 --baseline-max 3 --mqtt no_such_key=1";
