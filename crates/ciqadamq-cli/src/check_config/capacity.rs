@@ -31,7 +31,7 @@ pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> 
     let mut text = format!(
         "store: up to {messages:.0} messages and {}\n  \
          memory: up to {} if each message waits for three devices, and {} if it waits for hundreds\n  \
-         each session adds about 1.2 kB of memory, and each connection 8 kB",
+         each session adds up to 3 kB of memory, and each connection 8 kB",
         gigabytes(bytes),
         gigabytes(memory(most_entries.min(messages * DEVICES))),
         gigabytes(memory(most_entries)),
