@@ -12,8 +12,8 @@ use ciqadamq_session_state::Overflow;
 use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
 use super::kinds::{
-    Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind, List,
-    Networks, NodeList, Opt, Size, VaultPath,
+    Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind,
+    LargeSize, List, Networks, NodeList, Opt, Size, VaultPath,
 };
 use super::model::{Config, Durability, OnDeny, RetainFor, SecretsProvider, VaultAuth};
 
@@ -111,11 +111,11 @@ keys! {
     ]);
     mqtt.msg_flush_secs ("MSG_FLUSH_SECS") = Secs::<u32>(1, 3600);
     mqtt.msg_queue_cap ("MSG_QUEUE_CAP") = Int::<usize>(0, QUEUE_MAX);
-    mqtt.msg_max_bytes ("MSG_MAX_BYTES") = Int::<u64>(0, i64::MAX as u64);
+    mqtt.msg_max_bytes ("MSG_MAX_BYTES") = LargeSize(0, i64::MAX as u64);
     mqtt.msg_max_msgs ("MSG_MAX_MSGS") = Int::<u64>(0, 1_000_000_000);
     mqtt.store_overflow = Choice(&[("refuse", Overflow::Refuse), ("drop_oldest", Overflow::DropOldest)]);
     mqtt.stream_subscribers = Int::<u32>(2, 10_000);
-    mqtt.checkpoint_bytes = Int::<u64>(65_536, 1 << 34);
+    mqtt.checkpoint_bytes = LargeSize(65_536, 1 << 34);
 
     api.addr = Addr;
     api.internal_addr = Opt(Addr);

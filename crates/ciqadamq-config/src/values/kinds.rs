@@ -124,6 +124,25 @@ impl Kind for Size {
     }
 }
 
+/// A [`Size`] that may exceed 4 GiB. It is shown as an integer.
+pub struct LargeSize(pub u64, pub u64);
+
+impl Kind for LargeSize {
+    type Out = u64;
+    fn read(&self, input: Input<'_>) -> Result<u64, String> {
+        let Self(min, max) = *self;
+        let with_unit = || parse_size(input.text("a size").ok()?).filter(|bytes| (min..=max).contains(bytes));
+        Int(min, max)
+            .read(input)
+            .ok()
+            .or_else(with_unit)
+            .ok_or_else(|| format!("expects an integer from {min} to {max} (bytes) or a size such as \"10GB\""))
+    }
+    fn show(&self, value: &u64) -> Option<String> {
+        Some(value.to_string())
+    }
+}
+
 fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

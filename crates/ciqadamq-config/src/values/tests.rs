@@ -364,6 +364,19 @@ fn sizes_come_as_numbers_or_with_a_unit() {
 }
 
 #[test]
+fn the_sizes_of_the_store_take_a_unit_too() {
+    for (given, bytes) in [("0", 0), ("10737418240", 10 << 30), ("\"10GB\"", 10 << 30), ("\"2 GiB\"", 2 << 30)] {
+        assert_eq!(good(&format!("[mqtt]\nmsg_max_bytes = {given}\n"), &[]).mqtt.msg_max_bytes, bytes);
+    }
+    assert_eq!(good("", &[("MSG_MAX_BYTES", "5gb")]).mqtt.msg_max_bytes, 5 << 30);
+    assert_eq!(good("[mqtt]\ncheckpoint_bytes = \"1MB\"\n", &[]).mqtt.checkpoint_bytes, 1 << 20);
+    for bad in ["-1", "1.5", "\"1.5GB\"", "\"\"", "\"1KB\"", "\"17GB\""] {
+        let text = problem(&format!("[mqtt]\ncheckpoint_bytes = {bad}\n"));
+        assert!(text.contains("from 65536 to 17179869184 (bytes) or a size such as"), "{text}");
+    }
+}
+
+#[test]
 fn values_of_another_type_are_named_as_such() {
     assert!(problem("[mqtt]\nbusy_check = \"yes\"\n").contains("expects true or false, found a string"));
     assert!(problem("[mqtt]\ntcp_addr = 1883\n").contains("found an integer"));
