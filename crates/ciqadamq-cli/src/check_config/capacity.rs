@@ -26,23 +26,23 @@ pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> 
     let messages_max = Some(log.limits.store_messages as f64).filter(|max| *max > 0.0);
     let messages = messages_max.unwrap_or(f64::MAX).min(bytes / ENTRY_CHARGE);
     let most_entries = bytes / ENTRY_CHARGE;
+    let usual_entries = most_entries.min(messages * DEVICES);
     let content_in_memory = if log.durability == Durability::Memory { bytes } else { 0.0 };
     let memory = |entries: f64| content_in_memory + PEAK * (messages * MESSAGE_MEMORY + entries * ENTRY_MEMORY);
     let cause = if Some(messages) == messages_max { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
     let mut text = format!(
-        "store: up to {} and {messages:.0} messages{cause}\n  \
+        "store: up to {messages:.0} messages{cause}\n  \
          peak memory: {} if each message waits for three devices, and up to {} with more devices\n  \
          add 100 MB for the node, 3 kB for each session, and 8 kB for each connection",
-        binary_size(log.limits.store_bytes),
-        decimal_size(memory(most_entries.min(messages * DEVICES))),
-        decimal_size(memory(most_entries)),
+        show_bytes(memory(usual_entries)),
+        show_bytes(memory(most_entries)),
     );
     if log.durability != Durability::Memory {
         // Files may be half garbage, and a node that catches up receives all messages beside its own.
         let copies = if log.is_clustered { 3.0 } else { 2.0 };
         // Two snapshots, a third that is being sent, and the log.
-        let snapshots = 4.0 * (most_entries.min(messages * DEVICES) * ENTRY_DISK).max(log.checkpoint_bytes as f64);
-        let disk = decimal_size(copies * (bytes + messages * MESSAGE_DISK) + snapshots);
+        let snapshots = 4.0 * (usual_entries * ENTRY_DISK).max(log.checkpoint_bytes as f64);
+        let disk = show_bytes(copies * (bytes + messages * MESSAGE_DISK) + snapshots);
         let place = if log.is_clustered { "on each node of the cluster" } else { "on a single node" };
         text += &format!("\n  disk: up to {disk} {place}, and 2 kB for each session");
     }
@@ -50,15 +50,8 @@ pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> 
 }
 
 /// Rounds up.
-fn decimal_size(bytes: f64) -> String {
+fn show_bytes(bytes: f64) -> String {
     if bytes < 1e9 { format!("{} MB", (bytes / 1e6).ceil()) } else { format!("{:.1} GB", (bytes / 1e8).ceil() / 10.0) }
-}
-
-/// The exact size, in the largest unit of the configuration that divides it.
-fn binary_size(bytes: u64) -> String {
-    let mut units = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter();
-    let (shift, unit) = units.find(|(shift, _)| bytes.trailing_zeros() >= *shift).unwrap_or((0, "bytes"));
-    format!("{} {unit}", bytes >> shift)
 }
 
 #[cfg(test)]
@@ -73,7 +66,7 @@ mod tests {
         log.limits.store_messages = 10_000_000;
         log.limits.store_bytes = 4_800_000_000;
         let text = describe(&log, true).unwrap();
-        assert!(text.starts_with("store: up to 4687500 KiB and 10000000 messages\n"), "{text}");
+        assert!(text.starts_with("store: up to 10000000 messages\n"), "{text}");
         assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 2.8 GB with"), "{text}");
         assert!(text.contains("disk: up to 12.1 GB on a single node"), "{text}");
 
@@ -83,7 +76,7 @@ mod tests {
 
         log.limits.store_bytes = 3 << 20;
         let text = describe(&log, true).unwrap();
-        assert!(text.starts_with("store: up to 3 MiB and 65536 messages, which is all that"), "{text}");
+        assert!(text.starts_with("store: up to 65536 messages, which is all that"), "{text}");
         assert!(text.contains("peak memory: 9 MB if"), "{text}");
 
         log.limits.store_bytes = 0;

@@ -124,7 +124,7 @@ impl Kind for Size {
     }
 }
 
-/// A [`Size`] that may exceed 4 GiB. It is shown as an integer.
+/// A [`Size`] that may exceed 4 GiB. It is shown as an integer, which programs that read the output expect.
 pub struct LargeSize(pub u64, pub u64);
 
 impl Kind for LargeSize {
