@@ -20,4 +20,4 @@ configMapGenerator:
 images:
   - name: ciqadamq
     newName: registry.example/ciqadamq
-    newTag: 2.3.0
+    newTag: 2.4.0

@@ -14,8 +14,8 @@ use toml_edit::{DocumentMut, value};
 use crate::cargo::{cargo, execute, output, root, target_directory};
 use crate::tools;
 
-/// The commit of the last release, 2.2.0.
-const RELEASE: &str = "d5932c0";
+/// The commit of the last release, 2.3.0.
+const RELEASE: &str = "6a82a49";
 
 /// The version of a crate whose API is internal.
 const INTERNAL: &str = "0.0.0";
