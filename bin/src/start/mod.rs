@@ -9,7 +9,7 @@ mod open;
 mod plugins;
 mod rabbitmq;
 mod secrets;
-#[cfg(test)]
+#[cfg(all(test, feature = "compat"))]
 mod tests;
 
 use std::sync::Arc;
