@@ -110,7 +110,6 @@ impl Server {
     /// Opens the listener and serves. `node` tells what only the engine knows.
     ///
     /// Must be called in a tokio runtime. Fails if the address cannot be had; nothing runs then.
-    #[cfg(feature = "compat")]
     pub async fn start(config: RestConfig, deps: RestDeps, node: Arc<dyn NodeView>) -> Result<Self, RestError> {
         Self::open(App::new(config, RestTransport::default(), deps, node)?).await
     }

@@ -250,5 +250,5 @@ fn decode_key(key: &[u8]) -> Option<Key> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "compat"))]
 mod tests;

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Condition, NodeId, SessionControl as _};
-use rmqtt::grpc::{Message, MessageReply};
-use rmqtt::types::Id;
+use ciqadamq_core::NodeId;
 
 use super::fakes::Inbox;
 use super::network::{Network, eventually};
@@ -43,6 +41,10 @@ async fn the_plugin_replicates_routes_and_their_removal() {
 #[cfg(feature = "compat")]
 #[allow(deprecated)]
 async fn a_stock_server_keeps_the_plugins_router_and_grpc() {
+    use ciqadamq_core::{Condition, SessionControl as _};
+    use rmqtt::grpc::{Message, MessageReply};
+    use rmqtt::types::Id;
+
     let network = Network::new().await;
     let (one, two) = tokio::join!(join(&network, 1), join(&network, 2));
     tokio::join!(one.serve(), two.serve());

@@ -1,10 +1,14 @@
 //! The plugin in a real plugin manager.
 
-use ciqadamq_rest::{PLUGIN_NAME, RestConfig, register};
+use ciqadamq_rest::{PLUGIN_NAME, RestConfig, RestHandle, RestTransport, register_with};
 use rmqtt::context::ServerContext;
 use serde_json::{Value, json};
 
 use crate::support::{Parts, TOKEN, config, said};
+
+async fn register(scx: &ServerContext, config: RestConfig) -> rmqtt::Result<RestHandle> {
+    register_with(scx, config, RestTransport::default(), Parts::new(None).deps()).await
+}
 
 async fn get(addr: std::net::SocketAddr, path: &str) -> (u16, Value) {
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
@@ -14,7 +18,7 @@ async fn get(addr: std::net::SocketAddr, path: &str) -> (u16, Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_plugin_runs_and_can_be_stopped_and_started_again() {
     let scx = ServerContext::new().build().await;
-    let handle = register(&scx, config(), Parts::new(None).deps()).await.unwrap();
+    let handle = register(&scx, config()).await.unwrap();
     let addr = handle.local_addr().unwrap();
     let (status, view) = get(addr, "/api/v1/cluster").await;
     assert_eq!(status, 200);
@@ -38,7 +42,7 @@ async fn the_plugin_runs_and_can_be_stopped_and_started_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_for_the_plugins_and_a_stop_do_not_wait_for_each_other_for_ever() {
     let scx = ServerContext::new().build().await;
-    let handle = register(&scx, config(), Parts::new(None).deps()).await.unwrap();
+    let handle = register(&scx, config()).await.unwrap();
     let addr = handle.local_addr().unwrap();
     let asking: Vec<_> = (0..8)
         .map(|_| {
@@ -64,6 +68,14 @@ async fn an_address_in_use_stops_the_registration_and_is_named() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap();
     let scx = ServerContext::new().build().await;
-    let error = register(&scx, RestConfig { addr, ..config() }, Parts::new(None).deps()).await.err().unwrap();
+    let error = register(&scx, RestConfig { addr, ..config() }).await.err().unwrap();
     assert!(error.to_string().contains(&addr.to_string()), "{error}");
+}
+
+#[cfg(feature = "compat")]
+#[tokio::test(flavor = "multi_thread")]
+async fn register_without_a_transport_serves_plain_http() {
+    let scx = ServerContext::new().build().await;
+    let handle = ciqadamq_rest::register(&scx, config(), Parts::new(None).deps()).await.unwrap();
+    assert_eq!(get(handle.local_addr().unwrap(), "/health").await.0, 200);
 }
