@@ -183,6 +183,7 @@ fn the_tests_that_the_security_page_names_exist() {
         }
     }
     let page = include_str!("../../../docs/security.md");
+    let (page, _) = page.split_once("## Audit").expect("the section after the tables of tests");
     let rows = page.lines().filter(|line| line.starts_with("| ")).filter_map(|line| line.rsplit('|').nth(1));
     let is_test = |name: &&str| name.contains('_') && name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric());
     let named: Vec<&str> = rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)).filter(is_test).collect();

@@ -22,6 +22,7 @@
 //! | `config`, `cli`, `errors`, `lifecycle` | the program |
 //! | `limits`, `malformed`, `storms`, `retained` | what a client with a valid login may not do to others |
 //! | `audit` | who did what, in the log |
+//! | `manual` | the size of the documentation, and the Mosquitto guide's configuration |
 //! | `cluster`, `failover`, `restarts` | several nodes as one broker, and what happens when some die |
 //! | `replication` | the session log: node loss, quorum, snapshots and migration |
 //! | `faulty_node` | one node with a bad disk, clock or link does no harm; rolling upgrades |
@@ -79,6 +80,7 @@ mod lifecycle;
 mod limits;
 mod main_job;
 mod malformed;
+mod manual;
 mod membership;
 mod metrics;
 mod moved;
