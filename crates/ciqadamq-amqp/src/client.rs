@@ -190,14 +190,14 @@ impl Client {
     async fn log_in(&mut self, mut username: String, password: Secret) {
         let Server { config, deps, metrics, .. } = &*self.server;
         // AMQP names the virtual host only later, so the login takes it from the user's record.
-        let Ok(user) = deps.directory.get(&username) else {
+        let Ok(user) = deps.directory.account(&username) else {
             return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE));
         };
-        if let Some(profile) = user.and_then(|user| user.password.profile()) {
+        if let Some(profile) = user.as_ref().and_then(|user| user.profile()) {
             if config.compatible {
                 username = format!("{}:{username}", profile.vhost);
             }
-            self.vhost = Ok(profile.vhost);
+            self.vhost = Ok(profile.vhost.clone());
         }
         let began = Instant::now();
         match deps.connector.connect(QueueLogin { username, password, peer: self.peer, local: self.local }).await {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, AccessRules, Admission, Claim, FilterPrefix, Identity, InternalServices, LogBudget, LoginService,
+    AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LogBudget, LoginService,
     LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal, SessionOwners,
     Subject, UserChange, UserObserver, excerpt,
 };
@@ -224,7 +224,7 @@ impl Admission for Authenticator {
             }
             (Some(principal), _) => allows(&principal.subject(), principal.permissions().as_deref()),
             // The built-in user of that name can resume the session.
-            (None, Ok(Some(user))) => allows(&Subject::of(&user, &owner.client_id), Permissions::of(&user).as_ref()),
+            (None, Ok(Some(user))) => allows(&Subject::of(&user, &owner.client_id), user.permissions().as_ref()),
             // Another plugin decides for its own users.
             (None, _) => true,
         };
@@ -250,8 +250,13 @@ impl Admission for Authenticator {
     }
 
     fn may_publish(&self, user: &ciqadamq_core::User, client_id: &str, topic: &str) -> bool {
-        let own = Permissions::of(user);
-        let allows = |rules: &AccessRules| rules.may_publish_with(&Subject::of(user, client_id), own.as_ref(), topic);
+        self.may_publish_as(&Account::new(Arc::new(user.clone())), client_id, topic)
+    }
+
+    fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
+        let own = account.permissions();
+        let allows =
+            |rules: &AccessRules| rules.may_publish_with(&Subject::of(account, client_id), own.as_ref(), topic);
         self.rules.as_deref().is_none_or(|rules| allows(rules).is_ok())
     }
 

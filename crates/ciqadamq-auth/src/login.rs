@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
-    AUDIT, AccessRules, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget, LoginService,
+    AUDIT, AccessRules, Account, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget, LoginService,
     PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User,
     UserDirectory, Username, excerpt, host_key,
 };
@@ -298,12 +298,12 @@ impl Judge {
     }
 
     /// Reads a user, and the revision that a login of that user is based on.
-    pub(crate) async fn look_up(&self, username: &str) -> Result<(Revision, Option<Arc<User>>), Refusal> {
+    pub(crate) async fn look_up(&self, username: &str) -> Result<(Revision, Option<Account>), Refusal> {
         // The revision first: a change between the two makes this login too old, not too young.
         let since = Instant::now();
         loop {
             let revision = self.directory.revision();
-            match self.directory.get(username) {
+            match self.directory.account(username) {
                 Ok(user) => return Ok((revision, user)),
                 // A node that stood still for a moment catches up in another one.
                 Err(_) if since.elapsed() < DIRECTORY_WAIT => tokio::time::sleep(DIRECTORY_RETRY).await,
@@ -334,10 +334,10 @@ impl Judge {
     async fn authenticate(
         &self,
         username: &str,
-        user: Option<Arc<User>>,
+        user: Option<Account>,
         password: &Secret,
         login: &Login<'_>,
-    ) -> Result<Arc<User>, Refusal> {
+    ) -> Result<Account, Refusal> {
         if let Some(user) = &user
             && self.fast.knows(user, password)
         {
@@ -387,7 +387,7 @@ impl Judge {
             self.fast.learn(&user, password);
         }
         if is_imported || phc::is_outdated(user.password.verifier(), self.pool.params()) {
-            self.upgrade(user.clone(), password.clone());
+            self.upgrade(user.record().clone(), password.clone());
         }
         Ok(user)
     }
@@ -452,15 +452,15 @@ impl Judge {
         if principal.login.is_external() && self.has_disabled_user(&principal.userid)? {
             principal.withdraw();
         }
-        let user = || self.directory.get(&principal.username);
+        let user = || self.directory.account(&principal.username);
         let mut now = user()?;
         loop {
-            if !principal.follow(now.as_deref()) {
+            if !principal.follow_account(now.as_ref()) {
                 return Ok(false);
             }
             // A change in between has told the principal, perhaps before that was told of the older record here.
             let again = user()?;
-            let revision = |user: &Option<Arc<User>>| user.as_ref().map(|user| user.revision);
+            let revision = |user: &Option<Account>| user.as_ref().map(|user| user.revision);
             if revision(&again) == revision(&now) {
                 return Ok(true);
             }
@@ -472,8 +472,8 @@ impl Judge {
     ///
     /// # Errors
     /// If the directory cannot answer.
-    pub fn user(&self, username: &str) -> Result<Option<Arc<User>>, DirectoryError> {
-        self.directory.get(username)
+    pub fn user(&self, username: &str) -> Result<Option<Account>, DirectoryError> {
+        self.directory.account(username)
     }
 
     /// The userid behind a user name. Any other name gets a prefix that no userid can have.
@@ -487,7 +487,7 @@ impl Judge {
     }
 }
 
-fn admit(user: &User, login: &Login<'_>, revision: Revision) -> Principal {
+fn admit(user: &Account, login: &Login<'_>, revision: Revision) -> Principal {
     Principal::new(
         user.username.as_str(),
         user.userid.clone(),
@@ -497,7 +497,7 @@ fn admit(user: &User, login: &Login<'_>, revision: Revision) -> Principal {
         user.superuser,
         user.admin,
     )
-    .with_permissions_of(user)
+    .with_account(user)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::{FilterPrefix, Principal, ServiceRefusal};
+use crate::{Account, FilterPrefix, Principal, ServiceRefusal};
 
 /// rmqtt's listener id of an AMQP connection, whose login is otherwise that of an MQTT 5 client.
 pub const AMQP_LISTENER: u16 = 3;
@@ -89,6 +89,11 @@ pub trait Admission: Send + Sync {
     /// Whether the ACL allows this user to publish to a topic, from a client with this Client Identifier.
     fn may_publish(&self, _user: &crate::User, _client_id: &str, _topic: &str) -> bool {
         true
+    }
+
+    /// Like [`Self::may_publish`], with permissions that are already parsed.
+    fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
+        self.may_publish(account, client_id, topic)
     }
 
     /// Whether the ACL would allow a subscription to exactly this topic.

@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::kept::note_kept_sessions;
+use crate::credentials::{Credentials, EncodedProfile};
+use crate::kept::note_after;
 use crate::{PasswordHash, Profile, Revision, User, UserId, Username};
 
 /// A change of one user. Passwords are hashed before they get here: a command is replicated and logged on disk.
@@ -159,55 +160,73 @@ pub fn decide(before: Option<&User>, command: &Command, revision: Revision) -> R
         })),
         Command::Update { patch, .. } => {
             let before = before.ok_or(Rejection::NotFound)?;
-            Ok(Decision::Write(note_kept_sessions(before, patched(before, patch, revision), patch.password.as_ref())))
+            Ok(Decision::Write(patched(before, patch, revision)))
         }
         Command::Rehash { expected, password, .. } => match before {
             None => Err(Rejection::NotFound),
             Some(user) if user.revision != *expected => Err(Rejection::Stale),
-            Some(user) => {
-                Ok(Decision::Write(note_kept_sessions(user, rehashed(user, password, revision), Some(password))))
-            }
+            Some(user) => Ok(Decision::Write(rehashed(user, password, revision))),
         },
         Command::Delete { .. } => before.map(|_| Decision::Remove).ok_or(Rejection::NotFound),
     }
 }
 
-fn rehashed(before: &User, new: &PasswordHash, revision: Revision) -> User {
-    let mut profile = new.profile().unwrap_or_default();
-    let Some(userid) = profile.new_userid.take() else {
-        return User { password: before.password.rehashed(new), revision, ..before.clone() };
+fn rehashed(before: &User, password: &PasswordHash, revision: Revision) -> User {
+    let old = Credentials::split(&before.password);
+    let new = Credentials::split(password);
+    let mut after = User { revision, ..before.clone() };
+    let mut new_profile = new.decode_profile().unwrap_or_default();
+    let profile = match new_profile.new_userid.take() {
+        None => old.profile.clone(),
+        // Only `Command::amend` sets the userid.
+        Some(userid) => {
+            let only_adds_rights = userid == before.userid
+                && new.verifier == old.verifier
+                && old.decode_profile().is_some_and(|old_profile| new_profile.keeps_subscriptions_of(&old_profile));
+            if !only_adds_rights {
+                after.valid_from = revision;
+            }
+            after.userid = userid;
+            Some(EncodedProfile::new(&new_profile))
+        }
     };
-    let keeps_sessions = userid == before.userid
-        && new.verifier() == before.password.verifier()
-        && before.password.profile().is_some_and(|old| profile.keeps_subscriptions_of(&old));
-    let valid_from = if keeps_sessions { before.valid_from } else { revision };
-    User {
-        userid,
-        password: PasswordHash::with_profile(new.verifier(), &profile),
-        revision,
-        valid_from,
-        ..before.clone()
-    }
+    let note = note_after(before, &after, &old, Some(&new));
+    User { password: Credentials { verifier: new.verifier, note, profile }.join(), ..after }
 }
 
 fn patched(before: &User, patch: &UserPatch, revision: Revision) -> User {
-    let after = User {
-        username: before.username.clone(),
+    let mut after = User {
         userid: patch.userid.clone().unwrap_or_else(|| before.userid.clone()),
-        password: patch.password.as_ref().map_or_else(|| before.password.clone(), |new| before.password.changed(new)),
         superuser: patch.superuser.unwrap_or(before.superuser),
         admin: patch.admin.unwrap_or(before.admin),
         disabled: patch.disabled.unwrap_or(before.disabled),
         revision,
-        valid_from: before.valid_from,
+        ..before.clone()
     };
-    // Only what takes something away ends sessions. A flag that is granted reaches the open connection instead.
-    let withdraws = patch.password.is_some()
+    // Only the loss of a right ends sessions. A flag that is granted reaches the open connection instead.
+    let revokes = patch.password.is_some()
         || after.userid != before.userid
         || (before.superuser && !after.superuser)
         || (before.admin && !after.admin)
         || (!before.disabled && after.disabled);
-    User { valid_from: if withdraws { revision } else { before.valid_from }, ..after }
+    if revokes {
+        after.valid_from = revision;
+    }
+    let old = Credentials::split(&before.password);
+    let new = patch.password.as_ref().map(Credentials::split);
+    let note = note_after(before, &after, &old, new.as_ref());
+    let credentials = match new {
+        Some(new) => with_rights_of(new, &old),
+        None => old,
+    };
+    User { password: Credentials { note, ..credentials }.join(), ..after }
+}
+
+/// A RabbitMQ user keeps its profile through a new password, apart from the digest of the old hash.
+fn with_rights_of<'a>(new: Credentials<'a>, old: &Credentials<'_>) -> Credentials<'a> {
+    let Some(profile) = old.decode_profile() else { return new };
+    let profile = Profile { hash_digest: None, ..profile };
+    Credentials { profile: Some(EncodedProfile::new(&profile)), ..new }
 }
 
 #[cfg(test)]

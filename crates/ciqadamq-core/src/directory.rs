@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use thiserror::Error;
 
-use crate::{Applied, Command, Rejection, Revision, User, UserChange, UserId};
+use crate::{Account, Applied, Command, Rejection, Revision, User, UserChange, UserId};
 
 /// The directory could not answer. Whoever asked must refuse.
 #[derive(Debug, Clone, Error)]
@@ -72,6 +72,13 @@ pub struct DirectoryStatus {
 pub trait UserDirectory: Send + Sync {
     /// The record of `username`, from this node, without waiting for others. May touch the disk.
     fn get(&self, username: &str) -> Result<Option<Arc<User>>, DirectoryError>;
+
+    /// Like [`Self::get`], with the permissions apart from the hash.
+    ///
+    /// The default splits the record at each call. A directory should keep its accounts, so that logins parse nothing.
+    fn account(&self, username: &str) -> Result<Option<Account>, DirectoryError> {
+        Ok(self.get(username)?.map(Account::new))
+    }
 
     /// A page of users in order.
     fn list(&self, query: &UserQuery) -> Result<UserPage, DirectoryError>;

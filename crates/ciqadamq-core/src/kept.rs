@@ -3,14 +3,10 @@
 //! Such a change moves [`User::valid_from`] like any other, so older logins can no longer act. The record also notes the
 //! oldest login whose stored session stays, for a new login to resume. Any revocation that does not ask for this drops the note.
 //!
-//! The note stands in [`PasswordHash`], between the verifier and the profile, because the formats of records and commands
-//! are fixed. Version 2.1 cannot read it; see [`crate::ClusterParts::has_version`].
+//! Version 2.1 cannot read the note; see [`crate::ClusterParts::has_version`].
 
-use crate::{Command, PasswordHash, Revision, User};
-
-/// Starts the note. A revision follows in a record, and [`REQUEST`] in a command.
-pub(crate) const NOTE: &str = " kept=";
-const REQUEST: &str = "yes";
+use crate::credentials::{Credentials, Note};
+use crate::{Command, Revision, User};
 
 impl Command {
     /// Makes a new password, or a [`Self::amend`], keep the user's persistent sessions. Its connections still close.
@@ -25,7 +21,7 @@ impl Command {
             _ => None,
         };
         if let Some(password) = password {
-            *password = password.with_note(Some(REQUEST));
+            *password = Credentials { note: Some(Note::request()), ..Credentials::split(password) }.join();
         }
         self
     }
@@ -35,49 +31,40 @@ impl User {
     /// Whether the stored session of a login stays. That is so if the user [admits](Self::admits) the login, or if all
     /// later changes have kept the sessions.
     pub fn keeps_session(&self, login: Revision) -> bool {
-        !self.disabled && self.kept_from() <= login && !login.is_external()
-    }
-
-    fn kept_from(&self) -> Revision {
-        self.password.note().and_then(|note| note.parse().ok()).map_or(self.valid_from, Revision)
+        keeps_session(self, oldest_kept_login(self, &Credentials::split(&self.password)), login)
     }
 }
 
-impl PasswordHash {
-    /// The verifier and the profile, for exports and backups. The note of kept sessions is valid only in its own directory.
-    #[must_use]
-    pub fn portable(&self) -> Self {
-        self.with_note(None)
-    }
-
-    fn note(&self) -> Option<&str> {
-        self.head().split_once(NOTE).map(|(_, note)| note)
-    }
-
-    fn with_note(&self, note: Option<&str>) -> Self {
-        let note = note.map(|note| format!("{NOTE}{note}")).unwrap_or_default();
-        Self([self.verifier(), &note, self.profile_text()].concat())
-    }
+/// `kept_from` is the user's [`oldest_kept_login`].
+pub(crate) fn keeps_session(user: &User, kept_from: Revision, login: Revision) -> bool {
+    !user.disabled && kept_from <= login && !login.is_external()
 }
 
-/// Sets the note of the record that a change has made. `requested` is the hash in the command.
-pub(crate) fn note_kept_sessions(before: &User, after: User, requested: Option<&PasswordHash>) -> User {
-    let is_requested = requested.and_then(PasswordHash::note) == Some(REQUEST);
+/// The oldest login whose stored session stays. `credentials` are the user's.
+pub(crate) fn oldest_kept_login(user: &User, credentials: &Credentials<'_>) -> Revision {
+    credentials.note.as_ref().and_then(Note::oldest_login).unwrap_or(user.valid_from)
+}
+
+/// The note of the record that a change makes. `old` are the credentials of `before`, and `requested` those in the command.
+pub(crate) fn note_after<'a>(
+    before: &User,
+    after: &User,
+    old: &Credentials<'a>,
+    requested: Option<&Credentials<'_>>,
+) -> Option<Note<'a>> {
+    if after.valid_from == before.valid_from {
+        return old.note.clone();
+    }
+    let is_requested = requested.and_then(|requested| requested.note.as_ref()).is_some_and(Note::is_request);
     let loses_flag = (before.superuser && !after.superuser) || (before.admin && !after.admin) || after.disabled;
-    let note = if after.valid_from == before.valid_from {
-        before.password.note().map(str::to_owned)
-    } else if is_requested && after.userid == before.userid && !loses_flag {
-        Some(before.kept_from().to_string())
-    } else {
-        None
-    };
-    User { password: after.password.with_note(note.as_deref()), ..after }
+    let keeps_sessions = is_requested && after.userid == before.userid && !loses_flag;
+    keeps_sessions.then(|| Note::keeping_from(oldest_kept_login(before, old)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Decision, Profile, UserId, UserPatch, Username, decide};
+    use crate::{Decision, PasswordHash, Profile, UserId, UserPatch, Username, decide};
 
     const LOGIN: Revision = Revision(3);
 

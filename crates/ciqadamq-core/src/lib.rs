@@ -32,6 +32,7 @@
 //! user inherits nothing, and a node that was away needs no list of what it missed.
 
 mod access;
+mod account;
 mod admission;
 mod budget;
 mod causes;
@@ -39,6 +40,7 @@ mod cluster;
 mod command;
 #[cfg(feature = "compat")]
 mod compat;
+mod credentials;
 mod directory;
 mod excerpt;
 mod exchanges;
@@ -82,6 +84,7 @@ pub use access::{
     AccessRules, AccessRulesError, Grant, LEVELS_MAX, PREFIXES_MAX, PUBLISH_TOPICS_MAX, PublishRefusal, Subject,
     SubscribeRefusal, TopicTemplate,
 };
+pub use account::Account;
 pub use admission::{AMQP_LISTENER, Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
 pub use budget::LogBudget;
 pub use causes::with_causes;

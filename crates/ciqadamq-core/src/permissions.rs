@@ -3,7 +3,7 @@
 mod exchanges;
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use crate::pattern::{ANYTHING, allows};
 use crate::{
@@ -17,7 +17,7 @@ const REMEMBERED_TOPIC_BYTES_MAX: usize = 96;
 /// A profile as one session uses it. It remembers verdicts, so every call must pass the same [`Subject`].
 #[derive(Debug)]
 pub struct Permissions {
-    profile: Profile,
+    profile: Arc<Profile>,
     may_write_exchange: OnceLock<bool>,
     allowed_topics: [OnceLock<Box<str>>; REMEMBERED_TOPICS],
 }
@@ -59,11 +59,13 @@ impl fmt::Display for Ruling<'_> {
 }
 
 impl Permissions {
-    /// `None` for a native user.
+    /// `None` for a native user. Each call parses the profile, which [`crate::Account::permissions`] avoids.
     pub fn of(user: &User) -> Option<Self> {
-        let mut profile = user.password.profile()?;
-        profile.topics.shrink_to_fit();
-        Some(Self { profile, may_write_exchange: OnceLock::new(), allowed_topics: Default::default() })
+        user.password.profile().map(Profile::into_shared).map(Self::new)
+    }
+
+    pub(crate) fn new(profile: Arc<Profile>) -> Self {
+        Self { profile, may_write_exchange: OnceLock::new(), allowed_topics: Default::default() }
     }
 
     /// The user's profile.

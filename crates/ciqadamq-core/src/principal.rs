@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::login_service::NoLogin;
-use crate::{Meter, Permissions, Revision, ServiceRights, Subject, User, UserChange, UserId};
+use crate::{Account, Meter, Permissions, Revision, ServiceRights, Subject, User, UserChange, UserId};
 
 /// The user behind one session, as of its login.
 ///
@@ -40,7 +40,7 @@ pub struct Principal {
     discards_will: bool,
     superuser: AtomicBool,
     admin: AtomicBool,
-    withdrawn: AtomicBool,
+    revoked: AtomicBool,
     left: AtomicBool,
 }
 
@@ -69,15 +69,22 @@ impl Principal {
             discards_will: false,
             superuser: AtomicBool::new(superuser),
             admin: AtomicBool::new(admin),
-            withdrawn: AtomicBool::new(false),
+            revoked: AtomicBool::new(false),
             left: AtomicBool::new(false),
         }
     }
 
     /// Adds the permissions of a RabbitMQ user. Without them the native ACL would apply.
     #[must_use]
+    pub fn with_account(self, account: &Account) -> Self {
+        self.set_permissions(account.permissions());
+        self
+    }
+
+    /// Like [`Self::with_account`], but parses the profile of a stored record.
+    #[must_use]
     pub fn with_permissions_of(self, user: &User) -> Self {
-        self.load_permissions(user);
+        self.set_permissions(Permissions::of(user));
         self
     }
 
@@ -118,12 +125,12 @@ impl Principal {
 
     /// The right to act is gone: the session is being ended, and everything it tries meanwhile is refused.
     pub fn is_withdrawn(&self) -> bool {
-        self.withdrawn.load(Ordering::Acquire)
+        self.revoked.load(Ordering::Acquire)
     }
 
     /// Takes the right to act away, for good.
     pub fn withdraw(&self) {
-        self.withdrawn.store(true, Ordering::Release);
+        self.revoked.store(true, Ordering::Release);
     }
 
     /// The client has said DISCONNECT: what it still sends on this connection is not acted upon (MQTT-3.14.4-2).
@@ -147,7 +154,7 @@ impl Principal {
         }
     }
 
-    /// The permissions of a RabbitMQ user, as of the last [`Self::follow`]. `None` for a native user.
+    /// The permissions of a RabbitMQ user, as of the last [`Self::follow_account`]. `None` for a native user.
     pub fn permissions(&self) -> Option<Arc<Permissions>> {
         self.permissions.get().map(|current| current.lock().clone())
     }
@@ -167,14 +174,23 @@ impl Principal {
         }
     }
 
-    /// Brings the flags up to date with the record of its user, if there is one still; `false` if this login is no longer admitted, and then
-    /// its right to act is gone.
+    /// Updates the flags and permissions from the user's account, which is `None` if the user does not exist.
+    /// If the account no longer admits this login, it revokes the login and returns `false`.
+    pub fn follow_account(&self, account: Option<&Account>) -> bool {
+        self.update(account.map(|account| &**account), || account?.permissions())
+    }
+
+    /// Like [`Self::follow_account`], but parses the profile of a stored record.
     pub fn follow(&self, user: Option<&User>) -> bool {
+        self.update(user, || Permissions::of(user?))
+    }
+
+    fn update(&self, user: Option<&User>, permissions: impl FnOnce() -> Option<Permissions>) -> bool {
         match user {
             Some(user) if user.admits(self.login) && user.userid == self.userid => {
                 self.superuser.store(user.superuser, Ordering::Relaxed);
                 self.admin.store(user.admin, Ordering::Relaxed);
-                self.load_permissions(user);
+                self.set_permissions(permissions());
                 true
             }
             // An external login is valid only while no built-in user has its name.
@@ -186,8 +202,8 @@ impl Principal {
         }
     }
 
-    fn load_permissions(&self, user: &User) {
-        if let Some(permissions) = Permissions::of(user).map(Arc::new) {
+    fn set_permissions(&self, permissions: Option<Permissions>) {
+        if let Some(permissions) = permissions.map(Arc::new) {
             let current = self.permissions.get_or_init(|| Mutex::new(permissions.clone()));
             *current.lock() = permissions;
         }
@@ -227,9 +243,9 @@ impl Principals {
         self.put(&mut self.by_user.lock(), principal);
     }
 
-    /// The same, unless it would be one session more than `max` of its user; 0 is no bound.
+    /// Like [`Self::insert`], unless the user would have more than `max` sessions. 0 means no limit.
     ///
-    /// Sessions whose client is away count, and one that is taken over counts once.
+    /// Offline sessions count, and one that is taken over counts once.
     pub fn insert_within(&self, principal: Arc<Principal>, max: usize) -> Result<(), TooManySessions> {
         let mut by_user = self.by_user.lock();
         place_in(&by_user, &principal, max)?;
@@ -267,7 +283,8 @@ impl Principals {
             };
             all.extend(self.by_client.iter().filter(|p| is_same_person(p)).map(|p| p.value().clone()));
         }
-        all.into_iter().filter(|principal| !principal.follow(change.after.as_deref())).collect()
+        let account = change.after.clone().map(Account::new);
+        all.into_iter().filter(|principal| !principal.follow_account(account.as_ref())).collect()
     }
 
     /// The client ids of a user's sessions.

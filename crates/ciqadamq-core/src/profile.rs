@@ -1,17 +1,13 @@
-//! The tags, permissions and limits of a RabbitMQ user, and how they are stored.
-//!
-//! A profile is stored in [`PasswordHash`], as JSON after the hash and a space. Native records therefore keep their
-//! size and format, and no backup can restore a password without its restrictions. A version that does not know
-//! profiles cannot verify such a hash, so it refuses the login instead of applying the native ACL.
+//! The tags, permissions and limits of a RabbitMQ user. [`crate::credentials`] stores them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::kept::NOTE;
+use crate::UserId;
 use crate::pattern::{ANYTHING, includes};
-use crate::{PasswordHash, UserId};
 
 /// The longest profile as JSON, in bytes. Escaped once more, it still fits into a request that restores a backup.
 pub const PROFILE_BYTES_MAX: usize = 24 * 1024;
@@ -109,67 +105,10 @@ impl Profile {
     pub fn accepts_login(username: &str, address: Option<IpAddr>) -> bool {
         !username.contains(':') && (username != "guest" || address.is_some_and(|ip| ip.to_canonical().is_loopback()))
     }
-}
 
-impl PasswordHash {
-    /// The verifier of a user without a password. Nothing matches it.
-    pub const LOCKED: &str = "!";
-    /// Starts a RabbitMQ verifier. `sha256`, `sha512` or `md5` follows, then `$` and RabbitMQ's base64 text.
-    pub const RABBITMQ_PREFIX: &str = "$rabbitmq-";
-    /// Starts a verifier from Mosquitto or EMQX. The README of `ciqadamq-auth` lists the schemes that can follow.
-    pub const IMPORTED_PREFIX: &str = "$imported-";
-
-    /// Joins a verifier and a profile.
-    pub fn with_profile(verifier: &str, profile: &Profile) -> Self {
-        // Strings and numbers always serialise. The fallback allows nothing.
-        Self(format!("{verifier} {}", serde_json::to_string(profile).unwrap_or_else(|_| "{}".into())))
-    }
-
-    /// The hash without the profile.
-    pub fn verifier(&self) -> &str {
-        let head = self.head();
-        head.split_once(NOTE).map_or(head, |(verifier, _)| verifier)
-    }
-
-    /// The size of the stored profile. 0 for a native user.
-    pub fn profile_bytes(&self) -> usize {
-        self.profile_text().len()
-    }
-
-    /// `None` for a native user. An unreadable profile allows nothing.
-    pub fn profile(&self) -> Option<Profile> {
-        self.try_profile().unwrap_or_else(|_| Some(Profile::default()))
-    }
-
-    /// Like [`Self::profile`], but says why a profile is unreadable.
-    pub fn try_profile(&self) -> Result<Option<Profile>, String> {
-        match self.profile_text() {
-            "" => Ok(None),
-            text if text.len() > PROFILE_BYTES_MAX => Err(format!("the permissions exceed {PROFILE_BYTES_MAX} bytes")),
-            text => serde_json::from_str(text).map_err(|error| format!("invalid permissions: {error}")),
-        }
-    }
-
-    /// All that precedes the profile.
-    pub(crate) fn head(&self) -> &str {
-        self.0.split_once(" {").map_or(self.0.as_str(), |(head, _)| head)
-    }
-
-    /// The profile with the space before it. Empty for a native user.
-    pub(crate) fn profile_text(&self) -> &str {
-        &self.0[self.head().len()..]
-    }
-
-    /// Another hash of the same password, with the same profile.
-    pub(crate) fn rehashed(&self, new: &Self) -> Self {
-        Self([new.verifier(), self.profile_text()].concat())
-    }
-
-    /// The hash of a new password, with the same rights.
-    pub(crate) fn changed(&self, new: &Self) -> Self {
-        match self.profile() {
-            Some(profile) => Self::with_profile(new.verifier(), &Profile { hash_digest: None, ..profile }),
-            None => new.clone(),
-        }
+    /// Prepares a parsed profile to stay in memory.
+    pub(crate) fn into_shared(mut self) -> Arc<Self> {
+        self.topics.shrink_to_fit();
+        Arc::new(self)
     }
 }

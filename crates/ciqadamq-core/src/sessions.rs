@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{OperationError, Operations, PasswordHash, Secret, User};
+use crate::{Account, OperationError, Operations, PasswordHash, Secret, User};
 
 /// Hashing did not happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -40,6 +40,16 @@ pub trait PasswordHashing: Send + Sync {
 pub trait PasswordLogins: Send + Sync {
     /// The user, if the password is right, the user is enabled and the attempt is not throttled.
     async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Arc<User>>, HashError>;
+
+    /// Like [`Self::log_in`], but returns the user's account.
+    async fn log_in_account(
+        &self,
+        username: &str,
+        password: &Secret,
+        address: IpAddr,
+    ) -> Result<Option<Account>, HashError> {
+        Ok(self.log_in(username, password, address).await?.map(Account::new))
+    }
 
     /// Whether `stored` is a hash of `password`. This is not throttled, so the caller must be trusted.
     async fn matches(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError>;

@@ -167,7 +167,8 @@ string_like!(UserId);
 
 /// A password hash as a PHC string (`$argon2id$v=19$m=...`). Not printed: it is worth guessing against.
 ///
-/// The hash of a RabbitMQ user is followed by its [`crate::Profile`]. Export it with [`Self::portable`].
+/// In a record or a command, a note about kept sessions and a RabbitMQ user's [`crate::Profile`] may follow the hash.
+/// [`crate::Account`] holds them apart. Export a hash with [`Self::portable`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PasswordHash(pub String);
@@ -178,7 +179,7 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// One user as the directory keeps it.
+/// One user as the directory stores it. Logins use the [`crate::Account`] that is made from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// login name, unique

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ciqadamq_core::{Destination, ExchangeName, Profile, User};
+use ciqadamq_core::{Account, Destination, ExchangeName, Profile, User};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -63,9 +63,9 @@ impl Role {
 /// An authenticated and authorised request.
 struct Call {
     app: Arc<App>,
-    user: Arc<User>,
+    user: Account,
     /// The caller's. Its virtual host is the one that the broker serves.
-    profile: Profile,
+    profile: Arc<Profile>,
     /// The caller in the audit log.
     by: String,
     peer: SocketAddr,

@@ -126,6 +126,9 @@ mod tests {
     fn the_bytes_of_version_1_never_change() {
         let expected = b"\x01\x02u1\x10$argon2id$secret\x01\x00\x01\x07\x03";
         assert_eq!(encode(&user()).unwrap(), expected);
+        let with_all_parts = User { password: PasswordHash(r#"h kept=2 { "vhost":"/"}"#.into()), ..user() };
+        let expected = b"\x01\x02u1\x17h kept=2 { \"vhost\":\"/\"}\x01\x00\x01\x07\x03";
+        assert_eq!(encode(&with_all_parts).unwrap(), expected);
     }
 
     #[test]

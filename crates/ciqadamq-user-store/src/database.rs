@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::Revision;
+use ciqadamq_core::{Account, Revision};
 use sled::{Batch, Db, Tree};
 
 use crate::disk::{self, Disk};
@@ -257,7 +257,7 @@ fn read_all(tree: &Tree) -> Result<Contents, String> {
         if user.revision > last {
             return Err(format!("record of `{}` is newer than the last revision, {last}", user.username));
         }
-        users.insert(user.username.clone(), Arc::new(user));
+        users.insert(user.username.clone(), Account::new(Arc::new(user)));
     }
     Ok(Contents { users, last, raft })
 }

@@ -9,14 +9,14 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use ciqadamq_core::{Revision, User, UserId, UserPage, UserQuery, Username};
+use ciqadamq_core::{Account, Revision, User, UserId, UserPage, UserQuery, Username};
 use parking_lot::{Mutex, RwLock};
 
 use crate::digest::Digest;
 use crate::snapshot::SnapshotState;
 
-/// All records by name.
-pub(crate) type Users = BTreeMap<Username, Arc<User>>;
+/// All users by name. A record is split into an account when it enters this map.
+pub(crate) type Users = BTreeMap<Username, Account>;
 
 /// Records as they are at one moment, by name: `None` is "does not exist".
 pub(crate) type Images = BTreeMap<Username, Option<Arc<User>>>;
@@ -45,7 +45,7 @@ impl Records {
     /// Readers of these records.
     pub(crate) fn new(users: Users, last: Revision) -> Self {
         let people = people(&users);
-        let digest = Digest::of(users.values().map(Arc::as_ref));
+        let digest = Digest::of(users.values().map(|account| &**account));
         let view = View { users, people, digest, fault: None, snapshots: Vec::new() };
         Self {
             view: RwLock::new(view),
@@ -57,6 +57,11 @@ impl Records {
 
     /// One record.
     pub(crate) fn get(&self, username: &str) -> Option<Arc<User>> {
+        self.view.read().users.get(username).map(|account| account.record().clone())
+    }
+
+    /// One user's account. It shares its parsed profile with the results of earlier calls.
+    pub(crate) fn account(&self, username: &str) -> Option<Account> {
         self.view.read().users.get(username).cloned()
     }
 
@@ -132,7 +137,7 @@ impl Records {
                 view.digest.add(user);
             }
             let before = match after {
-                Some(user) => view.users.insert(username.clone(), user),
+                Some(user) => view.users.insert(username.clone(), Account::new(user)),
                 None => view.users.remove(&username),
             };
             if let Some(user) = &before {
@@ -157,7 +162,7 @@ impl Records {
     /// Shows other users instead.
     pub(crate) fn replace(&self, users: Users, last: Revision) {
         let people = people(&users);
-        let digest = Digest::of(users.values().map(Arc::as_ref));
+        let digest = Digest::of(users.values().map(|account| &**account));
         let mut view = self.view.write();
         for snapshot in view.snapshots.drain(..).filter_map(|snapshot| snapshot.upgrade()) {
             snapshot.give_up("all users were replaced during the read");
@@ -193,8 +198,8 @@ impl View {
     }
 }
 
-fn page<'a>(mut users: impl Iterator<Item = &'a Arc<User>>, limit: usize) -> UserPage {
-    let page: Vec<_> = users.by_ref().take(limit).cloned().collect();
+fn page<'a>(mut users: impl Iterator<Item = &'a Account>, limit: usize) -> UserPage {
+    let page: Vec<_> = users.by_ref().take(limit).map(Account::record).cloned().collect();
     // Whether there is more costs one step, not the rest.
     let next = page.last().map(|user| user.username.to_string()).filter(|_| users.next().is_some());
     UserPage { users: page, next }
@@ -208,7 +213,7 @@ fn people(users: &Users) -> BTreeSet<(UserId, Username)> {
 pub(crate) fn differences(old: &Users, new: &Users, last: Revision) -> Vec<(Revision, Username)> {
     let mut changed: Vec<_> = new
         .iter()
-        .filter(|(name, user)| old.get(*name) != Some(*user))
+        .filter(|(name, user)| old.get(*name).map(Account::record) != Some(user.record()))
         .map(|(name, user)| (user.revision, name.clone()))
         .chain(old.keys().filter(|name| !new.contains_key(*name)).map(|name| (last, name.clone())))
         .collect();

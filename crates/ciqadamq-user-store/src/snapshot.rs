@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ciqadamq_core::{DirectoryError, Revision, User, Username};
+use ciqadamq_core::{Account, DirectoryError, Revision, User, Username};
 use parking_lot::Mutex;
 
 use crate::records::{Images, Records, Users};
@@ -52,7 +52,7 @@ impl SnapshotState {
         }
         for name in changing {
             if inner.after.as_ref().is_none_or(|after| name > after) {
-                inner.images.entry(name.clone()).or_insert_with(|| users.get(name).cloned());
+                inner.images.entry(name.clone()).or_insert_with(|| users.get(name).map(Account::record).cloned());
             }
         }
         if inner.images.len() > KEPT_MAX {
@@ -77,7 +77,7 @@ impl Inner {
         let mut chunk: BTreeMap<_, _> = users
             .range::<Username, _>((from, Bound::Unbounded))
             .take(CHUNK)
-            .map(|(name, user)| (name.clone(), user.clone()))
+            .map(|(name, user)| (name.clone(), user.record().clone()))
             .collect();
         let over = chunk.len() < CHUNK;
         let last = chunk.keys().next_back().filter(|_| !over).cloned();

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
-    Applied, Command, Decision, DirectoryError, Rejection, Revision, User, UserChange, Username, decide,
+    Account, Applied, Command, Decision, DirectoryError, Rejection, Revision, User, UserChange, Username, decide,
 };
 use sled::{Batch, Tree};
 
@@ -294,7 +294,7 @@ impl StateMachine {
                     return Err(format!("the snapshot has `{}` with a revision beyond its end", user.username));
                 }
                 batch.insert(codec::user_key(&user.username), codec::encode(&user)?);
-                users.insert(user.username.clone(), user);
+                users.insert(user.username.clone(), Account::new(user));
             }
             if users.len() == before {
                 return Ok(users);

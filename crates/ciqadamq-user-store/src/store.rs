@@ -8,8 +8,8 @@ use std::thread::{self, JoinHandle, ThreadId};
 use async_trait::async_trait;
 use ciqadamq_consensus::runtime::from_thread;
 use ciqadamq_core::{
-    Applied, Command, DirectoryError, DirectoryStatus, ExecuteError, PROFILE_BYTES_MAX, PasswordHash, Rejection,
-    Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
+    Account, Applied, Command, DirectoryError, DirectoryStatus, ExecuteError, PROFILE_BYTES_MAX, PasswordHash,
+    Rejection, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
 };
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
@@ -217,6 +217,10 @@ impl UserStore {
 impl UserDirectory for UserStore {
     fn get(&self, username: &str) -> Result<Option<Arc<User>>, DirectoryError> {
         Ok(self.records.get(username))
+    }
+
+    fn account(&self, username: &str) -> Result<Option<Account>, DirectoryError> {
+        Ok(self.records.account(username))
     }
 
     fn list(&self, query: &UserQuery) -> Result<UserPage, DirectoryError> {

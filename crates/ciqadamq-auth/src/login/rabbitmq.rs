@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordLogins, Principal, Profile, Secret, User, UserChange,
-    UserDirectory, UserObserver, Username,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordLogins, Principal, Profile, Secret, User,
+    UserChange, UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;
 use tokio::sync::Notify;
@@ -23,7 +23,7 @@ impl Judge {
             return Ok((None, name));
         };
         let user = |name| self.user(name).map_err(|_| Refusal::DirectoryUnavailable);
-        let is_native = user(name)?.is_some_and(|user| user.password.profile_bytes() == 0);
+        let is_native = user(name)?.is_some_and(|user| user.is_native());
         let is_split = !is_native && (self.service.get().is_some() || user(username)?.is_some());
         Ok(if is_split { (Some(vhost), username) } else { (None, name) })
     }
@@ -62,6 +62,16 @@ impl HttpLogins {
 #[async_trait]
 impl PasswordLogins for HttpLogins {
     async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Arc<User>>, HashError> {
+        let account = self.log_in_account(username, password, address).await?;
+        Ok(account.map(|account| account.record().clone()))
+    }
+
+    async fn log_in_account(
+        &self,
+        username: &str,
+        password: &Secret,
+        address: IpAddr,
+    ) -> Result<Option<Account>, HashError> {
         if Username::new(username).is_err() || password.is_empty() || password.len() > LOGIN_PASSWORD_BYTES_MAX {
             return Ok(None);
         }

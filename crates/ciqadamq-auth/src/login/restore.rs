@@ -24,7 +24,7 @@ impl Judge {
             let user = self.user(username)?.filter(|user| user.userid.as_str() == userid && user.admits(login));
             let Some(user) = user else { return Ok(None) };
             Principal::new(username, user.userid.clone(), client_id, tag, login, user.superuser, user.admin)
-                .with_permissions_of(&user)
+                .with_account(&user)
         };
         let principal = Arc::new(principal);
         // Insert first, then confirm: a concurrent change of the user either finds the principal or is seen here.

@@ -134,9 +134,10 @@ impl Owners {
         let standing = match () {
             () if is_behind && !owner.login.is_external() => Standing::Unknown,
             () if admission.confirm(&principal) => Standing::Valid,
-            () if principal.is_withdrawn() => match self.directory.as_ref().map(|users| users.get(&owner.username)) {
+            () if principal.is_withdrawn() => match self.directory.as_ref().map(|users| users.account(&owner.username))
+            {
                 Some(Ok(Some(user))) if user.userid == principal.userid && user.keeps_session(owner.login) => {
-                    principal = principal.with_permissions_of(&user);
+                    principal = principal.with_account(&user);
                     Standing::Kept
                 }
                 Some(Err(_)) => Standing::Unknown,

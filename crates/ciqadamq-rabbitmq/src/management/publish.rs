@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use ciqadamq_core::{ExchangeName, Permissions, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange};
+use ciqadamq_core::{ExchangeName, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange};
 use ciqadamq_protocol::has_control_characters;
 use hyper::StatusCode;
 use rmqtt::codec::v5::PublishProperties;
@@ -75,7 +75,7 @@ impl Call {
 
     /// A slash in the key becomes a level separator, so both the key and the topic must be allowed.
     fn authorize(&self, key: &str, topic: &str) -> Result<(), Reply> {
-        let (subject, own) = (Subject::of(&self.user, UNFILLED_CLIENT_ID), Permissions::of(&self.user));
+        let (subject, own) = (Subject::of(&self.user, UNFILLED_CLIENT_ID), self.user.permissions());
         let ruling = own.as_ref().filter(|_| !subject.superuser).map(|own| own.write(&subject, || key.into()));
         let reason = match (ruling, self.app.deps.rules.may_publish_with(&subject, own.as_ref(), topic)) {
             (Some(ruling), _) if !ruling.allowed => ruling.to_string(),

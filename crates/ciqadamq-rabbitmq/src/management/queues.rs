@@ -40,7 +40,7 @@ impl Call {
         if self.user.superuser {
             return Ok(());
         }
-        let permissions = Permissions::of(&self.user).ok_or_else(|| Reply::refused("Access refused"))?;
+        let permissions = self.user.permissions().ok_or_else(|| Reply::refused("Access refused"))?;
         let Some(ruling) = judge(&permissions).filter(|ruling| !ruling.allowed) else { return Ok(()) };
         Err(Reply::refused(format!("Access refused to '{}': {ruling}", excerpt(resource))))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use ciqadamq_core::{AUDIT, LogBudget, Profile, Secret, User, excerpt};
+use ciqadamq_core::{AUDIT, Account, LogBudget, Profile, Secret, excerpt};
 use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -85,7 +85,7 @@ impl Server {
         let path: Vec<&str> = segments.iter().map(|segment| &**segment).collect();
 
         let user = self.authenticate(&head.headers, peer).await?;
-        let profile = user.password.profile().unwrap_or_default();
+        let profile = user.profile().cloned().unwrap_or_default();
         let refuse = |reason| Err(Reply::refused(reason));
         match Role::of(&profile) {
             None => return refuse("Not management user"),
@@ -115,9 +115,9 @@ impl Server {
         Call { app: self.app.clone(), user, profile, by, peer, query, body }.route(method, &path).await
     }
 
-    async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Result<Arc<User>, Reply> {
+    async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Result<Account, Reply> {
         let (name, password) = credentials(headers).ok_or(Reply::empty(StatusCode::UNAUTHORIZED))?;
-        let user = self.app.deps.logins.log_in(&name, &password, peer.ip()).await;
+        let user = self.app.deps.logins.log_in_account(&name, &password, peer.ip()).await;
         let user = user.map_err(|_| Reply::unavailable("the password cannot be checked now"))?;
         user.filter(|_| Profile::accepts_login(&name, Some(peer.ip()))).ok_or_else(|| {
             if let Some(suppressed) = self.log.spend() {

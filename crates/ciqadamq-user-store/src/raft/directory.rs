@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ciqadamq_consensus::runtime::{spawn, spawn_blocking};
 use ciqadamq_consensus::tasks::{retire, run_campaigns, run_handovers};
 use ciqadamq_core::{
-    Applied, ClusterPart, Command, DirectoryError, DirectoryStatus, ExecuteError, Health, InternalServices,
+    Account, Applied, ClusterPart, Command, DirectoryError, DirectoryStatus, ExecuteError, Health, InternalServices,
     MembersError, NodeId, Peers, RaftRole, RaftView, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
 };
 use parking_lot::Mutex;
@@ -174,6 +174,11 @@ impl UserDirectory for ReplicatedUsers {
     fn get(&self, username: &str) -> Result<Option<Arc<User>>, DirectoryError> {
         self.readable()?;
         self.node.store.get(username)
+    }
+
+    fn account(&self, username: &str) -> Result<Option<Account>, DirectoryError> {
+        self.readable()?;
+        self.node.store.account(username)
     }
 
     fn list(&self, query: &UserQuery) -> Result<UserPage, DirectoryError> {

@@ -57,7 +57,7 @@ impl Owners {
         if directory.revision() < owner.login {
             return Err(Failure::other("the user directory is behind"));
         }
-        let user = directory.get(&owner.username).map_err(Failure::other)?;
-        Ok(user.is_some_and(|user| !user.disabled && admission.may_publish(&user, client_id, topic)))
+        let user = directory.account(&owner.username).map_err(Failure::other)?;
+        Ok(user.is_some_and(|user| !user.disabled && admission.may_publish_as(&user, client_id, topic)))
     }
 }
