@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod encoding;
 #[doc(hidden)]
 pub mod leadership;
 mod members;
@@ -17,10 +18,11 @@ mod view;
 pub mod wire;
 
 use ciqadamq_core::NodeId;
+pub use encoding::{EncodingError, decode, encode, from_bytes, to_bytes};
 pub use members::{CAUGHT_UP_WITHIN, Incarnation, Member, Membership, is_quorum, matched_index};
 pub use metrics::RaftGauges;
 use openraft::{Entry, RaftTypeConfig};
-pub use transport::{Envelope, Request, Transport, decode, encode, rpc_error};
+pub use transport::{Envelope, Request, Transport, rpc_error};
 pub use view::view;
 
 /// openraft's report on one node.

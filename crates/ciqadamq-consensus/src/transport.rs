@@ -8,6 +8,7 @@ use openraft::error::{NetworkError, RPCError, Unreachable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::encoding::{decode, encode};
 use crate::{Incarnation, Member};
 
 /// The calls of one group.
@@ -80,26 +81,6 @@ pub fn rpc_error<E: std::error::Error>(error: PeerError) -> RPCError<NodeId, Mem
     match error {
         PeerError::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
         error => RPCError::Unreachable(Unreachable::new(&error)),
-    }
-}
-
-/// Encodes a value after its version.
-pub fn encode<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, String> {
-    postcard::to_stdvec(&(version, value)).map_err(|e| e.to_string())
-}
-
-/// Decodes a value of this version.
-pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, String> {
-    match bytes.split_first() {
-        Some((found, rest)) if *found == version => match postcard::take_from_bytes(rest) {
-            Ok((value, [])) => Ok(value),
-            Ok(_) => Err("has trailing bytes".into()),
-            Err(e) => Err(e.to_string()),
-        },
-        Some((other, _)) => {
-            Err(format!("uses version {other}, but this node uses {version}; run one version on all nodes"))
-        }
-        None => Err("is empty".into()),
     }
 }
 
