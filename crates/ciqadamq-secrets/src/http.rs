@@ -29,7 +29,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// Why there is no client.
 #[derive(Debug, Error)]
 pub enum SetupError {
-    /// the address is none
+    /// The address is not a usable `http` or `https` URL. The text says why, and does not quote it.
     #[error("{0}")]
     Address(String),
     /// the file with certificates

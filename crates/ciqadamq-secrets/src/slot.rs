@@ -186,7 +186,8 @@ impl Slot {
                 () = tokio::time::sleep_until(last + poll) => false,
             };
             let away = *self.away_until.lock();
-            // A question of the clock's own holds off nobody who has a reason to ask, and serves those who wait for their turn.
+            // Only requested reads move `earliest`, so a periodic read never delays a request. A request that has to wait
+            // is served by the next periodic read, if that is due first.
             let not_before = if wanted { earliest.min(last + poll) } else { last };
             tokio::time::sleep_until(away.map_or(not_before, |until| until.max(not_before))).await;
             // Whoever knocked meanwhile is answered by this question too.
