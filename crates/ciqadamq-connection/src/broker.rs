@@ -27,6 +27,7 @@ use crate::publish::wills::Wills;
 use crate::recorder::Recorder;
 use crate::replica::Replica;
 use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::send_sync::impl_send_sync;
 use crate::sessions::Sessions;
 use crate::sessions::parked::Parked;
 use crate::sessions::replay::Replay;
@@ -60,6 +61,11 @@ pub(crate) struct Broker {
     publisher: Arc<Publisher>,
     wills: Arc<Wills>,
     delays: Arc<Delays>,
+}
+
+impl_send_sync! {
+    Broker: env, sessions, cluster, retention, parked, routing, dispatcher, owners, events, logins,
+    subscriptions, publisher, wills, delays
 }
 
 /// Hands out the [`Broker`] once all sessions are in the log. An earlier caller must wait or report an error.

@@ -14,12 +14,15 @@ use rmqtt::types::{ForwardedRecipients, MsgID};
 use tracing::warn;
 
 use crate::env::Env;
+use crate::send_sync::impl_send_sync;
 
 pub(crate) struct Cluster {
     env: Arc<Env>,
     forwarding: Option<Arc<dyn Forwarding>>,
     engine_table: Box<dyn Shared>,
 }
+
+impl_send_sync!(Cluster: env, forwarding, engine_table);
 
 impl Cluster {
     /// A node without others.

@@ -39,6 +39,7 @@ use crate::env::Env;
 use crate::mqtt;
 use crate::publish::retention::{RetainedBy, Retention};
 use crate::replica::Replica;
+use crate::send_sync::impl_send_sync;
 use crate::sessions::Sessions;
 use crate::sessions::maintenance::{LogWatch, Maintenance};
 use crate::store;
@@ -74,6 +75,8 @@ pub struct Connections {
     restored: Restored,
     tasks: Mutex<JoinSet<()>>,
 }
+
+impl_send_sync!(Connections: env, sessions, calls, surveys, events, log_watch, rebuilt, setup, restored, tasks);
 
 /// What start-up collects for the [`Broker`]. Nothing else reads it.
 struct Setup {

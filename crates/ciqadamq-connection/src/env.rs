@@ -17,6 +17,7 @@ use crate::delivery::message::Message;
 use crate::metrics::Metrics;
 use crate::recorder::Recorder;
 use crate::replica::failure::Failure;
+use crate::send_sync::impl_send_sync;
 
 /// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
 pub(crate) const TCP_LISTENER: ListenerId = 1;
@@ -42,6 +43,11 @@ pub(crate) struct Env {
     filter_cache: OnceLock<Arc<dyn FilterCache>>,
     /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
     node_names: RwLock<Vec<String>>,
+}
+
+impl_send_sync! {
+    Env: scx, config, metrics, recorder, log_budget, connect_log_budget, is_v311_lenient, options,
+    unused_hooks, publish_check, filter_cache, node_names
 }
 
 impl Env {

@@ -33,6 +33,7 @@ mod plugin;
 mod publish;
 mod recorder;
 mod replica;
+mod send_sync;
 mod sessions;
 mod store;
 

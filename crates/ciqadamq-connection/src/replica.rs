@@ -31,6 +31,7 @@ use crate::engine::stream_hooks::Broadcast;
 use crate::metrics::Metrics;
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::notices::{Inbox, Report};
+use crate::send_sync::impl_send_sync;
 
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// The longest wait for this replica, or the others, to apply a committed entry.
@@ -63,6 +64,12 @@ pub(crate) struct Replica {
     applied: AtomicU64,
     last_id: AtomicU64,
     started: Instant,
+}
+
+impl_send_sync! {
+    Replica: log, reports, broadcasts, published, will_due, inner, schedule, metrics,
+    fires_offline_message, acks_without_quorum, progress, deferred, has_work, applied, last_id,
+    started
 }
 
 struct Inner {

@@ -26,6 +26,7 @@ use crate::env::Env;
 use crate::replica::content::Contents;
 use crate::replica::failure::Failure;
 use crate::replica::{Flush, Replica};
+use crate::send_sync::impl_send_sync;
 use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};
@@ -41,6 +42,8 @@ pub(crate) struct Sessions {
     scratch: ServerContext,
     is_draining: AtomicBool,
 }
+
+impl_send_sync!(Sessions: env, replica, table, contents, principals, scratch, is_draining);
 
 impl Sessions {
     pub(crate) async fn new(env: Arc<Env>, replica: Arc<Replica>, principals: Arc<Principals>) -> Self {
