@@ -1,0 +1,152 @@
+//! Random steps of AMQP clients.
+
+use std::collections::BTreeMap;
+
+use ciqadamq_core::{
+    Address, Binding, ConsumerRank, DeadLettering, DeathReason, ExchangeKind, ExchangeName, ExchangeRequest,
+    ExchangeSettings, HeaderValue, Headers, QueueDeclaration, QueueRequest, QueueSettings, Routing,
+};
+use ciqadamq_session_state::{
+    ExchangeCommand, KeyedMessage, Message, Operation, QueueCommand, Retain, RoutedMessage, Session, ShareId,
+};
+use rand::Rng as _;
+
+use crate::history::{History, from_fields};
+
+const CLIENTS: [&str; 4] = ["r1", "r2", "a1", "b1"];
+const QUEUES: [&str; 4] = ["p", "q", "s", "t"];
+const EXCHANGES: [&str; 6] = ["", "amq.topic", "amq.topic", "amq.fanout", "e", "k"];
+const ROUTING_KEYS: [&str; 7] = ["p", "q", "s", "in", "u.a", "f.1", ""];
+const BINDING_KEYS: [&str; 8] = ["p", "in", "in", "u.*", "f.#", "#", "*", "$events.#"];
+const KINDS: [ExchangeKind; 4] =
+    [ExchangeKind::Direct, ExchangeKind::Fanout, ExchangeKind::Topic, ExchangeKind::Headers];
+
+impl History {
+    pub fn use_amqp(&mut self) {
+        let client_id = self.pick(&CLIENTS);
+        let session = self.state.session(client_id).filter(|session| session.connection().is_some());
+        let Some(session) = session.cloned() else { return };
+        match self.rng.random_range(0..100) {
+            0..42 => self.change_queue(&session),
+            42..50 => self.change_exchange(&session),
+            50..72 => self.settle(&session),
+            _ => self.send(&session),
+        }
+    }
+
+    fn change_queue(&mut self, session: &Session) {
+        let name = self.pick(&QUEUES);
+        let request = match (self.state.queue(name), self.rng.random_range(0..100)) {
+            (None, _) | (_, 0..4) => self.declaration().into_request(),
+            (Some(queue), 4..14) => {
+                let mut declaration = queue.declaration();
+                declaration.settings.is_durable ^= self.rng.random_bool(0.3);
+                declaration.settings.is_exclusive ^= self.rng.random_bool(0.3);
+                declaration.into_request()
+            }
+            (_, 14..40) => QueueRequest::bind(self.binding()),
+            (_, 40..46) => QueueRequest::unbind(self.binding()),
+            (_, 46..54) => QueueRequest::Inspect,
+            (_, 54..56) => QueueRequest::Purge,
+            (_, 56..60) => QueueRequest::Delete { if_unused: self.rng.random(), if_empty: self.rng.random() },
+            (_, 60..78) => QueueRequest::Consume { is_exclusive: self.rng.random_bool(0.1) },
+            (_, 78..84) => QueueRequest::Cancel,
+            _ => QueueRequest::Get,
+        };
+        let session = self.rng.random_bool(0.9).then(|| session.handle());
+        self.operate(Operation::Queue(Box::new(QueueCommand { session, name: name.into(), request })));
+    }
+
+    fn declaration(&mut self) -> QueueDeclaration {
+        let mut settings = QueueSettings::default();
+        settings.is_durable = self.rng.random();
+        settings.is_exclusive = self.rng.random_bool(0.2);
+        settings.is_auto_delete = self.rng.random_bool(0.2);
+        settings.message_ttl_millis = self.maybe(0.4, &[0, 500, 3000]);
+        settings.messages_max = self.maybe(0.3, &[0, 2, 6]);
+        settings.bytes_max = self.maybe(0.15, &[300, 2000]);
+        settings.rejects_publish = self.rng.random_bool(0.2);
+        settings.expires_millis = self.maybe(0.3, &[2000, 10_000]);
+        settings.delivery_limit = self.maybe(0.3, &[0, 1]);
+        let dead_lettering = DeadLettering {
+            exchange: ExchangeName::new(self.pick(&["", "", "amq.fanout", "e"])),
+            key: self.maybe(0.6, &QUEUES).map(Into::into),
+        };
+        QueueDeclaration::new(settings, (self.version >= 4 && self.rng.random_bool(0.6)).then_some(dead_lettering))
+    }
+
+    fn binding(&mut self) -> Binding {
+        let key = self.pick(&BINDING_KEYS);
+        if self.version < 4 {
+            return Binding::to_mqtt(key);
+        }
+        Binding { source: self.exchange(), key: key.into(), arguments: self.headers() }
+    }
+
+    fn exchange(&mut self) -> ExchangeName {
+        ExchangeName::new(self.pick(&EXCHANGES))
+    }
+
+    fn headers(&mut self) -> Headers {
+        let value = self.maybe(0.15, &[1, 2]);
+        value.map(|value| ("h".into(), HeaderValue::new(&value.into()))).into_iter().collect()
+    }
+
+    fn change_exchange(&mut self, session: &Session) {
+        let name = self.exchange();
+        let request = match (self.state.exchange(&name), self.rng.random_range(0..10)) {
+            (None, _) | (_, 0) => {
+                let mut settings = ExchangeSettings::new(self.pick(&KINDS));
+                settings.is_auto_delete = self.rng.random_bool(0.3);
+                settings.alternate = self.rng.random_bool(0.3).then(|| self.exchange());
+                ExchangeRequest::Declare(settings)
+            }
+            (_, 1) => ExchangeRequest::Delete { if_unused: self.rng.random() },
+            (_, 2..5) => ExchangeRequest::Unbind(self.binding()),
+            _ => ExchangeRequest::Bind(self.binding()),
+        };
+        self.operate(Operation::Exchange(Box::new(ExchangeCommand { session: Some(session.handle()), name, request })));
+    }
+
+    fn send(&mut self, session: &Session) {
+        let message = Message { retain: Retain::No, ..self.message(&session.client_id) };
+        let reaches_sessions = self.rng.random_bool(0.3);
+        let key = self.pick(&ROUTING_KEYS);
+        let expiry_millis = self.maybe(0.2, &[0, 700]);
+        if self.version < 4 || self.rng.random_bool(0.15) {
+            let is_direct = self.rng.random();
+            let keyed = KeyedMessage { message, reaches_sessions, key: key.into(), is_direct, expiry_millis };
+            return self.operate(Operation::PublishKeyed(session.handle(), Box::new(keyed)));
+        }
+        let routing = Routing {
+            address: Address { exchange: self.exchange(), key: key.into(), headers: self.headers() },
+            may_enter_mqtt: self.rng.random_bool(0.8),
+            body_bytes: message.size.get() / 2,
+        };
+        let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
+        self.operate(Operation::PublishRouted(session.handle(), Box::new(routed)));
+    }
+
+    /// Settles some messages, and gives credit to the queues.
+    fn settle(&mut self, session: &Session) {
+        let mut removed = Vec::new();
+        let mut returned = Vec::new();
+        let mut rejected = Vec::new();
+        for position in self.some_positions(session) {
+            match self.rng.random_range(0..3) {
+                0 => returned.push((position, self.rng.random_bool(0.8))),
+                1 if self.version >= 4 => rejected.push((position, DeathReason::Rejected)),
+                _ => removed.push(position),
+            }
+        }
+        let queues: Vec<_> = self.state.queues_after("").map(|queue| ShareId(queue.id)).collect();
+        let limits: BTreeMap<_, _> = queues.iter().map(|id| (*id, self.pick(&[0_u64, 3, 10, 100]))).collect();
+        let basic = (removed, returned, limits);
+        if self.version < 4 {
+            return self.operate(Operation::Flow(session.handle(), from_fields(basic)));
+        }
+        let rank = ConsumerRank { priority: self.pick(&[0, 0, 5]), consumers: self.pick(&[1, 2]) };
+        let ranks: BTreeMap<_, _> = self.pick_any(queues).map(|id| (id, rank)).into_iter().collect();
+        self.operate(Operation::QueueFlow(session.handle(), from_fields((basic, rejected, ranks))));
+    }
+}
