@@ -30,7 +30,7 @@ impl History {
             11..20 => self.publish_from_api(),
             // The last device of each user stays offline for longer.
             _ if session.connection().is_none() && client_id.ends_with('1') => self.connect(client_id),
-            20..45 if session.connection().is_none() => self.connect(client_id),
+            choice if session.connection().is_none() && choice < 45 => self.connect(client_id),
             _ if session.connection().is_none() => self.publish_from_api(),
             20..22 => self.connect(client_id),
             22..29 => self.disconnect(session.handle()),

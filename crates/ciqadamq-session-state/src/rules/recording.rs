@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Blob, Effect, Notice, RaftGroupId, State, StreamNotice};
+use crate::{Applied, Blob, Effect, Notice, RaftGroupId, State, StreamNotice};
 
 pub const GROUP: RaftGroupId = RaftGroupId(7);
 
