@@ -11,6 +11,7 @@ mod exchanges;
 mod groups;
 mod identity;
 mod import;
+mod legacy;
 mod lifecycle;
 mod losses;
 mod node_loss;
@@ -24,19 +25,18 @@ mod restore;
 mod streams;
 mod subscribe;
 mod unreadable;
-mod version_3;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use self::admission::Quota;
 use self::dead_letters::DeadLetters;
 use self::events::PendingEvent;
+pub(crate) use self::legacy::LegacyRoom;
 use self::losses::Losses;
 use crate::event::EventTopic;
 use crate::session::Role;
-use crate::state::{Data, Index, Member, Version};
+use crate::state::{Data, Index, Member};
 use crate::totals::Counts;
-use crate::versioned::History;
 use crate::{
     Applied, Blob, Change, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EncodingError, EndReason,
     Entry, Handle, Identities, Leave, Limits, LossReason, Millis, Notice, OfflineNotices, PayloadId, PreparedEntry,
@@ -82,18 +82,11 @@ impl State {
         if log_index <= self.data.applied {
             return Ok(Applied::default());
         }
-        let upgrades_to_3 = entry.version >= 3 && !self.data.has_version_3();
-        if entry.version >= 2 && self.data.history.is_none() {
-            // Replicas may have diverged under version 1, so the digest starts from the whole state.
-            let digest = crc32fast::hash(&self.encode(group)?).into();
-            self.data.history = Some(History { digest, time: entry.time });
-        }
-        self.data.version = self.data.version.max(Version(entry.version));
+        let superseded = self.raise_version(entry, group)?;
         let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
         apply.out.offline_notices = offline_notices;
-        if upgrades_to_3 {
-            apply.prepare_restored_cursors();
-            apply.open_all_streams();
+        if let Some(superseded) = superseded {
+            apply.upgrade_from(superseded);
         }
         for change in &entry.changes {
             apply.change(|apply| match change {
@@ -125,10 +118,10 @@ impl State {
             history.time = now;
         }
         self.data.applied = log_index;
-        if self.data.has_version_3() {
+        if self.data.rules.remembers_queue_length {
             self.data.queue_messages = limits.queue_messages;
         }
-        if self.data.has_version_4() && self.data.limits.replace(limits) != Some(limits) {
+        if self.data.rules.ranks_queues && self.data.limits.replace(limits) != Some(limits) {
             self.index.counts = Counts::of(&self.data);
         }
         let budget = self.data.policy.work_per_entry.max(1) as usize;
@@ -224,7 +217,7 @@ impl Apply<'_> {
     }
 
     fn reports_losses(&self) -> bool {
-        self.data.has_version_4() && self.index.has_takers_of(EventTopic::Dropped)
+        self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped)
     }
 
     /// Brings the use of the store and the counts up to date.

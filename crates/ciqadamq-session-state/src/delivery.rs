@@ -77,8 +77,12 @@ impl Delivery {
 
     /// The first cluster version that can encode it.
     pub fn version(&self) -> u16 {
+        if self.needs_long_encoding() { 4 } else { 1 }
+    }
+
+    fn needs_long_encoding(&self) -> bool {
         let is_new = |extra: &Extra| extra.affinity.is_some() || extra.event.is_some() || extra.trail.is_some();
-        if self.is_fanout || self.extra.as_deref().is_some_and(is_new) { 4 } else { 1 }
+        self.is_fanout || self.extra.as_deref().is_some_and(is_new)
     }
 
     pub(crate) fn class(&self) -> Class {
@@ -207,7 +211,7 @@ impl Serialize for Delivery {
         let Self { payload, size, expires_at, qos, retain, is_fanout, .. } = *self;
         let ids = Cow::Borrowed(self.subscription_ids());
         let source = self.source();
-        let extra = if self.version() >= 4 {
+        let extra = if self.needs_long_encoding() {
             let event = self.event().map(Cow::Borrowed);
             let trail = self.trail().map(Cow::Borrowed);
             EncodedExtra::Version4 { ids, source, is_fanout, affinity: self.affinity(), event, trail }

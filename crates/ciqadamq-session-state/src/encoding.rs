@@ -203,7 +203,8 @@ impl Snapshot {
     pub fn write(&self, group: RaftGroupId, output: impl Write) -> io::Result<()> {
         let mut failure = None;
         let flavor = Output { output, failure: &mut failure };
-        let written = postcard::serialize_with_flavor(&(SNAPSHOT, self.0.version(), group, Body(&self.0)), flavor);
+        let written =
+            postcard::serialize_with_flavor(&(SNAPSHOT, self.0.rules.version(), group, Body(&self.0)), flavor);
         written.map_err(|error| failure.unwrap_or_else(|| io::Error::other(error)))
     }
 }

@@ -150,7 +150,7 @@ impl State {
 
     /// Whether a message would arrive at a queue.
     pub fn leads_to_queue(&self, routing: &Routing) -> bool {
-        if !self.data.has_version_4() && routing.address.exchange == ExchangeName::Mqtt {
+        if !self.data.rules.routes_through_exchanges && routing.address.exchange == ExchangeName::Mqtt {
             return self.has_bound_queue(&routing.address.key);
         }
         !self.index.reach(&routing.address, routing.may_enter_mqtt).queues.is_empty()

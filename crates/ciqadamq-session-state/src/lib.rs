@@ -29,6 +29,7 @@ mod rebuild;
 mod retained;
 mod room;
 mod routes;
+mod rules;
 mod session;
 mod sparse;
 mod state;

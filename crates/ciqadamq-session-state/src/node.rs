@@ -14,6 +14,7 @@ use thiserror::Error;
 
 pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
 use self::proposer::{Proposer, Purpose};
+use crate::rules::Rules;
 use crate::{
     Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
     Identities, Inbound, Leave, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, SessionIdentity,
@@ -180,8 +181,9 @@ impl Node {
         holder: Option<SessionIdentity>,
         client: Client,
     ) -> Result<ConnectionId, ProposeError> {
-        if version < 4 {
-            return self.attach_limited(attach, holder, (version == 3).then_some(client.receive_max));
+        let rules = Rules::of(version);
+        if !rules.proposes_roles {
+            return self.attach_limited(attach, holder, rules.proposes_receive_max.then_some(client.receive_max));
         }
         self.attach_with(attach, holder, |attach| Ok(Operation::Connect(attach, client)))
     }
@@ -230,7 +232,7 @@ impl Node {
     /// Says that a connection will be detached for a takeover, so that its user does not go offline in between.
     pub fn expect_successor(&mut self, state: &State, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.has_successor = state.data.has_version_3();
+            connection.has_successor = state.data.rules.proposes_successors;
         }
     }
 

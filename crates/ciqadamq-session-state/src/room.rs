@@ -1,7 +1,8 @@
 //! When a queue is full, and what it then drops.
 
+use crate::apply::LegacyRoom;
 use crate::payloads::WHOLE;
-use crate::queue::{Backlog, MESSAGE_OVERHEAD};
+use crate::queue::Backlog;
 use crate::{Delivery, Limits, QoS, Usage};
 
 /// The part of the store that one queue, one window or one user may have without being greedy.
@@ -11,8 +12,7 @@ pub(crate) const FAIR_SHARE: u64 = WHOLE / 16;
 #[derive(Clone, Copy)]
 pub(crate) enum Room {
     Unlimited,
-    /// [`Limits::queue_bytes`] is lowered to what is left of the budget.
-    BeforeVersion4(Limits),
+    Legacy(LegacyRoom),
     Limited {
         limits: Limits,
         budget: Budget,
@@ -25,7 +25,7 @@ pub(crate) enum Room {
 ///
 /// A backlog grows only while it is smaller than this. The largest ones therefore stop first, and leave room for others.
 #[derive(Clone, Copy)]
-pub(crate) struct Budget(Usage);
+pub(crate) struct Budget(pub(crate) Usage);
 
 /// What the limits of a queue depend on.
 #[derive(Clone, Copy)]
@@ -53,21 +53,19 @@ impl Budget {
 }
 
 impl Room {
-    pub(crate) fn before_version_4(limits: Limits, Budget(left): Budget) -> Self {
-        let queue_bytes = limits.queue_bytes.min(left.messages.saturating_mul(MESSAGE_OVERHEAD)).min(left.bytes);
-        Self::BeforeVersion4(Limits { queue_bytes, ..limits })
-    }
-
     /// Whether a queue with this load must drop a message to take another.
     ///
     /// A queue can pass its length limit only online. It then keeps the byte limit, also if the connection breaks.
     pub(crate) fn is_full(&self, load: Usage, kind: QueueKind) -> bool {
-        let (Self::BeforeVersion4(limits) | Self::Limited { limits, .. }) = self else { return false };
+        let (limits, budget) = match self {
+            Self::Unlimited => return false,
+            Self::Legacy(room) => return room.is_full(load, kind),
+            Self::Limited { limits, budget, .. } => (limits, budget),
+        };
         let length = kind.lengths.map_or(u64::MAX, |count| limits.queue_messages.saturating_mul(count).max(1).into());
         let is_long = load.messages >= length;
         let is_heavy = load.weight() >= limits.queue_bytes;
         let may_grow = kind.is_online || load.messages > length;
-        let Self::Limited { budget, .. } = self else { return is_long && (is_heavy || !may_grow) };
         if kind.is_backend {
             return is_long && is_heavy;
         }
@@ -96,7 +94,7 @@ impl Room {
         while before - backlog.bytes() < delivery.size.into() && self.is_full(backlog.load(), kind) {
             let older = match self {
                 _ if delivery.qos == QoS::AtMostOnce => None,
-                Self::BeforeVersion4(_) => backlog.pop(),
+                Self::Legacy(_) => backlog.pop(),
                 _ => backlog.drop_one(delivery.class()),
             };
             let Some(older) = older else {
@@ -109,7 +107,7 @@ impl Room {
         dropped
     }
 
-    /// Applies the limit to a queue that had the load `before`, and has taken messages at their places. Needs version 4.
+    /// Applies the limit to a queue that had the load `before`, and has taken messages at their places.
     pub(crate) fn trim(&self, backlog: &mut Backlog, before: Usage, kind: QueueKind) -> Vec<Delivery> {
         if !matches!(self, Self::Limited { .. }) {
             return Vec::new();

@@ -14,6 +14,7 @@ use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
 use crate::presence::{Absence, PresenceIndex};
 use crate::routes::{Routes, Subscriber};
+use crate::rules::Rules;
 use crate::session::{Scheduled, Share};
 use crate::stream::{Readers, Streams};
 use crate::table::{Set, Table};
@@ -55,7 +56,7 @@ pub(crate) struct Data {
     /// A snapshot has each of the following fields in the part of the version that added it. Earlier versions leave
     /// them empty.
     #[serde(skip)]
-    pub(crate) version: Version,
+    pub(crate) rules: Rules,
     #[serde(skip)]
     pub(crate) history: Option<History>,
     #[serde(skip)]
@@ -87,10 +88,6 @@ pub(crate) struct Data {
     pub(crate) exchanges: Exchanges,
 }
 
-/// The cluster version in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Version(pub(crate) u16);
-
 /// What the state remembers in order to publish the right events. The order of the fields is part of the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reports {
@@ -104,12 +101,6 @@ pub(crate) struct Reports {
     pub(crate) are_losses_blocked: bool,
     /// The streams whose offline readers are being checked for a loss.
     pub(crate) audits: BTreeSet<Box<str>>,
-}
-
-impl Default for Version {
-    fn default() -> Self {
-        Self(1)
-    }
 }
 
 /// A process that was marked down, and may still have sessions.
@@ -187,7 +178,7 @@ impl State {
 
     /// The cluster version in force.
     pub fn version(&self) -> u16 {
-        self.data.version()
+        self.data.rules.version()
     }
 
     /// The settings in force. They have no effect before version 3.
@@ -404,7 +395,7 @@ impl State {
         let has_reached = |used: u64, limit: u64| limit > 0 && used >= limit;
         let usage = self.charged();
         let ranking = &self.index.counts.ranking;
-        let can_drop = || match self.data.has_version_4() {
+        let can_drop = || match self.data.rules.has_one_admission {
             true => ranking.victim().is_some(),
             false => !ranking.offline_queues.is_empty(),
         };
@@ -419,18 +410,6 @@ impl State {
 }
 
 impl Data {
-    pub(crate) fn version(&self) -> u16 {
-        self.version.0
-    }
-
-    pub(crate) fn has_version_3(&self) -> bool {
-        self.version() >= 3
-    }
-
-    pub(crate) fn has_version_4(&self) -> bool {
-        self.version() >= 4
-    }
-
     /// One counter serves sessions, groups, epochs and payloads.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
@@ -484,7 +463,7 @@ impl Index {
     }
 
     pub(crate) fn charged(&self, data: &Data) -> Usage {
-        let copies = if data.has_version_3() { self.payloads.copies() } else { 0 };
+        let copies = if data.rules.charges_copies { self.payloads.copies() } else { 0 };
         Usage { bytes: self.payloads.usage.bytes + copies * COPY_BYTES, ..self.payloads.usage }
     }
 

@@ -1,6 +1,6 @@
-//! Decides whether the store takes something. Every way into it passes [`Apply::admit`].
+//! Decides whether the store takes something.
 
-use super::Apply;
+use super::{Apply, LegacyRoom};
 use crate::payloads::{COPY_BYTES, WHOLE};
 use crate::room::{Budget, FAIR_SHARE, Room};
 use crate::{Message, Overflow, QoS, Refusal, Retain, Usage};
@@ -62,8 +62,8 @@ impl Demand {
 impl Apply<'_> {
     /// Makes room if the policy allows that. This may drop messages and end connections.
     pub(super) fn admit(&mut self, demand: &Demand) -> Result<(), Refusal> {
-        if !self.data.has_version_4() {
-            return self.admit_before_version_4(demand);
+        if !self.data.rules.has_one_admission {
+            return self.admit_by_size(demand);
         }
         let reserve = demand.reserve_tenths();
         if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
@@ -95,8 +95,8 @@ impl Apply<'_> {
     pub(super) fn room(&self, quota: Quota) -> Room {
         let usage = self.index.charged(self.data);
         let budget = Budget::left(&self.limits, usage);
-        if !self.data.has_version_4() {
-            return Room::before_version_4(self.limits, budget);
+        if !self.data.rules.budgets_backlogs {
+            return Room::Legacy(LegacyRoom::new(self.limits, budget));
         }
         // Under `DropOldest` the backend's queues give way when the store is full, and need no earlier limit.
         let is_backend_full = self.data.policy.overflow == Overflow::Refuse
@@ -109,7 +109,7 @@ impl Apply<'_> {
     /// Applies the limits of a user's Retained Messages.
     pub(super) fn check_retained(&self, message: &Message, quota: Quota) -> Result<(), Refusal> {
         let Retain::Set { owner: Some(owner), .. } = &message.retain else { return Ok(()) };
-        if !self.data.has_version_4() && matches!(quota, Quota::Delayed { .. }) {
+        if !self.data.rules.limits_delayed_retained && matches!(quota, Quota::Delayed { .. }) {
             return Ok(());
         }
         let count_max = self.limits.retained_per_user as usize;
@@ -127,7 +127,7 @@ impl Apply<'_> {
     /// A user's retained and delayed messages cannot be dropped, so together they stop growing as a backlog does.
     pub(super) fn owns_too_much(&self, username: &str) -> bool {
         let budget = Budget::left(&self.limits, self.index.charged(self.data));
-        let owned = self.index.owned.get(username).filter(|_| self.data.has_version_4());
+        let owned = self.index.owned.get(username).filter(|_| self.data.rules.limits_owned_messages);
         owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(*owned))
     }
 }

@@ -58,7 +58,7 @@ impl Apply<'_> {
         (session.expiry_secs, session.since) = (attach.expiry_secs, self.now);
         let start = session.window.end();
         let window = self.limit_window(attach.window);
-        let bytes_max = if self.data.has_version_4() { window_max(&self.limits).bytes } else { u64::MAX };
+        let bytes_max = if self.data.rules.limits_windows { window_max(&self.limits).bytes } else { u64::MAX };
         let window_bytes = attach.window_bytes.min(bytes_max);
         let identity = SessionIdentity::new(&attach.client_id, &attach.owner);
         session.link = Some(Box::new(Link {

@@ -18,7 +18,7 @@ impl Apply<'_> {
         if session.zip(inbound).is_some_and(|(from, inbound)| from.has_unreleased(inbound)) {
             return Ok(Reply::Duplicate);
         }
-        let user = session.filter(|session| self.data.has_version_4() && session.limited_user().is_some());
+        let user = session.filter(|session| self.data.rules.owns_delayed && session.limited_user().is_some());
         let owner = user.map(|session| Box::new(session.owner.clone()));
         if owner.as_ref().is_some_and(|owner| self.has_too_many_delayed(owner)) {
             return Err(Refusal::StoreFull);
@@ -44,7 +44,7 @@ impl Apply<'_> {
             self.remove_delayed(delayed);
             return Ok(Reply::Done);
         };
-        if self.data.has_version_4() && self.data.is_restoring() {
+        if self.data.rules.holds_delayed_during_restore && self.data.is_restoring() {
             // Its recipients may not be restored yet.
             return Err(Refusal::Restoring);
         }

@@ -69,10 +69,10 @@ impl Apply<'_> {
         self.refill(id);
     }
 
-    /// From version 4 on, a window has at most a fair share of the store.
+    /// A window has at most a fair share of the store.
     pub(super) fn limit_window(&self, window: NonZeroU16) -> NonZeroU16 {
         let max = u16::try_from(window_max(&self.limits).messages).ok().and_then(NonZeroU16::new);
-        max.filter(|_| self.data.has_version_4()).map_or(window, |max| window.min(max))
+        max.filter(|_| self.data.rules.limits_windows).map_or(window, |max| window.min(max))
     }
 
     /// Fills a window from the session's backlog, streams and groups. The oldest message goes first, so none starves.

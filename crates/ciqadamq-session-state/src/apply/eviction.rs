@@ -8,7 +8,7 @@ use crate::state::Timer;
 use crate::{Blob, CloseReason, DropReason, LossReason, QoS, SessionId, ShareId};
 
 /// The most messages that are dropped for one new message.
-pub(super) const DROPS_MAX: usize = 50_000;
+const DROPS_MAX: usize = 50_000;
 
 impl Apply<'_> {
     pub(super) fn evict_for(&mut self, demand: &Demand, reserve_tenths: u64) {

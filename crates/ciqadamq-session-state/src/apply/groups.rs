@@ -99,7 +99,7 @@ impl Apply<'_> {
         if share.backlog.items().front().is_none_or(|first| first.affinity().is_some()) {
             return false;
         }
-        if share.queue.is_some() && self.data.has_version_4() {
+        if share.queue.is_some() && self.data.rules.ranks_consumers {
             return self.dispatch_by_rank(id);
         }
         let is_ready = |session: &Session| match &share.queue {

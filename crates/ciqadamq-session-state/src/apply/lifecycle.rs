@@ -4,7 +4,7 @@ use ciqadamq_core::Revision;
 
 use super::presence::Visit;
 use super::{Apply, Outcome, Quota};
-use crate::state::{Timer, Version};
+use crate::state::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DropReason, DueWill, Effect, EndReason, Epoch, Leave, LossReason, Message, Millis, Notice,
@@ -34,7 +34,7 @@ impl Apply<'_> {
             let reader = session.reader();
             session.keeps_backlog = false;
             let len_max = self.limits.queue_messages;
-            let dropped = match self.data.version >= Version(4) {
+            let dropped = match self.data.rules.truncates_by_class {
                 true => session.backlog.drop_while(|load| load.messages > len_max.into()),
                 false => session.backlog.truncate(len_max as usize),
             };
@@ -156,7 +156,7 @@ impl Apply<'_> {
     pub(super) fn expire(&mut self, limit: u32) {
         let due = self.index.timers.iter().take_while(|(at, _)| *at <= self.now).take(limit as usize);
         for key in due.cloned().collect::<Vec<_>>() {
-            if self.budget == 0 && self.data.has_version_3() {
+            if self.budget == 0 && self.data.rules.budgets_deadlines {
                 break;
             }
             self.spend(if let Timer::Session(id) = key.1 { self.cost_of(id) } else { 1 });

@@ -12,13 +12,11 @@ impl Apply<'_> {
         // Sessions also age while the whole cluster is down.
         let since = after(member.seen, crate::BEAT_SECS).min(self.now);
         let departure = Departure { process, since, last_epoch: Epoch(self.data.last_id) };
-        if self.data.has_version_3() {
-            self.data.departures.push_back(departure);
-            return self.continue_departures();
+        if !self.data.rules.budgets_node_loss {
+            return self.lose_all_at_once(process, since);
         }
-        let mut ids: Vec<SessionId> = self.index.connections_of(process).map(|(_, id)| id).collect();
-        ids.sort_unstable();
-        ids.into_iter().for_each(|id| self.lose(id, since));
+        self.data.departures.push_back(departure);
+        self.continue_departures();
     }
 
     pub(super) fn continue_departures(&mut self) {
@@ -48,7 +46,7 @@ impl Apply<'_> {
         }
     }
 
-    fn lose(&mut self, id: SessionId, since: Millis) {
+    pub(super) fn lose(&mut self, id: SessionId, since: Millis) {
         self.close_at(id, CloseReason::NodeDown, since);
         self.check_deadlines(id);
     }

@@ -18,14 +18,14 @@ pub(super) struct Visit {
 
 impl Apply<'_> {
     pub(super) fn device_connected(&mut self, userid: &str) {
-        if self.index.presence.add_device(userid) > 1 || !self.data.has_version_3() {
+        if self.index.presence.add_device(userid) > 1 || !self.data.rules.tracks_presence {
             return;
         }
         let absence = self.take_absence(userid);
         let is_announced = absence.is_none_or(|absence| absence.announce_at.is_none());
         let mut at = self.now;
         // The times of a user's events rise strictly, also within one millisecond.
-        if let Some(Absence { since, .. }) = absence.filter(|_| self.data.has_version_4()) {
+        if let Some(Absence { since, .. }) = absence.filter(|_| self.data.rules.orders_presence_times) {
             at = at.max(since.saturating_add(1));
             let earliest_absence = if is_announced { at.saturating_add(1) } else { since };
             if earliest_absence > self.now + 1 {
@@ -41,14 +41,14 @@ impl Apply<'_> {
     pub(super) fn device_left(&mut self, userid: &str, visit: Visit) {
         let has_other_devices = self.index.presence.remove_device(userid) > 0;
         let mut since = visit.last_seen;
-        if self.data.has_version_4() {
+        if self.data.rules.orders_presence_times {
             let seen = self.data.reports.seen.remove(userid).unwrap_or(Millis::MIN);
             since = since.max(seen).max(visit.began.saturating_add(1));
             if has_other_devices {
                 self.data.reports.seen.insert(userid.into(), since);
             }
         }
-        if has_other_devices || !self.data.has_version_3() {
+        if has_other_devices || !self.data.rules.tracks_presence {
             return;
         }
         let announce_at = after(self.now, visit.grace_secs.max(self.data.policy.presence_grace_secs));
@@ -79,7 +79,7 @@ impl Apply<'_> {
             return;
         }
         let event = UserEvent::Presence { userid: userid.into(), online, at };
-        if self.data.has_version_4() {
+        if self.data.rules.defers_presence_events {
             self.pending_events.push_back(PendingEvent::User(event));
         } else {
             self.publish_user_event(&event, self.data.policy.message_expiry_secs);

@@ -42,7 +42,7 @@ impl Apply<'_> {
             route: None,
         };
         let reply = self.distribute(message, quota, self.recipients(message), entering)?;
-        if has_publisher && self.data.has_version_3() && message.reaches_clean_sessions_through_log() {
+        if has_publisher && self.data.rules.relays_retained && message.reaches_clean_sessions_through_log() {
             self.out.effects.wills.push(message.clone());
         }
         Ok(reply)
@@ -52,19 +52,16 @@ impl Apply<'_> {
         let KeyedMessage { message, reaches_sessions, key, is_direct, expiry_millis } = keyed;
         let mut matches = self.session_recipients(message, *reaches_sessions)?;
         let entering = Entering { expiry_millis: *expiry_millis, is_refusable: true, route: None };
-        if self.data.has_version_4() {
-            // It was proposed before the upgrade.
-            let address = Address::new(if *is_direct { ExchangeName::Default } else { ExchangeName::Mqtt }, key);
-            let reach = self.index.reach(&address, true);
-            let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None };
-            matches.queues = reach.queues.keys().copied().collect();
-            return self.distribute(message, Quota::Client, matches, Entering { route: Some(&route), ..entering });
+        if !self.data.rules.routes_through_exchanges {
+            matches.queues = self.queues_without_exchanges(key, *is_direct);
+            return self.distribute(message, Quota::Client, matches, entering);
         }
-        matches.queues = match is_direct {
-            true => self.index.queues.get(key).copied().into_iter().collect(),
-            false => self.index.bindings.matching(key.split('.')),
-        };
-        self.distribute(message, Quota::Client, matches, entering)
+        // It was proposed before the upgrade.
+        let address = Address::new(if *is_direct { ExchangeName::Default } else { ExchangeName::Mqtt }, key);
+        let reach = self.index.reach(&address, true);
+        let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None };
+        matches.queues = reach.queues.keys().copied().collect();
+        self.distribute(message, Quota::Client, matches, Entering { route: Some(&route), ..entering })
     }
 
     pub(super) fn publish_routed(&mut self, routed: &RoutedMessage) -> Outcome {
@@ -100,9 +97,9 @@ impl Apply<'_> {
         let absent_users = self.absent_users(message, &matches);
         self.admit(&self.demand(message, &matches, quota, absent_users.len()))?;
         // The queues must decide as the checks above did, or an accepted message would be dropped.
-        let admitted = self.data.has_version_4().then(|| self.room(quota));
+        let admitted = self.data.rules.fixes_room_at_admission.then(|| self.room(quota));
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
-        delivery.is_fanout = self.data.has_version_4() && self.data.policy.is_fanout(&message.topic);
+        delivery.is_fanout = self.data.rules.marks_fanout && self.data.policy.is_fanout(&message.topic);
         self.retain(message, &delivery, self.now);
         self.await_acknowledgements(message, &delivery, &matches);
         let room = admitted.unwrap_or_else(|| self.room(quota));
@@ -126,16 +123,15 @@ impl Apply<'_> {
     }
 
     /// Whether the publisher chose the expiry. The broker's limit is for sessions, and does not apply to named queues.
-    ///
-    /// Before version 4 the publisher's node has applied that limit already.
     pub(super) fn has_own_expiry(&self, message: &Message) -> bool {
         let limit = self.data.policy.message_expiry_secs;
-        let is_longer = self.data.has_version_4() && message.expiry_secs > limit && message.expiry_secs < u32::MAX;
-        message.expiry_secs < limit || is_longer
+        let is_longer = message.expiry_secs > limit && message.expiry_secs < u32::MAX;
+        message.expiry_secs < limit || self.data.rules.applies_message_expiry && is_longer
     }
 
     fn session_expiry_secs(&self, message: &Message) -> u32 {
-        let limit = if self.data.has_version_4() { self.data.policy.message_expiry_secs } else { u32::MAX };
+        let limit =
+            if self.data.rules.applies_message_expiry { self.data.policy.message_expiry_secs } else { u32::MAX };
         message.expiry_secs.min(limit)
     }
 
@@ -218,19 +214,20 @@ impl Apply<'_> {
     fn demand(&self, message: &Message, matches: &Matches, quota: Quota, events: usize) -> Demand {
         let size = message.size.get();
         let mut demand = Demand { qos: message.qos, ..Demand::new(Usage::of(size), quota) };
-        if !self.data.has_version_3() {
+        if !self.data.rules.charges_copies {
             return demand;
         }
         let is_retained = matches!(message.retain, Retain::Set { .. });
         let Matches { route, streams, queues, .. } = matches;
         let mut copies = route.recipients.len() + route.shares.len() + streams.len() + queues.len();
-        copies += usize::from(is_retained && self.data.has_version_4());
+        copies += usize::from(is_retained && self.data.rules.counts_retained_copy);
         demand.usage.messages += events as u64;
         demand.usage.bytes += events as u64 * u64::from(size) + copies.saturating_sub(1) as u64 * COPY_BYTES;
         if let Quota::Delayed { size } = quota {
             demand.usage = Usage { messages: 0, bytes: demand.usage.bytes.saturating_sub(size.into()) };
         }
-        demand.is_for_online = !is_retained && self.are_all_online(matches, message.qos);
+        let may_use_reserve = self.data.rules.has_online_reserve && !is_retained;
+        demand.is_for_online = may_use_reserve && self.are_all_online(matches, message.qos);
         demand
     }
 
@@ -251,6 +248,6 @@ impl Apply<'_> {
     }
 
     fn is_large(&self, group: &Share) -> bool {
-        self.data.has_version_4() && group.backlog.load().share(&self.limits) >= FAIR_SHARE
+        self.data.rules.limits_online_groups && group.backlog.load().share(&self.limits) >= FAIR_SHARE
     }
 }

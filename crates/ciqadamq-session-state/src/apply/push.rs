@@ -29,7 +29,7 @@ impl Apply<'_> {
 
     /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
     pub(super) fn await_acknowledgements(&mut self, message: &Message, delivery: &Delivery, matches: &Matches) {
-        if !self.data.has_version_4() || !self.is_reported(message) {
+        if !self.data.rules.follows_acknowledgements || !self.is_reported(message) {
             return;
         }
         let has_pushes = self.index.has_takers_of(EventTopic::Offline);

@@ -36,7 +36,7 @@ impl Apply<'_> {
         }
         match (request, session) {
             (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_), _) => self.renew_queue(id),
-            (QueueRequest::Inspect, Some(_)) if self.data.has_version_4() => self.renew_queue(id),
+            (QueueRequest::Inspect, Some(_)) if self.data.rules.inspection_renews_queue => self.renew_queue(id),
             (QueueRequest::Inspect, _) => {}
             (QueueRequest::Bind(key), _) => self.bind_queue(id, key)?,
             (QueueRequest::Unbind(key), _) => self.unbind_queue(id, key),
@@ -60,7 +60,7 @@ impl Apply<'_> {
     }
 
     fn compare_declaration(&self, queue: &NamedQueue, mut wanted: QueueDeclaration) -> Result<(), Refusal> {
-        if self.data.has_version_4() {
+        if self.data.rules.checks_exclusive_flag {
             if wanted.settings.is_exclusive != queue.settings.is_exclusive {
                 return Err(Refusal::NotOwner);
             }

@@ -126,16 +126,6 @@ impl Apply<'_> {
         self.changed_shares.insert(id);
     }
 
-    /// Gives the sessions that an earlier version has restored the cursors that version 3 would have given them.
-    pub(super) fn prepare_restored_cursors(&mut self) {
-        let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
-        for id in restored.copied().collect::<Vec<_>>() {
-            if let Some(session) = self.data.sessions.get_mut(&id) {
-                session.cursor = PayloadId(id.0);
-            }
-        }
-    }
-
     fn restore_stream(&mut self, filter: &str, broadcasts: Vec<Broadcast>) {
         self.open_stream(filter);
         let streams = &mut self.data.streams;
@@ -215,7 +205,7 @@ impl Apply<'_> {
     /// A restore drops nothing. It stops instead, and can continue once the limits are raised.
     fn has_room_to_restore(&self, size: u32) -> bool {
         let demand = Demand::new(Usage::of(size), Quota::Stored);
-        let is_limited = self.data.has_version_4() && size > 0;
+        let is_limited = self.data.rules.limits_restore && size > 0;
         !is_limited || self.fits_beside(self.index.payloads.usage, demand.usage, demand.reserve_tenths())
     }
 
@@ -236,7 +226,7 @@ impl Apply<'_> {
             since: saved.since,
             inbound: saved.inbound.into(),
             // The streams' messages are restored later, under identifiers that are lower than this one.
-            cursor: PayloadId(if self.data.has_version_3() { id.0 } else { 0 }),
+            cursor: PayloadId(if self.data.rules.has_streams { id.0 } else { 0 }),
             ..Session::default()
         };
         for (packet_id, is_received, delivery) in saved.in_flight {

@@ -44,7 +44,7 @@ impl Apply<'_> {
 
     pub(super) fn open_stream_if_wide(&mut self, filter: &str) {
         let threshold = self.data.policy.stream_subscribers.max(1) as usize;
-        if self.data.has_version_3() && self.index.routes.persistent(filter).nth(threshold - 1).is_some() {
+        if self.data.rules.has_streams && self.index.routes.persistent(filter).nth(threshold - 1).is_some() {
             self.open_stream(filter);
         }
     }
@@ -65,14 +65,6 @@ impl Apply<'_> {
         }
         self.index.readers.insert(filter.into(), readers);
         self.data.streams.by_filter.insert(filter.into(), stream);
-    }
-
-    /// Gives streams to the filters that became wide under an earlier version.
-    pub(super) fn open_all_streams(&mut self) {
-        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
-        for filter in self.index.routes.filters_with(threshold) {
-            self.open_stream(&filter);
-        }
     }
 
     pub(super) fn append(&mut self, filters: &[Box<str>], message: &Message, delivery: &Delivery, room: &Room) {
@@ -310,9 +302,8 @@ impl Output {
 /// As a backlog does, a lane that is over its limit keeps its size.
 fn lane_overflows(room: &Room, lane: &Lane, before: Usage) -> bool {
     let load = lane.load();
-    if let Room::BeforeVersion4(limits) = room {
-        return load.messages > limits.queue_messages.max(1).into()
-            && load.weight() > limits.queue_bytes.max(before.weight());
+    if let Room::Legacy(room) = room {
+        return room.lane_overflows(load, before);
     }
     let newest = lane.after(PayloadId(0)).next_back().map_or(0, |broadcast| broadcast.delivery.size);
     let older = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - u64::from(newest) };

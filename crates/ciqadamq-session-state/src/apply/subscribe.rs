@@ -146,7 +146,7 @@ impl Apply<'_> {
             self.unstream(id, &self.room(Quota::Stored));
         }
         let demand = Demand::of_copies(copies.len(), Quota::Stored);
-        let fits = !self.data.has_version_4() || self.fits(&demand, demand.reserve_tenths());
+        let fits = !self.data.rules.limits_retained_replay || self.fits(&demand, demand.reserve_tenths());
         let Some(session) = self.data.sessions.get(&id) else { return };
         if fits && !self.room(Quota::Stored).is_full(session.backlog.load(), session.kind()) {
             return copies.into_iter().for_each(|copy| self.enqueue(id, copy, &Room::Unlimited));

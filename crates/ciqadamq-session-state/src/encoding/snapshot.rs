@@ -10,8 +10,9 @@ use serde::{Serialize, Serializer};
 use super::streams::Input;
 use super::{EncodingError, SNAPSHOT, Tag, check_header};
 use crate::named_queue::NamedQueue;
+use crate::rules::Rules;
 use crate::session::Standing;
-use crate::state::{Data, Version};
+use crate::state::Data;
 use crate::stream::StreamLoss;
 use crate::{Delayed, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
 
@@ -31,15 +32,15 @@ struct Reader<'a>(postcard::Deserializer<'a, Input<'a>>);
 impl Serialize for Body<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let data = self.0;
-        let mut parts = serializer.serialize_tuple(data.version().into())?;
+        let mut parts = serializer.serialize_tuple(data.rules.version().into())?;
         parts.serialize_element(data)?;
         if let Some(history) = &data.history {
             parts.serialize_element(history)?;
         }
-        if data.has_version_3() {
+        if data.rules.has_policy {
             parts.serialize_element(&version_3(data))?;
         }
-        if data.has_version_4() {
+        if data.rules.has_delivery_policy {
             parts.serialize_element(&version_4(data))?;
         }
         parts.end()
@@ -55,14 +56,14 @@ pub(super) fn decode(group: RaftGroupId, input: Input<'_>) -> Result<Data, Encod
     let (version, found) = reader.next()?;
     check_header(group, version, found)?;
     let mut data: Data = reader.next()?;
-    data.version = Version(version);
-    if version >= 2 {
+    data.rules = Rules::of(version);
+    if data.rules.has_history {
         data.history = Some(reader.next()?);
     }
-    if version >= 3 {
+    if data.rules.has_policy {
         read_version_3(&mut reader, &mut data)?;
     }
-    if version >= 4 {
+    if data.rules.has_delivery_policy {
         read_version_4(&mut reader, &mut data)?;
     }
     if reader.0.finalize()? { Err(EncodingError::Damaged("trailing bytes")) } else { Ok(data) }

@@ -213,7 +213,7 @@ impl OutboxGuard<'_> {
         let delivery = self.settled(packet_id, qos)?;
         let position = self.session.window.find(packet_id)?.position;
         // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
-        if self.state.data.has_version_4() && position < self.progress.unsent {
+        if self.state.data.rules.proposes_reports && position < self.progress.unsent {
             let unproposed = self.unproposed(Urgency::Soon);
             unproposed.acks.remove(&position);
             unproposed.declined.push((position, decline));

@@ -67,7 +67,7 @@ impl Node {
 
     /// Ends assignments, so that their queues dead-letter the messages or discard them. Needs version 3.
     pub fn give_up(&mut self, state: &State, id: ConnectionId, positions: &[u64], reason: DeathReason) {
-        if !state.data.has_version_4() {
+        if !state.data.rules.proposes_rejections {
             return self.settle(id, positions, Settlement::Remove);
         }
         self.change_flow(id, |flow| flow.given_up.extend(positions.iter().map(|position| (*position, reason))));
@@ -76,7 +76,7 @@ impl Node {
 
     /// Says which consumers the connection's credit is for. Before version 4 this does nothing.
     pub fn set_rank(&mut self, state: &State, id: ConnectionId, queue: ShareId, rank: ConsumerRank) {
-        if state.data.has_version_4() {
+        if state.data.rules.ranks_consumers {
             self.change_flow(id, |flow| flow.ranks.extend([(queue, rank)]));
             self.has_urgent_acks = true;
         }

@@ -7,14 +7,14 @@ use crate::{ConnectionId, LossReason, Operation, State};
 impl Node {
     /// Says how long ago the client sent its last packet. Call it just before [`Node::detach`].
     pub fn note_idle(&mut self, state: &State, id: ConnectionId, millis: u32) {
-        if let Some(connection) = self.connections.get_mut(&id).filter(|_| state.data.has_version_4()) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| state.data.rules.proposes_reports) {
             connection.idle_millis = millis;
         }
     }
 
     /// Says that the connection's login is revoked, so that its end causes no push events. Call it before [`Node::detach`].
     pub fn suspend(&mut self, state: &State, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(&id).filter(|_| state.data.has_version_4()) {
+        if let Some(connection) = self.connections.get(&id).filter(|_| state.data.rules.proposes_reports) {
             self.proposer.push_for(connection.session(), |handle| Operation::Suspend(handle, true));
         }
     }
@@ -24,7 +24,7 @@ impl Node {
         let Some(connection) = self.connections.get_mut(&id).filter(|connection| !connection.has_reported_loss) else {
             return;
         };
-        if state.data.has_version_4() && state.index.has_takers_of(EventTopic::Dropped) {
+        if state.data.rules.proposes_reports && state.index.has_takers_of(EventTopic::Dropped) {
             connection.has_reported_loss = true;
             self.proposer.push_for(connection.session(), |handle| Operation::ReportLoss(handle, reason));
         }

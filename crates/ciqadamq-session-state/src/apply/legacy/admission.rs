@@ -1,13 +1,12 @@
-//! How entries before version 4 fill the store and publish offline events. Their results must not change.
+//! How a full store makes room without `Rules::has_one_admission`: it drops from the largest queue that nobody reads.
 
-use std::collections::BTreeSet;
-
-use super::Apply;
-use super::admission::{Demand, Quota};
-use super::eviction::DROPS_MAX;
-use crate::event::EventTopic;
+use crate::apply::Apply;
+use crate::apply::admission::{Demand, Quota};
 use crate::state::Timer;
-use crate::{DropReason, LossReason, Matches, Message, Overflow, Refusal, SessionId, ShareId, UserEvent};
+use crate::{DropReason, LossReason, Overflow, Refusal, SessionId, ShareId};
+
+/// The most messages that are dropped for one new message.
+const DROPS_MAX: usize = 50_000;
 
 /// A queue that no connected client waits for.
 enum Victim {
@@ -17,7 +16,7 @@ enum Victim {
 }
 
 impl Apply<'_> {
-    pub(super) fn admit_before_version_4(&mut self, demand: &Demand) -> Result<(), Refusal> {
+    pub(in crate::apply) fn admit_by_size(&mut self, demand: &Demand) -> Result<(), Refusal> {
         if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
             return Ok(());
         }
@@ -25,33 +24,6 @@ impl Apply<'_> {
             self.drop_from_largest(demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
         }
         if self.fits(demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }
-    }
-
-    /// The users without a device online who get this message, and whose event has a subscriber.
-    pub(super) fn absent_users(&self, message: &Message, matches: &Matches) -> BTreeSet<Box<str>> {
-        if self.data.version() != 3 || !self.is_reported(message) {
-            return BTreeSet::new();
-        }
-        let readers = matches.streams.iter().filter_map(|filter| self.index.readers.get(filter));
-        let readers = readers.flat_map(|readers| &readers.offline).filter(|id| self.gets_copy(**id, message));
-        let ids = matches.route.recipients.iter().map(|recipient| &recipient.session).chain(readers);
-        let userids = ids.filter_map(|id| self.data.sessions.get(id)?.owner.userid.as_deref());
-        let absent: BTreeSet<&str> = userids.filter(|userid| !self.index.presence.has_device(userid)).collect();
-        let wanted = absent.into_iter().filter(|userid| self.index.has_match(&EventTopic::Offline.of(userid)));
-        wanted.map(Into::into).collect()
-    }
-
-    /// Each event has a copy of the message.
-    pub(super) fn publish_offline_events(&mut self, userids: BTreeSet<Box<str>>, message: &Message) {
-        for userid in userids {
-            let event = UserEvent::Offline { userid, at: self.now, content: message.content.clone() };
-            self.publish_user_event(&event, message.expiry_secs);
-        }
-    }
-
-    fn gets_copy(&self, id: SessionId, message: &Message) -> bool {
-        let session = self.data.sessions.get(&id);
-        session.is_some_and(|session| !session.recipients(&message.topic, &message.publisher).is_empty())
     }
 
     fn drop_from_largest(&mut self, demand: &Demand, reserve_tenths: u64) {

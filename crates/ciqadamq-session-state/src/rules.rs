@@ -1,0 +1,142 @@
+//! The rules that a cluster version puts in force. No other code of this crate tests a version number.
+//!
+//! Replicas of two releases apply the same log during an upgrade, so the result of an entry must never change under a
+//! released version. To change it, add a rule for the next version, and move the old code to `apply/legacy`.
+
+#[cfg(test)]
+mod recording;
+#[cfg(test)]
+mod tests;
+
+/// Declares [`Rules`] from a table of names and the versions in which each holds.
+macro_rules! rules {
+    ($($group:ident { $($(#[doc = $doc:literal])* $name:ident: $versions:expr,)* })*) => {
+        /// The rules of one cluster version.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) struct Rules {
+            version: u16,
+            $($($(#[doc = $doc])* pub(crate) $name: bool,)*)*
+        }
+
+        impl Rules {
+            pub(crate) fn of(version: u16) -> Self {
+                Self { version, $($($name: ($versions).contains(&version),)*)* }
+            }
+        }
+
+        /// The group and the name of each rule, and its field.
+        #[cfg(test)]
+        const TABLE: &[(&str, &str, fn(&mut Rules) -> &mut bool)] =
+            &[$($((stringify!($group), stringify!($name), |rules| &mut rules.$name),)*)*];
+    };
+}
+
+rules! {
+    formats {
+        /// The state keeps a digest of its entries, and the log time never goes back.
+        has_history: 2..,
+        /// A snapshot has the part that starts with the [`crate::Policy`].
+        has_policy: 3..,
+        /// A snapshot has the part that starts with the [`crate::DeliveryPolicy`].
+        has_delivery_policy: 4..,
+    }
+    proposals {
+        /// A login names its Receive Maximum.
+        proposes_receive_max: 3..,
+        /// A connection that is taken over says so, and its user stays online.
+        proposes_successors: 3..,
+        /// A login names its role.
+        proposes_roles: 4..,
+        /// A connection reports its idle time, its revocation, and the messages that its client has not taken.
+        proposes_reports: 4..,
+        /// A consumer's rejections differ from its acknowledgements.
+        proposes_rejections: 4..,
+    }
+    entries {
+        /// A filter with many persistent subscribers stores each message once.
+        has_streams: 3..,
+        /// The state keeps the length limit of the last entry, for queries.
+        remembers_queue_length: 3..,
+        /// Clean sessions get retained messages from each node's replica.
+        relays_retained: 3..,
+        /// Each further queue that holds a message counts against the store.
+        charges_copies: 3..,
+        /// A message whose recipients are all online may use a reserve.
+        has_online_reserve: 3..,
+        /// The sessions of a lost node go offline within the work budget.
+        budgets_node_loss: 3..,
+        /// Deadlines are handled within the work budget.
+        budgets_deadlines: 3..,
+        /// The state follows which users are online.
+        tracks_presence: 3..,
+        /// An offline event holds a copy of its message.
+        copies_offline_messages: 3..=3,
+        /// The state keeps the limits of the last entry, and ranks the queues by them.
+        ranks_queues: 4..,
+        /// Every source of messages obeys the store's limits, and a full store drops in the order of the ranking.
+        has_one_admission: 4..,
+        /// Backlogs share a budget, which the backend's queues are exempt from.
+        budgets_backlogs: 4..,
+        /// The queues take a message under the limits that admitted it.
+        fixes_room_at_admission: 4..,
+        /// A window holds at most a fair share of the store.
+        limits_windows: 4..,
+        /// A group with a fair share of the store cannot use the reserve for online recipients.
+        limits_online_groups: 4..,
+        /// A restore stops at the store's limits.
+        limits_restore: 4..,
+        /// A new subscription gets Retained Messages only if the store has room for the copies.
+        limits_retained_replay: 4..,
+        /// A user's retained and delayed messages stop growing as a backlog does.
+        limits_owned_messages: 4..,
+        /// The limit of Retained Messages applies to a delayed message too.
+        limits_delayed_retained: 4..,
+        /// A Retained Message counts as one of the copies.
+        counts_retained_copy: 4..,
+        /// A message under a fan-out prefix is marked, so that it is dropped before private ones.
+        marks_fanout: 4..,
+        /// A stalled client's queue is cut in the order of dropping, and not by age alone.
+        truncates_by_class: 4..,
+        /// The state applies the broker's message expiry, and only to sessions. Otherwise the publisher's node has applied it.
+        applies_message_expiry: 4..,
+        /// A delayed message belongs to its publisher.
+        owns_delayed: 4..,
+        /// A delayed message that is due waits for the end of a restore.
+        holds_delayed_during_restore: 4..,
+        /// The times of a user's presence events rise strictly.
+        orders_presence_times: 4..,
+        /// A presence event is published when the change that caused it is complete.
+        defers_presence_events: 4..,
+        /// Push events and receipts follow the devices' acknowledgements.
+        follows_acknowledgements: 4..,
+        /// A session's first lost message causes an event.
+        reports_losses: 4..,
+        /// Every message from AMQP takes the route of its exchange.
+        routes_through_exchanges: 4..,
+        /// Consumers have priorities.
+        ranks_consumers: 4..,
+        /// A client's passive declaration counts as a use of the queue.
+        inspection_renews_queue: 4..,
+        /// A declaration must agree on the exclusive flag, and an exclusive queue's durable flag is ignored.
+        checks_exclusive_flag: 4..,
+    }
+}
+
+impl Rules {
+    /// For the header of a snapshot, and for the driver.
+    pub(crate) fn version(self) -> u16 {
+        self.version
+    }
+
+    /// The rules after an entry of this version. `None` if they stay as they are.
+    pub(crate) fn raised_to(self, version: u16) -> Option<Self> {
+        (version > self.version).then(|| Self::of(version))
+    }
+}
+
+/// The rules before the first entry.
+impl Default for Rules {
+    fn default() -> Self {
+        Self::of(crate::FORMAT_VERSION)
+    }
+}
