@@ -8,8 +8,11 @@
 //! | `r` | how far the replicated log was applied, and its members: bytes that `raft` makes and reads |
 //! | `u` username | version byte, then the record in postcard |
 
-use ciqadamq_core::{PasswordHash, Revision, User, UserId, Username};
+use std::str::Utf8Error;
+
+use ciqadamq_core::{InvalidName, PasswordHash, Revision, User, UserId, Username};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// Key of the last applied revision.
 pub(crate) const APPLIED: &[u8] = b"a";
@@ -21,6 +24,31 @@ pub(crate) const RAFT: &[u8] = b"r";
 const RECORD_VERSION: u8 = 1;
 
 const USER: u8 = b'u';
+
+/// Why a key or a record cannot be read or written. It names the user and never holds the record's content.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum RecordError {
+    #[error("a key of unknown kind")]
+    UnknownKey,
+    #[error("a user name is not valid UTF-8")]
+    NameNotUtf8(#[source] Utf8Error),
+    #[error("user name `{}`: {source}", .name.escape_debug())]
+    InvalidName { name: String, source: InvalidName },
+    #[error("record of `{username}`: empty")]
+    Empty { username: Username },
+    #[error("record of `{username}`: version {version} is not known")]
+    UnknownVersion { username: Username, version: u8 },
+    #[error("record of `{username}`: {source}")]
+    Malformed { username: Username, source: postcard::Error },
+    #[error("record of `{username}`: trailing bytes")]
+    TrailingBytes { username: Username },
+    #[error("record of `{username}`: userid {source}")]
+    InvalidUserId { username: Username, source: InvalidName },
+    #[error("record of `{username}` is newer than the last revision, {last}")]
+    AfterLastRevision { username: Username, last: Revision },
+    #[error("the last revision is not 8 bytes long")]
+    RevisionLength,
+}
 
 /// Version 1 of a record. Its fields never change order or type: a change is a new version with a type of its own.
 #[derive(Serialize, Deserialize)]
@@ -40,14 +68,18 @@ pub(crate) fn user_key(username: &Username) -> Vec<u8> {
 }
 
 /// The name in a record's key.
-pub(crate) fn username_in(key: &[u8]) -> Result<Username, String> {
-    let name = key.strip_prefix(&[USER]).ok_or("a key of unknown kind")?;
-    let name = std::str::from_utf8(name).map_err(|_| "a user name is not valid UTF-8")?;
-    Username::new(name).map_err(|e| format!("user name `{}`: {e}", name.escape_debug()))
+pub(crate) fn username_in(key: &[u8]) -> Result<Username, RecordError> {
+    decode_username(key.strip_prefix(&[USER]).ok_or(RecordError::UnknownKey)?)
+}
+
+/// A name from bytes.
+pub(crate) fn decode_username(bytes: &[u8]) -> Result<Username, RecordError> {
+    let name = std::str::from_utf8(bytes).map_err(RecordError::NameNotUtf8)?;
+    Username::new(name).map_err(|source| RecordError::InvalidName { name: name.to_owned(), source })
 }
 
 /// A record as bytes.
-pub(crate) fn encode(user: &User) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(user: &User) -> Result<Vec<u8>, RecordError> {
     let record = RecordV1 {
         userid: user.userid.as_str(),
         password: &user.password.0,
@@ -57,21 +89,23 @@ pub(crate) fn encode(user: &User) -> Result<Vec<u8>, String> {
         revision: user.revision.0,
         valid_from: user.valid_from.0,
     };
-    postcard::to_extend(&record, vec![RECORD_VERSION]).map_err(|e| format!("record of `{}`: {e}", user.username))
+    postcard::to_extend(&record, vec![RECORD_VERSION])
+        .map_err(|source| RecordError::Malformed { username: user.username.clone(), source })
 }
 
-/// A record from bytes. The error names the user and never shows the content.
-pub(crate) fn decode(username: Username, bytes: &[u8]) -> Result<User, String> {
+/// A record from bytes.
+pub(crate) fn decode(username: Username, bytes: &[u8]) -> Result<User, RecordError> {
     let record = match bytes.split_first() {
         Some((&RECORD_VERSION, rest)) => match postcard::take_from_bytes::<RecordV1<'_>>(rest) {
             Ok((record, [])) => record,
-            Ok(_) => return Err(format!("record of `{username}`: trailing bytes")),
-            Err(e) => return Err(format!("record of `{username}`: {e}")),
+            Ok(_) => return Err(RecordError::TrailingBytes { username }),
+            Err(source) => return Err(RecordError::Malformed { username, source }),
         },
-        Some((version, _)) => return Err(format!("record of `{username}`: version {version} is not known")),
-        None => return Err(format!("record of `{username}`: empty")),
+        Some((&version, _)) => return Err(RecordError::UnknownVersion { username, version }),
+        None => return Err(RecordError::Empty { username }),
     };
-    let userid = UserId::new(record.userid).map_err(|e| format!("record of `{username}`: userid {e}"))?;
+    let userid = UserId::new(record.userid)
+        .map_err(|source| RecordError::InvalidUserId { username: username.clone(), source })?;
     Ok(User {
         username,
         userid,
@@ -90,8 +124,8 @@ pub(crate) fn encode_revision(revision: Revision) -> [u8; 8] {
 }
 
 /// A revision from bytes.
-pub(crate) fn decode_revision(bytes: &[u8]) -> Result<Revision, String> {
-    let bytes = bytes.try_into().map_err(|_| "the last revision is not 8 bytes long".to_owned())?;
+pub(crate) fn decode_revision(bytes: &[u8]) -> Result<Revision, RecordError> {
+    let bytes = bytes.try_into().map_err(|_| RecordError::RevisionLength)?;
     Ok(Revision(u64::from_be_bytes(bytes)))
 }
 
@@ -140,7 +174,8 @@ mod tests {
         let mut newer = good.clone();
         newer[0] = 9;
         for bytes in [&good[..good.len() - 1], &longer, &newer, &[]] {
-            let text = decode(user.username.clone(), bytes).unwrap_err();
+            let error = decode(user.username.clone(), bytes).unwrap_err();
+            let text = format!("{error} {error:?}");
             assert!(text.contains("t0k3n") && !text.contains("argon2"), "{text}");
         }
     }

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use ciqadamq_core::{Account, Revision};
 use sled::{Batch, Db, Tree};
 
+use crate::codec::RecordError;
 use crate::disk::{self, Disk};
+use crate::error::WriteError;
 use crate::records::Users;
 use crate::{OpenError, StoreConfig, codec};
 
@@ -50,24 +52,6 @@ pub(crate) struct Contents {
     pub(crate) raft: Option<Vec<u8>>,
 }
 
-/// A write that failed.
-pub(crate) struct WriteError {
-    pub(crate) reason: String,
-    /// The bytes did not get as far as the disk: a database opened again is what it was or what it should be. After any
-    /// other error the system may show bytes that the disk does not have, and only a restart with a look at the disk
-    /// helps.
-    pub(crate) refused: bool,
-}
-
-impl From<sled::Error> for WriteError {
-    fn from(error: sled::Error) -> Self {
-        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        let refused =
-            matches!(&error, sled::Error::Io(e) if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge));
-        Self { reason: error.to_string(), refused }
-    }
-}
-
 impl Database {
     /// Opens or makes the database, and reads all of it.
     pub(crate) fn open(config: &StoreConfig) -> Result<(Self, Contents), OpenError> {
@@ -96,7 +80,7 @@ impl Database {
             None => return Err(corrupt("it does not record which tree holds the users".into())),
         };
         let tree = db.open_tree(tree_name(generation)).map_err(|e| disk_error(&e))?;
-        let contents = read_all(&tree).map_err(corrupt)?;
+        let contents = read_all(&tree, path)?;
         let (users, last) = (&contents.users, contents.last);
 
         let (mut disk, acknowledged) = Disk::open(path).map_err(directory)?;
@@ -148,9 +132,7 @@ impl Database {
 
     /// Durably lowers the watermark, so that the database may go back to this revision without counting as damaged.
     pub(crate) fn lower_watermark(&mut self, last: Revision) -> Result<(), WriteError> {
-        self.disk
-            .sync_everything(last)
-            .map_err(|error| WriteError { reason: format!("fsync: {error}"), refused: false })
+        self.disk.sync_everything(last).map_err(WriteError::Fsync)
     }
 
     /// An empty tree for the users of the next generation.
@@ -240,24 +222,29 @@ fn initialise(db: &Db, path: &Path) -> sled::Result<()> {
     Ok(())
 }
 
-fn read_all(tree: &Tree) -> Result<Contents, String> {
-    let (mut users, mut last, mut raft) = (Users::new(), Revision(0), None);
+fn read_all(tree: &Tree, path: &Path) -> Result<Contents, OpenError> {
+    let mut contents = Contents { users: Users::new(), last: Revision(0), raft: None };
     for entry in tree.iter() {
-        let (key, value) = entry.map_err(|e| e.to_string())?;
-        // Its key comes before those of all records.
-        if &*key == codec::APPLIED {
-            last = codec::decode_revision(&value)?;
-            continue;
-        }
-        if &*key == codec::RAFT {
-            raft = Some(value.to_vec());
-            continue;
-        }
-        let user = codec::decode(codec::username_in(&key)?, &value)?;
-        if user.revision > last {
-            return Err(format!("record of `{}` is newer than the last revision, {last}", user.username));
-        }
-        users.insert(user.username.clone(), Account::new(Arc::new(user)));
+        let (key, value) = entry.map_err(|error| OpenError::corrupt(path, error))?;
+        contents.add(&key, &value).map_err(|error| OpenError::corrupt(path, error))?;
     }
-    Ok(Contents { users, last, raft })
+    Ok(contents)
+}
+
+impl Contents {
+    /// Adds an entry of the tree. The key of the last revision sorts before those of all records.
+    fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
+        match key {
+            codec::APPLIED => self.last = codec::decode_revision(value)?,
+            codec::RAFT => self.raft = Some(value.to_vec()),
+            _ => {
+                let user = codec::decode(codec::username_in(key)?, value)?;
+                if user.revision > self.last {
+                    return Err(RecordError::AfterLastRevision { username: user.username, last: self.last });
+                }
+                self.users.insert(user.username.clone(), Account::new(Arc::new(user)));
+            }
+        }
+        Ok(())
+    }
 }

@@ -5,9 +5,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use ciqadamq_core::Revision;
+use thiserror::Error;
 
 use crate::blobs::Blobs;
-use crate::database::WriteError;
+use crate::error::WriteError;
 
 /// Free bytes that must be left before a commit is tried. A commit of the largest batch writes far less; what counts
 /// is that sled never meets a full disk in the middle of one, because it cannot recover from that without a restart.
@@ -15,6 +16,14 @@ pub(crate) const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Holds the last acknowledged revision, next to sled's files.
 const WATERMARK: &str = "last-revision";
+
+/// A disk has less than [`RESERVE_BYTES`] free.
+#[derive(Debug, Clone, Error)]
+#[error("disk of {path:?} has {free_bytes} bytes free, less than {RESERVE_BYTES}; free some space")]
+pub(crate) struct LowSpace {
+    path: PathBuf,
+    free_bytes: u64,
+}
 
 /// Makes the directory, private to its owner. `true` if it was not there.
 pub(crate) fn prepare_directory(path: &Path) -> io::Result<bool> {
@@ -102,12 +111,11 @@ impl Disk {
     /// On Linux sled's flush ends in `sync_file_range`, which neither commits the file's new size nor empties the
     /// drive's cache, so a power cut can take away what was "flushed". Elsewhere sled itself calls fsync.
     pub(crate) fn sync(&mut self, db: &sled::Db) -> Result<(), WriteError> {
-        let failed = |error| WriteError { reason: format!("fsync: {error}"), refused: false };
         // Blobs go first, because the flush writes the pointers to them.
-        self.blobs.sync_new().map_err(failed)?;
+        self.blobs.sync_new().map_err(WriteError::Fsync)?;
         db.flush()?;
-        self.blobs.sync_after_flush().map_err(failed)?;
-        if cfg!(target_os = "linux") { self.data.sync_data().map_err(failed) } else { Ok(()) }
+        self.blobs.sync_after_flush().map_err(WriteError::Fsync)?;
+        if cfg!(target_os = "linux") { self.data.sync_data().map_err(WriteError::Fsync) } else { Ok(()) }
     }
 
     /// Notes that changes up to `last` are durable. Not synced: a note that is too old does no harm.
@@ -123,11 +131,10 @@ pub(crate) fn size(path: &Path) -> io::Result<u64> {
 }
 
 /// Why nothing may be written at `path`, if its disk is nearly full.
-pub(crate) fn space_problem(path: &Path) -> Option<String> {
+pub(crate) fn space_problem(path: &Path) -> Option<LowSpace> {
     // A file system that cannot say how much is free is not refused for that: a failed write is noticed anyway.
-    let free = fs2::available_space(path).ok()?;
-    (free < RESERVE_BYTES)
-        .then(|| format!("disk of {path:?} has {free} bytes free, less than {RESERVE_BYTES}; free some space"))
+    let free_bytes = fs2::available_space(path).ok()?;
+    (free_bytes < RESERVE_BYTES).then(|| LowSpace { path: path.to_owned(), free_bytes })
 }
 
 /// The revision and, against torn or foreign content, its complement.

@@ -1,8 +1,17 @@
-//! Why a store did not open. Each text names the directory and the remedy.
+//! Why a store did not open, or did not write.
+//!
+//! Each text includes its cause, because an error leaves this crate as one line: in a log, a response or a readiness check.
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use ciqadamq_core::{DirectoryError, ExecuteError, Revision, Username};
 use thiserror::Error;
+
+use crate::codec::RecordError;
+use crate::disk::LowSpace;
 
 /// Why a [`UserStore`](crate::UserStore) did not open. Nothing on the disk was emptied or replaced.
 #[derive(Debug, Error)]
@@ -17,7 +26,7 @@ pub enum OpenError {
         /// of the database
         path: PathBuf,
         /// what the system says
-        source: std::io::Error,
+        source: io::Error,
     },
     /// Another process has it open, or this one does twice.
     #[error(
@@ -70,5 +79,94 @@ pub enum OpenError {
     },
     /// No thread for the writer.
     #[error("user store: the writer thread cannot be started: {0}; raise the limit of threads")]
-    Thread(#[source] std::io::Error),
+    Thread(#[source] io::Error),
+}
+
+impl OpenError {
+    pub(crate) fn corrupt(path: &Path, cause: impl Display) -> Self {
+        Self::Corrupt { path: path.to_owned(), reason: cause.to_string() }
+    }
+}
+
+/// Why the writer did not apply commands or install a snapshot. Nothing has changed for any reader.
+#[derive(Debug, Clone, Error)]
+pub(crate) enum StoreError {
+    /// The job did not reach the writer, or the writer has ended.
+    #[error(transparent)]
+    Queue(ExecuteError),
+    #[error(transparent)]
+    LowSpace(#[from] LowSpace),
+    #[error("a write failed ({0}); {remedy}", remedy = .0.remedy("changes will resume when the disk is writable again"))]
+    Write(#[source] Arc<WriteError>),
+    /// The database did not open again after a failed write.
+    #[error(transparent)]
+    Reopen(Arc<OpenError>),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("revision {first} was already applied; the last one is {last}")]
+    AlreadyApplied { first: Revision, last: Revision },
+    #[error("the snapshot ends at revision {ends_at}, the users here are at {applied}; take a newer snapshot")]
+    OutdatedSnapshot { ends_at: Revision, applied: Revision },
+    #[error("{}", .0.reason)]
+    UnreadableSnapshot(#[source] DirectoryError),
+    #[error("the snapshot has `{username}` out of order")]
+    OutOfOrder { username: Username },
+    #[error("the snapshot has `{username}` with a revision beyond its end")]
+    BeyondSnapshot { username: Username },
+}
+
+impl From<StoreError> for ExecuteError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Queue(error) => error,
+            error => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+/// Why a write to sled failed. The database is unusable afterwards.
+#[derive(Debug, Error)]
+pub(crate) enum WriteError {
+    #[error(transparent)]
+    Database(#[from] sled::Error),
+    #[error("fsync: {0}")]
+    Fsync(#[source] io::Error),
+    #[error("the database panicked, see the log")]
+    Panicked,
+}
+
+impl WriteError {
+    /// Whether the disk refused the bytes, so that the database is consistent when it is opened again.
+    ///
+    /// After any other error, the system may show bytes that the disk does not have. An operator must then check the disk.
+    pub(crate) fn may_reopen(&self) -> bool {
+        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+        let Self::Database(sled::Error::Io(error)) = self else { return false };
+        matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+    }
+
+    /// What the operator should do.
+    pub(crate) fn remedy(&self, if_disk_is_full: &'static str) -> &'static str {
+        if self.may_reopen() { if_disk_is_full } else { "check the disk, then restart the broker" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_that_the_disk_refused_is_tried_again() {
+        let full = || io::Error::new(io::ErrorKind::StorageFull, "full");
+        let text = |error| StoreError::Write(Arc::new(error)).to_string();
+        assert_eq!(
+            text(sled::Error::Io(full()).into()),
+            "a write failed (IO error: full); changes will resume when the disk is writable again"
+        );
+        assert_eq!(
+            text(WriteError::Fsync(full())),
+            "a write failed (fsync: full); check the disk, then restart the broker"
+        );
+        assert!(!WriteError::Panicked.may_reopen());
+    }
 }

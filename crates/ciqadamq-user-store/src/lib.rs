@@ -26,6 +26,7 @@
 //! | `database.rs`, `disk.rs`, `blobs.rs` | sled, opened with all its checks; directory, fsync, free space |
 //! | `digest.rs` | a digest of all records, which replicas compare |
 //! | `codec.rs` | bytes on disk |
+//! | `error.rs` | why the store did not open or write |
 //! | `raft/` | the replicated log, on openraft |
 //! | `plugin.rs` | the entry in rmqtt's list of plugins |
 

@@ -24,7 +24,8 @@ use ciqadamq_core::{
 };
 use sled::{Batch, Tree};
 
-use crate::database::{Database, WriteError};
+use crate::database::Database;
+use crate::error::{StoreError, WriteError};
 use crate::records::{Images, Records, Users, differences};
 use crate::{OpenError, StoreConfig, codec, disk};
 
@@ -46,11 +47,11 @@ enum State {
     /// to be opened again, not before this moment
     Broken {
         retry_at: Instant,
-        reason: String,
+        error: StoreError,
     },
     /// not to be opened again
     GivenUp {
-        reason: String,
+        error: StoreError,
     },
 }
 
@@ -85,16 +86,16 @@ impl StateMachine {
     ///
     /// What is `agreed` is in the replicated log already: it may use the reserve of free space, because refusing it
     /// would only delay it.
-    pub(crate) fn recover(&mut self, agreed: bool) -> Result<Changed, String> {
-        if let State::GivenUp { reason } = &self.database {
-            return Err(reason.clone());
+    pub(crate) fn recover(&mut self, agreed: bool) -> Result<Changed, StoreError> {
+        if let State::GivenUp { error } = &self.database {
+            return Err(error.clone());
         }
         // Full disks are seen before sled meets them; then nothing is broken and nothing to be repaired.
-        if !agreed && let Some(reason) = disk::space_problem(&self.config.path) {
-            return Err(reason);
+        if !agreed && let Some(low_space) = disk::space_problem(&self.config.path) {
+            return Err(low_space.into());
         }
         match &self.database {
-            State::Broken { retry_at, reason } if Instant::now() < *retry_at => return Err(reason.clone()),
+            State::Broken { retry_at, error } if Instant::now() < *retry_at => return Err(error.clone()),
             State::Broken { .. } => {}
             _ => return Ok(Changed::new()),
         }
@@ -112,9 +113,10 @@ impl StateMachine {
                 Ok(changed)
             }
             Err(error) => {
-                self.database = State::Broken { retry_at: Instant::now() + REOPEN_EVERY, reason: error.to_string() };
+                let error = StoreError::Reopen(Arc::new(error));
+                self.database = State::Broken { retry_at: Instant::now() + REOPEN_EVERY, error: error.clone() };
                 self.records.set_fault(Some(error.to_string()));
-                Err(error.to_string())
+                Err(error)
             }
         }
     }
@@ -131,10 +133,10 @@ impl StateMachine {
         first: Revision,
         commands: &[Command],
         raft_state: Option<&[u8]>,
-    ) -> Result<AppliedBatch, String> {
+    ) -> Result<AppliedBatch, StoreError> {
         let mut last = self.last_applied();
         if first <= last {
-            return Err(format!("revision {first} was already applied; the last one is {last}"));
+            return Err(StoreError::AlreadyApplied { first, last });
         }
         let mut after = Images::new();
         let mut applied = AppliedBatch { results: Vec::with_capacity(commands.len()), changes: Vec::new() };
@@ -187,13 +189,10 @@ impl StateMachine {
         last: Revision,
         records: &mut dyn Iterator<Item = Result<Arc<User>, DirectoryError>>,
         raft_state: Option<&[u8]>,
-    ) -> Result<Changed, String> {
+    ) -> Result<Changed, StoreError> {
         if last < self.last_applied() {
             // Sessions carry the revision of their login; a history that goes back would let old ones in again.
-            return Err(format!(
-                "the snapshot ends at revision {last}, the users here are at {}; take a newer snapshot",
-                self.last_applied()
-            ));
+            return Err(StoreError::OutdatedSnapshot { ends_at: last, applied: self.last_applied() });
         }
         self.replace(last, records, raft_state)
     }
@@ -204,7 +203,7 @@ impl StateMachine {
         last: Revision,
         records: &mut dyn Iterator<Item = Result<Arc<User>, DirectoryError>>,
         raft_state: Option<&[u8]>,
-    ) -> Result<Changed, String> {
+    ) -> Result<Changed, StoreError> {
         if raft_state.is_some() {
             let begun = self.database()?.begin_replication();
             begun.map_err(|e| self.fail(e))?;
@@ -227,44 +226,41 @@ impl StateMachine {
     /// Everything to the disk, before the end.
     pub(crate) fn close(mut self) {
         if let State::Open(database) = &mut self.database
-            && let Err(WriteError { reason, .. }) = database.sync()
+            && let Err(reason) = database.sync()
         {
             tracing::error!(%reason, "user store not flushed; acknowledged changes are already on disk");
         }
     }
 
-    /// Takes no more changes: the database did what it must not.
-    pub(crate) fn give_up(&mut self, what: &str) -> String {
-        self.fail(WriteError { reason: what.to_owned(), refused: false })
+    /// Takes no more changes, because the database has panicked.
+    pub(crate) fn give_up(&mut self) -> StoreError {
+        self.fail(WriteError::Panicked)
     }
 
-    fn database(&mut self) -> Result<&mut Database, String> {
+    fn database(&mut self) -> Result<&mut Database, StoreError> {
         match &mut self.database {
             State::Open(database) => Ok(database),
-            State::Broken { reason, .. } | State::GivenUp { reason } => Err(reason.clone()),
+            State::Broken { error, .. } | State::GivenUp { error } => Err(error.clone()),
         }
     }
 
-    fn fail(&mut self, WriteError { reason, refused }: WriteError) -> String {
-        let remedy = match refused {
-            true => "changes will resume when the disk is writable again",
-            false => "check the disk, then restart the broker",
-        };
-        let reason = format!("a write failed ({reason}); {remedy}");
-        tracing::error!(path = %self.config.path.display(), %reason, "user store is not writable");
-        self.records.set_fault(Some(reason.clone()));
-        let next = match refused {
-            true => State::Broken { retry_at: Instant::now(), reason: reason.clone() },
-            false => State::GivenUp { reason: reason.clone() },
+    fn fail(&mut self, cause: WriteError) -> StoreError {
+        let may_reopen = cause.may_reopen();
+        let error = StoreError::Write(Arc::new(cause));
+        tracing::error!(path = %self.config.path.display(), reason = %error, "user store is not writable");
+        self.records.set_fault(Some(error.to_string()));
+        let next = match may_reopen {
+            true => State::Broken { retry_at: Instant::now(), error: error.clone() },
+            false => State::GivenUp { error: error.clone() },
         };
         match std::mem::replace(&mut self.database, next) {
             // sled syncs when it is dropped, and panics if that fails. It is given up already: nothing is lost by that.
-            State::Open(database) if refused => drop(catch_unwind(AssertUnwindSafe(|| drop(database)))),
+            State::Open(database) if may_reopen => drop(catch_unwind(AssertUnwindSafe(|| drop(database)))),
             // Not even that after an error that is final. The lock is kept until the process ends.
             State::Open(database) => std::mem::forget(database),
             State::Broken { .. } | State::GivenUp { .. } => {}
         }
-        reason
+        error
     }
 
     fn fill(
@@ -273,7 +269,7 @@ impl StateMachine {
         last: Revision,
         records: &mut dyn Iterator<Item = Result<Arc<User>, DirectoryError>>,
         raft_state: Option<&[u8]>,
-    ) -> Result<Users, String> {
+    ) -> Result<Users, StoreError> {
         let mut users = Users::new();
         let mut head = Batch::default();
         head.insert(codec::APPLIED, &codec::encode_revision(last));
@@ -286,12 +282,12 @@ impl StateMachine {
             disk::space_problem(&self.config.path).map_or(Ok(()), Err)?;
             let (mut batch, before) = (Batch::default(), users.len());
             for user in records.take(INSTALL_CHUNK) {
-                let user = user.map_err(|e| e.reason)?;
+                let user = user.map_err(StoreError::UnreadableSnapshot)?;
                 if users.last_key_value().is_some_and(|(previous, _)| user.username <= *previous) {
-                    return Err(format!("the snapshot has `{}` out of order", user.username));
+                    return Err(StoreError::OutOfOrder { username: user.username.clone() });
                 }
                 if user.revision > last {
-                    return Err(format!("the snapshot has `{}` with a revision beyond its end", user.username));
+                    return Err(StoreError::BeyondSnapshot { username: user.username.clone() });
                 }
                 batch.insert(codec::user_key(&user.username), codec::encode(&user)?);
                 users.insert(user.username.clone(), Account::new(user));

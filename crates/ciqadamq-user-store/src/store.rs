@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::digest::Digest;
+use crate::error::StoreError;
 use crate::records::Records;
 use crate::state_machine::StateMachine;
 use crate::writer::{Job, Observers, Source, Tally, Writer, count};
@@ -169,11 +170,11 @@ impl UserStore {
         &self,
         commands: Vec<Command>,
         raft_state: Vec<u8>,
-    ) -> Result<Vec<Result<Applied, Rejection>>, String> {
+    ) -> Result<Vec<Result<Applied, Rejection>>, StoreError> {
         let (answer, outcome) = oneshot::channel();
         self.replicated.store(true, Ordering::Release);
-        self.send(Job::Agreed(commands, raft_state, answer)).map_err(|e| e.to_string())?;
-        from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone().to_string()))
+        self.send(Job::Agreed(commands, raft_state, answer)).map_err(StoreError::Queue)?;
+        from_thread(outcome).await.unwrap_or_else(|_| Err(StoreError::Queue(writer_gone())))
     }
 
     /// The last applied revision.
@@ -255,7 +256,8 @@ impl UserDirectory for UserStore {
         // A size that cannot be had is shown as 0; what is wrong with the disk shows in the writes.
         let bytes = disk::size(&self.config.path).unwrap_or(0);
         let closed = self.queue.read().is_none().then(|| CLOSED.to_owned());
-        let read_only = fault.or(closed).or_else(|| disk::space_problem(&self.config.path));
+        let low_space = || disk::space_problem(&self.config.path).map(|problem| problem.to_string());
+        let read_only = fault.or(closed).or_else(low_space);
         DirectoryStatus { users, revision: self.revision(), bytes, read_only }
     }
 }

@@ -15,6 +15,7 @@ use ciqadamq_core::{
 use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
+use crate::error::StoreError;
 use crate::records::Records;
 use crate::state_machine::{AppliedBatch, Changed, StateMachine};
 
@@ -40,7 +41,7 @@ pub(crate) enum Job {
 }
 
 /// Where the outcomes of agreed commands go: one each, or why none could be written.
-pub(crate) type AgreedAnswer = oneshot::Sender<Result<Vec<Result<Applied, Rejection>>, String>>;
+pub(crate) type AgreedAnswer = oneshot::Sender<Result<Vec<Result<Applied, Rejection>>, StoreError>>;
 
 /// What has happened since the store was opened.
 #[derive(Default)]
@@ -100,7 +101,7 @@ impl Writer {
                     self.install(last, source, raft_state.as_deref(), answer);
                 }
                 Some(Job::Discard(last, source, raft_state, answer)) => {
-                    reply(answer, self.discard(last, source, &raft_state).map_err(ExecuteError::Unavailable));
+                    reply(answer, self.discard(last, source, &raft_state).map_err(ExecuteError::from));
                 }
                 Some(Job::Execute(..)) | None => {}
             }
@@ -119,7 +120,7 @@ impl Writer {
                 count(&self.tally.failed, commands.len());
                 tracing::warn!(commands = commands.len(), %reason, "user changes refused");
                 for answer in answers {
-                    reply(answer, Err(ExecuteError::Unavailable(reason.clone())));
+                    reply(answer, Err(reason.clone().into()));
                 }
             }
         }
@@ -136,7 +137,7 @@ impl Writer {
         let _ = answer.send(outcome.map(|batch| batch.results));
     }
 
-    fn apply(&mut self, commands: &[Command], raft_state: Option<&[u8]>) -> Result<AppliedBatch, String> {
+    fn apply(&mut self, commands: &[Command], raft_state: Option<&[u8]>) -> Result<AppliedBatch, StoreError> {
         self.recover(raft_state.is_some())?;
         let first = Revision(self.machine.last_applied().0 + 1);
         let batch = self.guarded(|machine| machine.apply_batch(first, commands, raft_state))?;
@@ -162,12 +163,12 @@ impl Writer {
             }
             Err(reason) => {
                 tracing::warn!(revision = last.0, %reason, "snapshot not installed");
-                reply(answer, Err(ExecuteError::Unavailable(reason)));
+                reply(answer, Err(reason.into()));
             }
         }
     }
 
-    fn discard(&mut self, last: Revision, mut source: Source, raft_state: &[u8]) -> Result<Applied, String> {
+    fn discard(&mut self, last: Revision, mut source: Source, raft_state: &[u8]) -> Result<Applied, StoreError> {
         self.recover(false)?;
         let discarded = self.machine.last_applied();
         let changed = self.guarded(|machine| machine.replace(last, &mut source, Some(raft_state)))?;
@@ -199,7 +200,7 @@ impl Writer {
         self.notify(&UserChange { after, ..change.clone() });
     }
 
-    fn recover(&mut self, agreed: bool) -> Result<(), String> {
+    fn recover(&mut self, agreed: bool) -> Result<(), StoreError> {
         let changed = self.guarded(|machine| machine.recover(agreed))?;
         self.tell_all(changed);
         Ok(())
@@ -207,9 +208,8 @@ impl Writer {
 
     /// sled panics where it finds its own files inconsistent: that ends the changes, not the thread, which still has to
     /// answer.
-    fn guarded<T>(&mut self, f: impl FnOnce(&mut StateMachine) -> Result<T, String>) -> Result<T, String> {
-        catch_unwind(AssertUnwindSafe(|| f(&mut self.machine)))
-            .unwrap_or_else(|_| Err(self.machine.give_up("the database panicked, see the log")))
+    fn guarded<T>(&mut self, f: impl FnOnce(&mut StateMachine) -> Result<T, StoreError>) -> Result<T, StoreError> {
+        catch_unwind(AssertUnwindSafe(|| f(&mut self.machine))).unwrap_or_else(|_| Err(self.machine.give_up()))
     }
 
     fn tell_all(&self, changed: Changed) {

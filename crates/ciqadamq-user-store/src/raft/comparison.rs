@@ -3,13 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use ciqadamq_consensus::tasks::Host as _;
-use ciqadamq_core::NodeId;
+use ciqadamq_core::{NodeId, ServiceError};
 use openraft::raft::InstallSnapshotRequest;
 use openraft::{LogId, Vote};
 
+use super::error::Divergence;
 use super::host::Own;
 use super::node::Node;
 use super::probes;
+use super::service::unavailable;
 use super::status::{Report, StateAt};
 use super::types::{Incarnation, Types};
 use super::wire::Position;
@@ -38,7 +40,7 @@ pub(super) fn check(node: &Node, own: &Own) {
     }
     let is_outvoted = node.leadership().outvoted_by(own).is_some();
     if is_outvoted {
-        node.diverge(format!("its users differ from those of nodes {differing:?} at the same log entry"));
+        node.diverge(Divergence::Users { nodes: differing });
     }
 }
 
@@ -47,13 +49,12 @@ pub(super) fn check_request(
     node: &Node,
     vote: &Vote<NodeId>,
     mut entries: impl Iterator<Item = LogId<NodeId>>,
-) -> Result<(), String> {
+) -> Result<(), Divergence> {
     let Some(log) = node.log().filter(|log| log.extent().accepts(vote)) else { return Ok(()) };
     let Some(entry) = entries.find(|entry| log.contradicts(entry)) else { return Ok(()) };
-    let reason =
-        format!("the leader, node {}, has another entry {} than it committed", vote.leader_id.node_id, entry.index);
-    node.diverge(reason.clone());
-    Err(reason)
+    let divergence = Divergence::Entry { leader: vote.leader_id.node_id, index: entry.index };
+    node.diverge(divergence.clone());
+    Err(divergence)
 }
 
 /// Fails if the leader's history, which a snapshot does not show, lacks an entry that was committed here.
@@ -61,14 +62,15 @@ pub(super) async fn check_snapshot(
     node: &Node,
     leader: (NodeId, Incarnation),
     request: &InstallSnapshotRequest<Types>,
-) -> Result<(), String> {
-    check_request(node, &request.vote, request.meta.last_log_id.into_iter())?;
+) -> Result<(), ServiceError> {
+    check_request(node, &request.vote, request.meta.last_log_id.into_iter()).map_err(unavailable)?;
     if request.offset > 0 {
         return Ok(());
     }
     let entry = probes::entry_of(node, leader).await;
-    let entry = entry.map_err(|error| format!("it cannot compare its history with the leader's: {error}"))?;
-    check_request(node, &request.vote, entry.into_iter())
+    let entry =
+        entry.map_err(|error| unavailable(format!("it cannot compare its history with the leader's: {error}")))?;
+    check_request(node, &request.vote, entry.into_iter()).map_err(unavailable)
 }
 
 /// What a member that has applied `entry` can compare its users with: see [`Report::earlier`].

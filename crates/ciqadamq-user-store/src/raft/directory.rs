@@ -62,6 +62,12 @@ pub enum StartError {
     Raft(String),
 }
 
+impl StartError {
+    pub(super) fn raft(cause: impl std::error::Error) -> Self {
+        Self::Raft(cause.to_string())
+    }
+}
+
 /// The user directory, the same on all members.
 ///
 /// Reads come from this node and need no other. Until it has caught up with what was acknowledged before it started, and
@@ -190,7 +196,7 @@ impl UserDirectory for ReplicatedUsers {
 
     async fn up_to_date(&self) -> Result<(), DirectoryError> {
         self.serving()?;
-        formation::up_to_date(&self.node).await.map_err(|reason| DirectoryError { reason })
+        formation::up_to_date(&self.node).await.map_err(|reason| DirectoryError { reason: reason.to_string() })
     }
 
     async fn execute(&self, command: Command) -> Result<Applied, ExecuteError> {

@@ -17,6 +17,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::{Node, is_leader};
+use super::not_ready::NotReady;
 use super::proposer::Proposer;
 use super::recovery;
 use super::service::{hello, read_index};
@@ -40,12 +41,13 @@ const LAG_LIMIT: Duration = Duration::from_secs(2);
 /// Runs for ever in a cluster, and until it has caught up on a node alone.
 pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
     loop {
-        let mut said = None;
+        let mut logged = None;
         node.take_missed();
         while let Err(reason) = recover(&node, &proposer).await {
-            if said.as_ref() != Some(&reason) {
+            let text = reason.to_string();
+            if logged.as_ref() != Some(&text) {
                 tracing::info!(%reason, "users: not ready");
-                said = Some(reason.clone());
+                logged = Some(text);
             }
             node.set_caught_up(Err(reason));
             sleep(TRY_EVERY).await;
@@ -69,18 +71,16 @@ pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
     }
 }
 
-async fn recover(node: &Node, proposer: &Proposer) -> Result<(), String> {
+async fn recover(node: &Node, proposer: &Proposer) -> Result<(), NotReady> {
     let marks = node.standing.marks();
     match catch_up(node).await {
         Ok(()) => recovery::finish(node, proposer, marks).await,
-        Err(reason) if marks.abstains && !marks.is_diverged => Err(format!(
-            "{reason}; this node may have forgotten entries, and until it has caught up it votes only if all members are up"
-        )),
+        Err(reason) if marks.abstains && !marks.is_diverged => Err(NotReady::Abstaining(Box::new(reason))),
         Err(reason) => Err(reason),
     }
 }
 
-async fn catch_up(node: &Node) -> Result<(), String> {
+async fn catch_up(node: &Node) -> Result<(), NotReady> {
     node.raft()?;
     if node.members().is_empty() {
         return form(node).await;
@@ -92,30 +92,30 @@ async fn catch_up(node: &Node) -> Result<(), String> {
         Err(reason) => {
             // A refusal comes at once, and a node that does not answer must not hold this one up.
             let greeted = timeout(TRY_EVERY, greet(node)).await.unwrap_or_default();
-            Err(reason + &refusal(&greeted))
+            Err(with_refusal(reason, &greeted))
         }
         Ok(()) => Ok(()),
     }
 }
 
 /// Waits until this node has applied all that was acknowledged before.
-async fn apply_all(node: &Node) -> Result<(), String> {
+async fn apply_all(node: &Node) -> Result<(), NotReady> {
     let index = read_index_from_leader(node).await.map_err(|error| match error {
         ReadIndexError::NotMember => not_a_member(node),
-        ReadIndexError::NoQuorum => "a quorum of the members cannot be reached".into(),
-        ReadIndexError::NotLeader => "the cluster has no leader; a quorum of the members must be up".into(),
+        ReadIndexError::NoQuorum => NotReady::NoQuorum,
+        ReadIndexError::NotLeader => NotReady::NoLeader,
     })?;
     apply_up_to(node, index).await
 }
 
-async fn apply_up_to(node: &Node, index: u64) -> Result<(), String> {
+async fn apply_up_to(node: &Node, index: u64) -> Result<(), NotReady> {
     timeout(APPLY, node.progress.wait_applied(index))
         .await
-        .map_err(|_| format!("catching up: entry {} of {index} is applied", node.progress.applied_index()))
+        .map_err(|_| NotReady::CatchingUp { applied: node.progress.applied_index(), needed: index })
 }
 
-/// The same, with some patience for a new leader.
-pub(crate) async fn up_to_date(node: &Node) -> Result<(), String> {
+/// Like [`apply_all`], but waits through an election.
+pub(crate) async fn up_to_date(node: &Node) -> Result<(), NotReady> {
     if !node.config.is_clustered() {
         // A single node applies a change before it acknowledges it.
         return Ok(());
@@ -142,9 +142,9 @@ async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
         // It is a member as long as it leads.
         return read_index(node, (node.id(), node.incarnation())).await.map_err(|_| ReadIndexError::NoQuorum);
     }
-    // Whoever was taken out does not hear of the leader any more: the others know.
+    // A removed node gets no more heartbeats, so it may know no leader. It then asks every member, and the leader responds.
     let mut asked = node.other_members();
-    // Nor does a leader that has taken itself out, and names itself still.
+    // A leader that has removed itself still names itself as the leader, so it too asks every member.
     if let Some(leader) = metrics.current_leader.filter(|leader| *leader != node.id()) {
         asked.retain(|id, _| *id == leader);
     }
@@ -170,7 +170,7 @@ async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
 }
 
 /// Whether another configured node has users of its own, though this one believes to be the only member.
-async fn not_the_only_one(node: &Node) -> Option<String> {
+async fn not_the_only_one(node: &Node) -> Option<NotReady> {
     if !node.config.is_clustered() || node.members().len() > 1 {
         return None;
     }
@@ -180,11 +180,7 @@ async fn not_the_only_one(node: &Node) -> Option<String> {
         .into_values()
         .flatten()
         .find(|hello| !hello.members.is_empty() && !hello.members.contains(&mine))?;
-    Some(format!(
-        "node {} has a user directory of its own; decide which one to keep, move the data directory of the other node \
-         aside, and add that node (ciqadamq cluster add)",
-        other.node
-    ))
+    Some(NotReady::SecondDirectory { other: other.node })
 }
 
 /// What the other configured nodes say of who they are.
@@ -203,51 +199,47 @@ async fn greet(node: &Node) -> Greeted {
     join_all(greeted).await.into_iter().collect()
 }
 
-/// What stands behind a reason if a node is there and does not want to hear of this one, such as for its credential.
-fn refusal(greeted: &Greeted) -> String {
-    let refused = greeted.iter().find_map(|(id, hello)| match hello {
-        Err(error @ PeerError::Refused(_)) => Some(format!("; node {id} {error}")),
+/// Adds the first node that refuses this node's calls, such as for a wrong token, to a reason.
+fn with_refusal(reason: NotReady, greeted: &Greeted) -> NotReady {
+    let refusal = greeted.iter().find_map(|(id, hello)| match hello {
+        Err(error @ PeerError::Refused(_)) => Some((*id, error.clone())),
         _ => None,
     });
-    refused.unwrap_or_default()
+    match refusal {
+        Some((node, source)) => NotReady::RefusedByPeer { reason: Box::new(reason), node, source },
+        None => reason,
+    }
 }
 
-async fn form(node: &Node) -> Result<(), String> {
+async fn form(node: &Node) -> Result<(), NotReady> {
     let greeted = greet(node).await;
     let me = node.id();
     for hello in greeted.values().flatten() {
         match hello.members.iter().find(|(id, _)| *id == me) {
             Some((_, incarnation)) if *incarnation == node.incarnation() => {
-                return Err("waiting for the leader to contact this node".into());
+                return Err(NotReady::AwaitingLeader);
             }
-            Some(_) => {
-                return Err(format!(
-                    "this node was a member and has lost its data; to remove it and add it again, run on another \
-                     node: ciqadamq cluster remove {me}, then ciqadamq cluster add {me} {}",
-                    node.config.nodes.get(&me).map_or("URL", String::as_str)
-                ));
-            }
+            Some(_) => return Err(NotReady::LostData { node: me, url: own_url(node) }),
             None if !hello.members.is_empty() => return Err(not_a_member(node)),
             None => {}
         }
     }
     let missing: Vec<NodeId> = greeted.iter().filter(|(_, hello)| hello.is_err()).map(|(id, _)| *id).collect();
     if !missing.is_empty() {
-        let refusal = refusal(&greeted);
-        return Err(format!("waiting for all nodes to form the cluster; not reached: {missing:?}{refusal}"));
+        return Err(with_refusal(NotReady::NodesMissing { nodes: missing }, &greeted));
     }
     if let Some((id, hello)) =
         greeted.iter().find_map(|(id, h)| h.as_ref().ok().filter(|h| h.node != *id).map(|h| (id, h)))
     {
-        return Err(format!("the address of node {id} belongs to node {}; correct cluster.node_api_addrs", hello.node));
+        return Err(NotReady::WrongAddress { configured: *id, found: hello.node });
     }
     if me != node.config.founder {
-        return Err(format!("waiting for node {} to form the cluster", node.config.founder));
+        return Err(NotReady::AwaitingFounder { founder: node.config.founder });
     }
     let raft = node.raft()?;
-    // It is, but has no leader yet. To be asked again is an error to it.
-    if raft.is_initialized().await.map_err(|e| e.to_string())? {
-        return Err("electing a leader".into());
+    // An earlier call may have formed the cluster already, and openraft refuses a second `initialize`.
+    if raft.is_initialized().await.map_err(|fatal| NotReady::Raft(Box::new(fatal)))? {
+        return Err(NotReady::Electing);
     }
     let greeted = greeted.into_values().flatten().chain([hello(node)]);
     let members: BTreeMap<NodeId, Member> = greeted
@@ -257,23 +249,22 @@ async fn form(node: &Node) -> Result<(), String> {
         })
         .collect();
     tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "users: forming the cluster");
-    raft.initialize(members).await.map_err(|e| format!("could not form the cluster: {e}"))?;
+    raft.initialize(members).await.map_err(|error| NotReady::Formation(Box::new(error)))?;
     node.signals.request_review();
-    Err("electing a leader".into())
+    Err(NotReady::Electing)
 }
 
-pub(super) fn not_a_member(node: &Node) -> String {
-    let me = node.id();
-    let url = node.config.nodes.get(&me).map_or("URL", String::as_str);
+pub(super) fn not_a_member(node: &Node) -> NotReady {
+    let url = own_url(node);
     match node.members().is_empty() {
-        true => {
-            format!("this node is not a member yet; to add it, run on another node: ciqadamq cluster add {me} {url}")
-        }
-        false => format!(
-            "this node was removed from the cluster; to add it again, move `users` in its data directory aside (its \
-             sessions are kept), start it, and run on another node: ciqadamq cluster add {me} {url}"
-        ),
+        true => NotReady::NotAdded { node: node.id(), url },
+        false => NotReady::Removed { node: node.id(), url },
     }
+}
+
+/// This node's API as the operator would type it into a command.
+fn own_url(node: &Node) -> String {
+    node.config.nodes.get(&node.id()).map_or("URL", String::as_str).to_owned()
 }
 
 /// Tells the others that this node is back, so that they wait for it again when a user changes.
@@ -286,7 +277,7 @@ async fn announce(node: &Node) {
 }
 
 /// Calls members that were not reached, so that their return is noticed; ends with why this node must not serve.
-async fn keep_looking(node: &Node) -> String {
+async fn keep_looking(node: &Node) -> NotReady {
     let mut asked = Instant::now();
     let mut lags_since = None;
     loop {
@@ -296,8 +287,7 @@ async fn keep_looking(node: &Node) -> String {
         }
         lags_since = node.lacks_acknowledged_change().then(|| lags_since.unwrap_or_else(Instant::now));
         if lags_since.is_some_and(|since: Instant| since.elapsed() >= LAG_LIMIT) {
-            let delay = node.progress.disk.delay().as_millis();
-            return format!("this node cannot keep up with user changes; a write to its disk takes {delay} ms");
+            return NotReady::SlowDisk { write_time: node.progress.disk.delay() };
         }
         // Whoever was taken out, or does not get what the others agree on, is not told.
         let is_leaderless = node.metrics().is_none_or(|metrics| metrics.current_leader.is_none());
@@ -327,7 +317,7 @@ async fn keep_looking(node: &Node) -> String {
 
 /// Why this node must not go on with what it knows, if a quorum says that there is more, or that it is none of them. Without a
 /// quorum nobody changes anything.
-async fn is_behind(node: &Node) -> Option<String> {
+async fn is_behind(node: &Node) -> Option<NotReady> {
     match read_index_from_leader(node).await {
         Ok(index) => apply_up_to(node, index).await.err(),
         Err(ReadIndexError::NotMember) => Some(not_a_member(node)),

@@ -34,13 +34,15 @@ use sled::{Batch, Db, Tree};
 use tokio::sync::watch;
 
 use super::disk_watch::{Database, DiskWatch};
+use super::error::LogError;
 use super::machine::Progress;
 use super::standing::Standing;
 use super::types::{Entry, Incarnation, Types, decode, encode};
 use super::wire;
 use crate::OpenError;
-use crate::database::{WriteError, open_sled};
-use crate::disk::{self, Disk};
+use crate::database::open_sled;
+use crate::disk::{self, Disk, LowSpace};
+use crate::error::WriteError;
 
 const FORMAT: u32 = 1;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -92,18 +94,12 @@ impl Extent {
 struct Writer {
     disk: Disk,
     /// after a failed write nothing is known of what is on the disk: no other one is tried
-    broken: Option<Broken>,
-}
-
-struct Broken {
-    reason: String,
-    /// opening it again may help, because the disk refused the bytes; after any other error only a look at the disk does
-    may_reopen: bool,
+    broken: Option<Arc<WriteError>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if self.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen) {
+        if self.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen()) {
             // sled syncs when it is dropped, and panics if that fails: it is never dropped then.
             std::mem::forget((self.db.clone(), self.log.clone()));
         }
@@ -233,14 +229,14 @@ impl LogStore {
     ///
     /// openraft's own check at startup misses a gap at the front of the log, and a log that ends before the snapshot with
     /// uncommitted entries of a later term.
-    pub(crate) fn finish_purge(&self) -> Result<(), String> {
+    pub(crate) fn finish_purge(&self) -> Result<(), LogError> {
         let Some(applied) = self.applied().filter(|applied| Some(*applied) > self.purged()) else { return Ok(()) };
-        let has = |index: u64| self.inner.log.contains_key(index.to_be_bytes()).map_err(|e| e.to_string());
+        let has = |index: u64| self.inner.log.contains_key(index.to_be_bytes());
         if has(self.purged().map_or(0, |purged| purged.index + 1))? && has(applied.index)? {
             return Ok(());
         }
         if self.last().is_some_and(|last| last.index > applied.index) && !has(applied.index + 1)? {
-            return Err(format!("it is damaged: entry {} is missing", applied.index + 1));
+            return Err(LogError::MissingEntry { index: applied.index + 1 });
         }
         self.drop_until(&applied)
     }
@@ -255,7 +251,7 @@ impl LogStore {
     }
 
     /// Raises the vote to the author of an entry, because raft requires a vote at least as new as the last entry. Blocks.
-    pub(crate) fn raise_vote(&self, entry: &LogId<NodeId>) -> Result<(), String> {
+    pub(crate) fn raise_vote(&self, entry: &LogId<NodeId>) -> Result<(), LogError> {
         if self.vote().is_some_and(|vote| vote.leader_id >= entry.leader_id) {
             return Ok(());
         }
@@ -264,21 +260,21 @@ impl LogStore {
 
     /// Whether a write failed in a way that opening it again cannot mend.
     pub(crate) fn is_lost(&self) -> bool {
-        self.inner.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen)
+        self.inner.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen())
     }
 
     /// All entries after `index`. For the start; they are few, because a snapshot is made every so many.
-    pub(crate) fn entries_after(&self, index: Option<u64>) -> Result<Vec<Entry>, String> {
+    pub(crate) fn entries_after(&self, index: Option<u64>) -> Result<Vec<Entry>, LogError> {
         self.read((index.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded), usize::MAX)
     }
 
     /// Why nothing may be added, if the disk is nearly full.
-    pub(crate) fn space_problem(&self) -> Option<String> {
+    pub(crate) fn space_problem(&self) -> Option<LowSpace> {
         disk::space_problem(&self.inner.path)
     }
 
     /// Adds entries, durably. Blocks.
-    pub(crate) fn add(&self, entries: &[Entry]) -> Result<(), String> {
+    pub(crate) fn add(&self, entries: &[Entry]) -> Result<(), LogError> {
         let mut batch = Batch::default();
         for entry in entries {
             batch.insert(&entry.log_id.index.to_be_bytes(), encode(&wire::Entry::from(entry.clone()))?);
@@ -288,20 +284,20 @@ impl LogStore {
     }
 
     /// Notes a vote, durably. Blocks.
-    pub(crate) fn save_vote_blocking(&self, vote: &Vote<NodeId>) -> Result<(), String> {
+    pub(crate) fn save_vote_blocking(&self, vote: &Vote<NodeId>) -> Result<(), LogError> {
         let mut batch = Batch::default();
         batch.insert("vote", encode(&wire::Ballot::from(*vote))?);
         self.write(batch, None, |extent| extent.vote = Some(*vote))
     }
 
     /// Drops the entries from `from` on: another leader's history won.
-    fn cut(&self, from: &LogId<NodeId>) -> Result<(), String> {
+    fn cut(&self, from: &LogId<NodeId>) -> Result<(), LogError> {
         let mut batch = Batch::default();
         for key in self.inner.log.range(from.index.to_be_bytes()..).keys() {
-            batch.remove(key.map_err(|e| e.to_string())?);
+            batch.remove(key?);
         }
         let before = match from.index.checked_sub(1) {
-            Some(index) => self.inner.log.get(index.to_be_bytes()).map_err(|e| e.to_string())?,
+            Some(index) => self.inner.log.get(index.to_be_bytes())?,
             None => None,
         };
         let last = match before {
@@ -312,20 +308,20 @@ impl LogStore {
     }
 
     /// Drops the entries up to `to`: a snapshot has them.
-    fn drop_until(&self, to: &LogId<NodeId>) -> Result<(), String> {
+    fn drop_until(&self, to: &LogId<NodeId>) -> Result<(), LogError> {
         self.continue_after(to, to.index)
     }
 
     /// Drops all entries, for a snapshot of another history that ends at `to`. Blocks.
-    pub(crate) fn reset(&self, to: &LogId<NodeId>) -> Result<(), String> {
+    pub(crate) fn reset(&self, to: &LogId<NodeId>) -> Result<(), LogError> {
         self.continue_after(to, u64::MAX)
     }
 
-    fn continue_after(&self, to: &LogId<NodeId>, last_dropped: u64) -> Result<(), String> {
+    fn continue_after(&self, to: &LogId<NodeId>, last_dropped: u64) -> Result<(), LogError> {
         let (mut default, mut batch) = (Batch::default(), Batch::default());
         default.insert("purged", encode(&wire::Position::from(*to))?);
         for key in self.inner.log.range(..=last_dropped.to_be_bytes()).keys() {
-            batch.remove(key.map_err(|e| e.to_string())?);
+            batch.remove(key?);
         }
         self.write(default, Some(batch), |extent| {
             extent.purged = Some(*to);
@@ -333,7 +329,7 @@ impl LogStore {
         })
     }
 
-    fn read(&self, range: impl RangeBounds<u64>, max: usize) -> Result<Vec<Entry>, String> {
+    fn read(&self, range: impl RangeBounds<u64>, max: usize) -> Result<Vec<Entry>, LogError> {
         let bound = |bound: Bound<&u64>| match bound {
             Bound::Included(index) => Bound::Included(index.to_be_bytes()),
             Bound::Excluded(index) => Bound::Excluded(index.to_be_bytes()),
@@ -341,13 +337,13 @@ impl LogStore {
         };
         let range = (bound(range.start_bound()), bound(range.end_bound()));
         let entries = self.inner.log.range::<[u8; 8], _>(range).values().take(max);
-        entries.map(|bytes| read_entry(&bytes.map_err(|e| e.to_string())?)).collect()
+        entries.map(|bytes| read_entry(&bytes?)).collect()
     }
 
-    fn write(&self, mut default: Batch, log: Option<Batch>, then: impl FnOnce(&mut Extent)) -> Result<(), String> {
+    fn write(&self, mut default: Batch, log: Option<Batch>, then: impl FnOnce(&mut Extent)) -> Result<(), LogError> {
         let mut writer = self.inner.writer.lock();
         if let Some(broken) = &writer.broken {
-            return Err(broken.reason.clone());
+            return Err(LogError::Write(broken.clone()));
         }
         let writes = self.extent().writes + 1;
         default.insert("writes", &writes.to_be_bytes());
@@ -361,12 +357,10 @@ impl LogStore {
             Ok(()) => writer.disk.sync(&self.inner.db),
             Err(TransactionError::Abort(error) | TransactionError::Storage(error)) => Err(error.into()),
         };
-        if let Err(WriteError { reason, refused }) = written {
-            let remedy = if refused { "free some space" } else { "check the disk, then restart the broker" };
-            let reason = format!("the replicated log cannot be written ({reason}); {remedy}");
-            tracing::error!(path = %self.inner.path.display(), %reason, "replicated log is not writable");
-            writer.broken = Some(Broken { reason: reason.clone(), may_reopen: refused });
-            return Err(reason);
+        if let Err(cause) = written {
+            let error = LogError::Write(writer.broken.insert(Arc::new(cause)).clone());
+            tracing::error!(path = %self.inner.path.display(), reason = %error, "replicated log is not writable");
+            return Err(error);
         }
         if let Err(error) = writer.disk.acknowledge(Revision(writes)) {
             tracing::warn!(%error, "could not update the replicated log's write count file");
@@ -389,21 +383,22 @@ impl LogStore {
     async fn blocking(
         &self,
         what: ErrorVerb,
-        f: impl FnOnce(&Self) -> Result<(), String> + Send + 'static,
+        f: impl FnOnce(&Self) -> Result<(), LogError> + Send + 'static,
     ) -> Result<(), StorageError<NodeId>> {
         let this = self.clone();
         let write = spawn_blocking(move || f(&this));
         let done = self.inner.disk_watch.time(Database::Log, write).await;
-        done.unwrap_or_else(|_| Err("the write panicked".into())).map_err(|e| failure(what, e))
+        done.unwrap_or_else(|panic| Err(LogError::Panicked(panic))).map_err(|e| failure(what, e))
     }
 }
 
-fn read_entry(bytes: &[u8]) -> Result<Entry, String> {
-    decode::<wire::Entry<_>>(bytes).map(Into::into)
+fn read_entry(bytes: &[u8]) -> Result<Entry, LogError> {
+    Ok(decode::<wire::Entry<_>>(bytes)?.into())
 }
 
-fn failure(verb: ErrorVerb, reason: String) -> StorageError<NodeId> {
-    let source = AnyError::error(reason);
+fn failure(verb: ErrorVerb, error: LogError) -> StorageError<NodeId> {
+    // `AnyError::new` would print the cause a second time.
+    let source = AnyError::error(error);
     StorageIOError::new(ErrorSubject::Store, verb, source).into()
 }
 

@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
 use super::disk_watch::{Database, DiskWatch};
+use super::error::{Divergence, MachineError, SnapshotError};
 use super::history::History;
 use super::log::LogStore;
 use super::snapshot;
@@ -42,7 +43,7 @@ pub(crate) struct Progress {
     states: Mutex<VecDeque<StateAt>>,
     history: Mutex<History>,
     /// Why a snapshot was refused as part of another history.
-    conflict: Mutex<Option<String>>,
+    conflict: Mutex<Option<Divergence>>,
     pub(crate) disk: Arc<DiskWatch>,
 }
 
@@ -55,7 +56,7 @@ pub(crate) struct Kept {
 
 impl Progress {
     /// As far as the store has come.
-    pub(crate) fn new(store: Arc<UserStore>) -> Result<Arc<Self>, String> {
+    pub(crate) fn new(store: Arc<UserStore>) -> Result<Arc<Self>, MachineError> {
         let last = Self::read(&store)?.last;
         let progress = Arc::new(Self {
             store,
@@ -97,16 +98,17 @@ impl Progress {
     }
 
     /// Why [`Self::install`] has refused a snapshot as part of another history.
-    pub(crate) fn take_conflict(&self) -> Option<String> {
+    pub(crate) fn take_conflict(&self) -> Option<Divergence> {
         self.conflict.lock().take()
     }
 
-    fn read(store: &UserStore) -> Result<Applied, String> {
-        store.raft_state().map_or_else(|| Ok(Applied::default()), |bytes| Applied::decode(&bytes))
+    fn read(store: &UserStore) -> Result<Applied, MachineError> {
+        let Some(bytes) = store.raft_state() else { return Ok(Applied::default()) };
+        Applied::decode(&bytes).map_err(MachineError::UnreadableState)
     }
 
     /// What the store holds.
-    pub(crate) fn state(&self) -> Result<Applied, String> {
+    pub(crate) fn state(&self) -> Result<Applied, MachineError> {
         Self::read(&self.store)
     }
 
@@ -144,28 +146,32 @@ impl Progress {
     }
 
     /// Replaces all users with those of a snapshot, atomically and durably.
-    pub(crate) async fn install(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
+    pub(crate) async fn install(
+        &self,
+        meta: &SnapshotMeta<NodeId, Member>,
+        bytes: Vec<u8>,
+    ) -> Result<(), MachineError> {
         let store = self.store.clone();
         let received = bytes.clone();
         let checked = spawn_blocking(move || snapshot::continues(received, &store)).await;
-        if !checked.map_err(|e| e.to_string())?? {
-            let reason = "a snapshot of the cluster contradicts changes that it applied".to_owned();
-            *self.conflict.lock() = Some(reason.clone());
-            return Err(reason);
+        if !checked?? {
+            *self.conflict.lock() = Some(Divergence::Snapshot);
+            return Err(Divergence::Snapshot.into());
         }
         let (revision, records) = snapshot::decode(bytes.clone())?;
-        self.store.install_agreed(revision, records, encode_state(meta)?).await.map_err(|e| e.to_string())?;
+        self.store.install_agreed(revision, records, encode_state(meta)?).await?;
         self.jump(meta, bytes);
         Ok(())
     }
 
     /// The same for a snapshot of another history.
-    pub(crate) async fn replace(&self, meta: &SnapshotMeta<NodeId, Member>, bytes: Vec<u8>) -> Result<(), String> {
+    pub(crate) async fn replace(
+        &self,
+        meta: &SnapshotMeta<NodeId, Member>,
+        bytes: Vec<u8>,
+    ) -> Result<(), MachineError> {
         let (revision, records) = snapshot::decode(bytes.clone())?;
-        self.store
-            .discard_history(revision, Box::new(records), encode_state(meta)?)
-            .await
-            .map_err(|e| e.to_string())?;
+        self.store.discard_history(revision, Box::new(records), encode_state(meta)?).await?;
         self.states.lock().clear();
         self.jump(meta, bytes);
         Ok(())
@@ -179,7 +185,7 @@ impl Progress {
     }
 
     /// Stores the first state of a new history.
-    pub(crate) async fn begin(&self, state: Applied) -> Result<(), String> {
+    pub(crate) async fn begin(&self, state: Applied) -> Result<(), MachineError> {
         self.store.apply_agreed(Vec::new(), state.encode()?).await?;
         *self.history.lock() = History::ending_at(state.last);
         self.advance(state.last);
@@ -207,11 +213,11 @@ impl Machine {
 /// Reads all users of one moment.
 pub(crate) struct Builder {
     progress: Arc<Progress>,
-    begun: Result<(crate::Snapshot, Applied), String>,
+    begun: Result<(crate::Snapshot, Applied), MachineError>,
 }
 
-fn encode_state(meta: &SnapshotMeta<NodeId, Member>) -> Result<Vec<u8>, String> {
-    Applied { last: meta.last_log_id, membership: meta.last_membership.clone() }.encode()
+fn encode_state(meta: &SnapshotMeta<NodeId, Member>) -> Result<Vec<u8>, MachineError> {
+    Ok(Applied { last: meta.last_log_id, membership: meta.last_membership.clone() }.encode()?)
 }
 
 fn failure(subject: ErrorSubject<NodeId>, verb: ErrorVerb, reason: impl ToString) -> StorageError<NodeId> {
@@ -291,7 +297,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         // No entry is applied meanwhile, so the two belong together.
         let begun = self.progress.state().and_then(|state| {
-            let users = self.progress.store.snapshot().map_err(|e| e.reason)?;
+            let users = self.progress.store.snapshot().map_err(SnapshotError::Users)?;
             Ok((users, state))
         });
         Builder { progress: self.progress.clone(), begun }
@@ -327,12 +333,13 @@ enum Slot {
 
 impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<NodeId>> {
-        let unreadable = |reason: String| failure(ErrorSubject::Snapshot(None), ErrorVerb::Read, reason);
-        let begun = std::mem::replace(&mut self.begun, Err("the snapshot was already read".into()));
+        let unreadable = |error: MachineError| failure(ErrorSubject::Snapshot(None), ErrorVerb::Read, error);
+        let begun = std::mem::replace(&mut self.begun, Err(SnapshotError::AlreadyRead.into()));
         let (users, state) = begun.map_err(unreadable)?;
         // Many users take a while; other tasks go on.
         let bytes = spawn_blocking(move || snapshot::encode(users)).await;
-        let bytes = bytes.unwrap_or_else(|_| Err("reading the users panicked".into())).map_err(unreadable)?;
+        let bytes = bytes.unwrap_or_else(|panic| Err(SnapshotError::Panicked(panic)));
+        let bytes = bytes.map_err(|error| unreadable(error.into()))?;
         let position = state.last.map_or_else(|| "none".into(), |id| format!("{}-{}", id.leader_id, id.index));
         let meta = SnapshotMeta {
             last_log_id: state.last,

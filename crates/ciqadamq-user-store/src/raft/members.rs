@@ -44,7 +44,7 @@ pub(crate) async fn remove(node: &Arc<Node>, id: NodeId) -> Result<(), MembersEr
 
 /// A leader that responds, or `None` for this node. Waits for an election, until which openraft names the dead leader.
 async fn leader(node: &Node) -> Result<Option<NodeId>, MembersError> {
-    node.raft().map_err(MembersError::Unavailable)?;
+    node.raft().map_err(|error| MembersError::Unavailable(error.to_string()))?;
     let elected = async {
         loop {
             match node.metrics().and_then(|metrics| metrics.current_leader) {
@@ -122,7 +122,7 @@ pub(crate) async fn add_as_leader(node: &Node, id: NodeId, url: &str) -> Result<
         }
         None => {}
     }
-    let raft = node.raft().map_err(ChangeError::Unavailable)?;
+    let raft = node.raft().map_err(|error| ChangeError::Unavailable(error.to_string()))?;
     if known.is_none() {
         let member = Member { url: url.to_owned(), incarnation: hello.incarnation };
         let change = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
@@ -188,7 +188,7 @@ pub(crate) async fn remove_as_leader(node: &Node, id: NodeId) -> Result<(), Chan
         return Err(ChangeError::Unavailable("a membership change is already in progress; try again".into()));
     };
     let Some(member) = node.member(id) else { return refused(format!("node {id} is not a member")) };
-    let raft = node.raft().map_err(ChangeError::Unavailable)?;
+    let raft = node.raft().map_err(|error| ChangeError::Unavailable(error.to_string()))?;
     let voters: BTreeSet<NodeId> = raft.metrics().borrow().membership_config.voter_ids().collect();
     if voters.len() == 1 && voters.contains(&id) {
         return refused(format!("node {id} is the only voting member; removing it would lose all users"));

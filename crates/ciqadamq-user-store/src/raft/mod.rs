@@ -34,11 +34,13 @@
 //! | `proposer.rs`, `proposed.rs` | from a change to its outcome; what a leader was asked to put into the log |
 //! | `visibility.rs` | members apply a change before it is acknowledged, or refuse reads |
 //! | `members.rs` | nodes taken in and out |
+//! | `error.rs`, `not_ready.rs` | why a part failed; why the node refuses logins |
 //! | `directory.rs` | the `UserDirectory` of the broker |
 
 mod comparison;
 mod directory;
 mod disk_watch;
+mod error;
 mod events;
 mod formation;
 mod history;
@@ -48,6 +50,7 @@ mod machine;
 mod members;
 mod network;
 mod node;
+mod not_ready;
 mod probes;
 mod proposed;
 mod proposer;

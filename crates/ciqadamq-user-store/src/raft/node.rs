@@ -19,11 +19,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::directory::StartError;
+use super::error::{LogError, MachineError, NotRunning};
 use super::events::Events;
 use super::host::Heard;
 use super::log::{Extent, LogStore};
 use super::machine::{Machine, Progress};
 use super::network::{Lines, Network};
+use super::not_ready::NotReady;
 use super::probes::Probes;
 use super::proposed::Proposed;
 use super::rewound::Followers;
@@ -32,6 +34,7 @@ use super::standing::Standing;
 use super::types::{Applied, Entry, Incarnation, Member, Metrics, Raft, Reign};
 use super::visibility::ReadBarrier;
 use super::{recovery, repair};
+use crate::disk::LowSpace;
 use crate::{OpenError, UserStore};
 
 /// Directory of the log, in that of the users: they belong together.
@@ -129,12 +132,12 @@ pub(crate) struct Node {
     health: Arc<Health>,
     path: PathBuf,
     running: RwLock<Option<Running>>,
-    problem: RwLock<Option<String>>,
+    problem: RwLock<Option<Arc<NotRunning>>>,
     caught_up: AtomicBool,
     pub(crate) read_barrier: ReadBarrier,
-    pub(crate) read_rounds: Rounds,
+    pub(crate) read_rounds: Rounds<Result<(), NotReady>>,
     /// why others may know of changes that this node does not, since it caught up
-    missed: parking_lot::Mutex<Option<String>>,
+    missed: parking_lot::Mutex<Option<NotReady>>,
     /// when this process was last seen to run, since `begun`: milliseconds
     pulse: AtomicU64,
     begun: Instant,
@@ -166,7 +169,7 @@ impl Node {
         health: Arc<Health>,
     ) -> Result<Arc<Self>, StartError> {
         let path = store.config().path.join(LOG_DIRECTORY);
-        let corrupt = |reason: String| OpenError::Corrupt { path: store.config().path.clone(), reason };
+        let corrupt = |error: MachineError| OpenError::corrupt(&store.config().path, error);
         let progress = Progress::new(store.clone()).map_err(corrupt)?;
         let standing = Arc::new(Standing::open(&path));
         let members = progress.state().map_err(corrupt)?.membership;
@@ -192,7 +195,7 @@ impl Node {
             problem: RwLock::new(None),
             caught_up: AtomicBool::new(false),
             read_barrier: ReadBarrier::default(),
-            read_rounds: Rounds::default(),
+            read_rounds: Rounds::new(),
             missed: parking_lot::Mutex::default(),
             pulse: AtomicU64::new(0),
             begun: Instant::now(),
@@ -213,10 +216,11 @@ impl Node {
         });
         node.prepare(&log).await?;
         if has_peers && !marks.is_diverged {
-            recovery::check_log(&node, &log).map_err(StartError::Raft)?;
+            recovery::check_log(&node, &log).map_err(StartError::raft)?;
         }
         let watch = if marks.is_diverged || log.begins_after_applied() {
-            *node.problem.write() = Some(if marks.is_diverged { recovery::DIVERGED } else { repair::WAITING }.into());
+            let repairing = NotRunning::Repairing { failures: Vec::new() };
+            node.set_problem(if marks.is_diverged { NotRunning::Diverged } else { repairing });
             drop(log);
             let node = node.clone();
             spawn(async move {
@@ -224,7 +228,7 @@ impl Node {
                 node.watch().await;
             })
         } else {
-            node.run(log).await.map_err(StartError::Raft)?;
+            node.run(log).await.map_err(StartError::raft)?;
             spawn(node.clone().watch())
         };
         *node.watch.write() = Some(watch);
@@ -240,13 +244,14 @@ impl Node {
     }
 
     /// The raft, or why there is none now.
-    pub(crate) fn raft(&self) -> Result<Raft, String> {
+    pub(crate) fn raft(&self) -> Result<Raft, Arc<NotRunning>> {
+        let problem_or = |default| self.problem.read().clone().unwrap_or_else(|| Arc::new(default));
         if self.standing.marks().is_diverged {
-            return Err(self.problem().unwrap_or_else(|| recovery::DIVERGED.into()));
+            return Err(problem_or(NotRunning::Diverged));
         }
         match &*self.running.read() {
             Some(running) => Ok(running.raft.clone()),
-            None => Err(self.problem().unwrap_or_else(|| "the replicated log is closed".into())),
+            None => Err(problem_or(NotRunning::Closed)),
         }
     }
 
@@ -289,13 +294,17 @@ impl Node {
         self.store.status().read_only
     }
 
-    /// Why the raft does not run, if it does not.
+    /// Why the raft does not run, as a text for the operator.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.problem.read().clone()
+        self.problem.read().as_ref().map(ToString::to_string)
+    }
+
+    fn set_problem(&self, problem: NotRunning) {
+        *self.problem.write() = Some(Arc::new(problem));
     }
 
     /// Why nothing may be added to the log here.
-    pub(crate) fn space_problem(&self) -> Option<String> {
+    pub(crate) fn space_problem(&self) -> Option<LowSpace> {
         self.running.read().as_ref().and_then(|running| running.log.space_problem())
     }
 
@@ -306,7 +315,7 @@ impl Node {
     }
 
     /// Others may know of changes that this node does not: it serves no logins before it has caught up again.
-    pub(crate) fn miss(&self, reason: String) {
+    pub(crate) fn miss(&self, reason: NotReady) {
         if !self.config.is_clustered() {
             return;
         }
@@ -317,7 +326,7 @@ impl Node {
     }
 
     /// Why it has to catch up again, if it does; asked once.
-    pub(crate) fn take_missed(&self) -> Option<String> {
+    pub(crate) fn take_missed(&self) -> Option<NotReady> {
         self.missed.lock().take()
     }
 
@@ -331,17 +340,18 @@ impl Node {
         loop {
             let stood_still = self.stood_still();
             if stood_still >= STOOD_STILL {
-                self.miss(format!("this process was paused for {} ms", stood_still.as_millis()));
+                self.miss(NotReady::Paused(stood_still));
             }
             self.pulse.store(self.begun.elapsed().as_millis() as u64, Ordering::Release);
             tokio::time::sleep(PULSE).await;
         }
     }
 
-    /// It has, or why not.
-    pub(crate) fn set_caught_up(&self, so_far: Result<(), String>) {
+    /// Records that this node has caught up, or why it has not.
+    pub(crate) fn set_caught_up(&self, so_far: Result<(), NotReady>) {
         self.caught_up.store(so_far.is_ok(), Ordering::Release);
-        self.health.set(CONDITION, so_far.map_or_else(Condition::Unmet, |()| Condition::Met));
+        self.health
+            .set(CONDITION, so_far.map_or_else(|reason| Condition::Unmet(reason.to_string()), |()| Condition::Met));
     }
 
     /// Stops the raft; the store stays open.
@@ -349,7 +359,7 @@ impl Node {
         if let Some(watch) = self.watch.write().take() {
             watch.abort();
         }
-        *self.problem.write() = Some("the broker is shutting down".into());
+        self.set_problem(NotRunning::ShuttingDown);
         let running = self.running.write().take();
         if let Some(running) = running
             && running.raft.shutdown().await.is_err()
@@ -360,16 +370,17 @@ impl Node {
 
     /// Sees to it that log and users fit, and that a node alone is its own cluster.
     async fn prepare(&self, log: &LogStore) -> Result<(), StartError> {
-        let corrupt = |reason: String| OpenError::Corrupt { path: self.store.config().path.clone(), reason };
-        let state = self.progress.state().map_err(corrupt)?;
+        let path = &self.store.config().path;
+        let state = self.progress.state().map_err(|error| OpenError::corrupt(path, error))?;
         let vote = log.vote();
         if state.last.is_some_and(|last| last.index > 0) && vote.is_none() {
-            return Err(corrupt("its replicated log is missing".into()).into());
+            return Err(OpenError::corrupt(path, "its replicated log is missing").into());
         }
         if log.begins_after_applied() && !(vote.is_some() && self.can_repair(log, &state)) {
-            return Err(corrupt("its replicated log begins after what was applied".into()).into());
+            return Err(OpenError::corrupt(path, "its replicated log begins after what was applied").into());
         }
-        let rest = log.entries_after(state.last.map(|last| last.index)).map_err(corrupt)?;
+        let applied_index = state.last.map(|last| last.index);
+        let rest = log.entries_after(applied_index).map_err(|error| OpenError::corrupt(path, error))?;
         let in_log = rest.iter().rev().find_map(|entry| match &entry.payload {
             EntryPayload::Membership(membership) => Some(membership.clone()),
             _ => None,
@@ -398,12 +409,12 @@ impl Node {
         if let Some(member) = membership.get_node(&me)
             && member.incarnation != mine
         {
-            return Err(corrupt("its replicated log is not the one these users belong to".into()).into());
+            return Err(OpenError::corrupt(path, "its replicated log is not the one these users belong to").into());
         }
         match sole {
             Some(old) if old != me && membership.get_node(&old).is_some_and(|m| m.incarnation == mine) => {
                 tracing::info!(from = old, to = me, "the only member of the user directory has a new node id");
-                self.become_sole_member(log, vote, state.last).map_err(|e| corrupt(e).into())
+                self.become_sole_member(log, vote, state.last).map_err(|error| OpenError::corrupt(path, error).into())
             }
             _ => Ok(()),
         }
@@ -421,7 +432,7 @@ impl Node {
     async fn found_alone(&self) -> Result<(), StartError> {
         let origin = LogId::new(CommittedLeaderId::new(0, 0), 0);
         let membership = StoredMembership::new(Some(origin), self.only_me());
-        self.progress.begin(Applied { last: Some(origin), membership }).await.map_err(StartError::Raft)
+        self.progress.begin(Applied { last: Some(origin), membership }).await.map_err(StartError::raft)
     }
 
     /// Continues the history as its only member, under this node's number. Only where there is no other member that
@@ -431,7 +442,7 @@ impl Node {
         log: &LogStore,
         vote: Option<Vote<NodeId>>,
         applied: Option<LogId<NodeId>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), LogError> {
         let last = log.last().max(applied);
         let term = vote.map_or(0, |vote| vote.leader_id().term).max(last.map_or(0, |id| id.leader_id.term)) + 1;
         let log_id = LogId::new(CommittedLeaderId::new(term, self.id()), last.map_or(0, |id| id.index + 1));
@@ -445,7 +456,7 @@ impl Node {
         Membership::new(vec![BTreeSet::from([self.id()])], BTreeMap::from([(self.id(), me)]))
     }
 
-    async fn run(&self, log: LogStore) -> Result<(), String> {
+    async fn run(&self, log: LogStore) -> Result<(), NotRunning> {
         if self.standing.marks().is_diverged {
             recovery::rejoin(self, &log).await?;
         }
@@ -470,13 +481,13 @@ impl Node {
             followers: self.followers.clone(),
         };
         let raft = Raft::new(self.id(), Arc::new(config), lines, log.clone(), machine).await;
-        let raft = raft.map_err(|e| e.to_string())?;
+        let raft = raft.map_err(Box::new)?;
         // The metrics are empty until the raft has begun to work.
-        raft.with_raft_state(|_| ()).await.map_err(|e| e.to_string())?;
+        raft.with_raft_state(|_| ()).await.map_err(Box::new)?;
         let only_voter = raft.metrics().borrow().membership_config.voter_ids().eq([self.id()]);
         if only_voter {
             // Nobody else can be leading: no need to wait for an election timeout.
-            raft.trigger().elect().await.map_err(|e| e.to_string())?;
+            raft.trigger().elect().await.map_err(Box::new)?;
         }
         *self.running.write() = Some(Running { raft, log });
         *self.problem.write() = None;
@@ -488,10 +499,9 @@ impl Node {
         loop {
             let Some(mut metrics) = self.running.read().as_ref().map(|running| running.raft.metrics()) else { return };
             let failed = async {
-                match metrics.wait_for(|metrics| metrics.running_state.is_err()).await {
-                    Ok(metrics) => metrics.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
-                    Err(_) => "the task ended unexpectedly".to_owned(),
-                }
+                let stopped = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
+                let fatal = stopped.ok().and_then(|metrics| metrics.running_state.clone().err());
+                fatal.map_or(NotRunning::TaskEnded, |fatal| NotRunning::Raft(Box::new(fatal)))
             };
             let diverged = async {
                 while !self.standing.marks().is_diverged {
@@ -504,9 +514,9 @@ impl Node {
                     tracing::error!(%reason, "the replicated log of users has stopped; users are read-only");
                     reason
                 }
-                () = diverged => recovery::DIVERGED.to_owned(),
+                () = diverged => NotRunning::Diverged,
             };
-            *self.problem.write() = Some(reason);
+            self.set_problem(reason);
             let ended = self.running.write().take();
             let is_lost = ended.as_ref().is_some_and(|ended| ended.log.is_lost());
             if let Some(ended) = ended {
@@ -529,11 +539,11 @@ impl Node {
             tokio::time::sleep(RESTART_EVERY).await;
             let started = match LogStore::open(&self.path, &self.progress, None) {
                 Ok(log) => self.run(log).await,
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.into()),
             };
             match started {
                 Ok(()) => break,
-                Err(reason) => *self.problem.write() = Some(reason),
+                Err(reason) => self.set_problem(reason),
             }
         }
         tracing::info!("the replicated log of users is running again");

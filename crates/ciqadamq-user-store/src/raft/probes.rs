@@ -21,6 +21,7 @@ use super::comparison;
 use super::events::Cause;
 use super::host::Own;
 use super::node::Node;
+use super::not_ready::Forgotten;
 use super::status::{Report, Status};
 use super::types::{Call, Incarnation, Reply};
 
@@ -149,7 +150,7 @@ impl Node {
         let is_unknown = |vote: &leadership::Vote, term: u64| vote.node == self.id() && vote.term > term;
         let forgotten = author.filter(|author| is_unknown(author, known));
         if let Some(vote) = forgotten.or(Some(other.vote).filter(|vote| is_unknown(vote, known + 1))) {
-            self.abstain(format!("node {} has voted for it in term {}, which it does not know", other.node, vote.term));
+            self.abstain(Forgotten::Term { voter: other.node, term: vote.term });
         }
     }
 }
@@ -227,7 +228,7 @@ async fn exchange(node: &Node, member: (NodeId, Incarnation)) -> Result<leadersh
     let reply = node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.election.1).await?;
     let Reply::Status(report) = reply else { return Err(unexpected_reply()) };
     if report.caller_forgot && !node.probes.was_told.swap(true, Ordering::AcqRel) {
-        node.abstain(format!("node {id} saw more writes in this node's log than it has now"));
+        node.abstain(Forgotten::Writes { witness: id });
     }
     node.note_status(member, &report.status);
     comparison::compare(node, id, own_state, &report);

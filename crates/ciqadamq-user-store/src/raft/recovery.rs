@@ -5,6 +5,7 @@
 //! incarnation and its vote, so the membership does not change and a leader of version 2.1 can serve it.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
@@ -14,15 +15,14 @@ use ciqadamq_core::{Command, ExecuteError, PasswordHash, Revision, Username};
 use futures::future::join_all;
 use tokio::time::sleep;
 
+use super::error::{Divergence, LogError, RejoinError};
 use super::log::LogStore;
 use super::node::Node;
+use super::not_ready::{Forgotten, NotReady};
 use super::proposer::Proposer;
 use super::repair;
 use super::standing::Marks;
 use crate::disk;
-
-/// Why the node is not ready.
-pub(super) const DIVERGED: &str = "this node has diverged from the cluster and is rejoining";
 
 /// The copy of the last discarded store, in the directory of the users.
 const COPY: &str = "diverged";
@@ -34,12 +34,12 @@ const SKIP_AT_ONCE: u64 = 256;
 
 impl Node {
     /// Stops voting until this node has caught up.
-    pub(crate) fn abstain(&self, reason: String) {
+    pub(crate) fn abstain(&self, reason: Forgotten) {
         if !self.standing.change(|marks| marks.abstains = true) {
             return;
         }
         tracing::warn!(%reason, "users: this node may have forgotten entries; it does not vote until it has caught up");
-        self.miss(format!("this node may have forgotten entries: {reason}"));
+        self.miss(NotReady::Forgotten(reason));
         let standing = self.standing.clone();
         // The caller must not wait for the disk.
         spawn(spawn_blocking(move || {
@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// Stops serving at once. The task that watches the raft does the rest.
-    pub(crate) fn diverge(&self, reason: String) {
+    pub(crate) fn diverge(&self, reason: Divergence) {
         let mark = |marks: &mut Marks| {
             marks.is_diverged = true;
             marks.abstains = true;
@@ -61,42 +61,37 @@ impl Node {
         self.events.divergences.fetch_add(1, Ordering::Relaxed);
         let revision = self.store.last_applied().0;
         tracing::error!(%reason, revision, "users: this node has diverged; it refuses logins until it has rejoined");
-        self.miss(format!("this node has diverged: {reason}"));
+        self.miss(NotReady::Diverged(reason));
         self.diverged.notify_one();
     }
 }
 
 /// Abstains if the log is older than the users, which it may be after a rewind of the log alone. Blocks.
-pub(super) fn check_log(node: &Node, log: &LogStore) -> Result<(), String> {
+pub(super) fn check_log(node: &Node, log: &LogStore) -> Result<(), LogError> {
     let Some(applied) = *node.progress.applied().borrow() else { return Ok(()) };
     if log.last() >= Some(applied) {
         return Ok(());
     }
-    node.abstain(format!("its log ends before entry {}, which it has applied", applied.index));
+    node.abstain(Forgotten::AppliedEntry { index: applied.index });
     // The start of the raft removes the evidence.
     node.standing.save_blocking()?;
     log.raise_vote(&applied)
 }
 
 /// Replaces the users and the log of a diverged node, whose raft must be stopped. Any step can be repeated after a crash.
-pub(super) async fn rejoin(node: &Node, log: &LogStore) -> Result<(), String> {
-    let failed = |reason: String| format!("{DIVERGED}: {reason}");
-    replace_history(node, log).await.map_err(failed)
-}
-
-async fn replace_history(node: &Node, log: &LogStore) -> Result<(), String> {
+pub(super) async fn rejoin(node: &Node, log: &LogStore) -> Result<(), RejoinError> {
     let path = node.store.config().path.clone();
     let revision = node.store.last_applied();
     if !node.has_kept_copy.load(Ordering::Acquire) {
         let source = path.clone();
-        let copied = spawn_blocking(move || keep_copy(&source)).await.map_err(|e| e.to_string())?;
-        copied.map_err(|error| format!("cannot copy its store to {:?}: {error}", path.join(COPY)))?;
+        let copied = spawn_blocking(move || keep_copy(&source)).await?;
+        copied.map_err(|source| RejoinError::Copy { path: path.join(COPY), source })?;
         node.has_kept_copy.store(true, Ordering::Release);
     }
     node.standing.change(|marks| marks.discarded_until = marks.discarded_until.max(revision));
     node.standing.save().await?;
 
-    let leader = node.heard().ok_or("waiting for a leader")?;
+    let leader = node.heard().ok_or(RejoinError::NoLeader)?;
     let covering = leader.committed.unwrap_or_default();
     let source = leader.vote.leader_id.node_id;
     let mut downloaded = repair::download(node, source, covering).await;
@@ -109,11 +104,11 @@ async fn replace_history(node: &Node, log: &LogStore) -> Result<(), String> {
         sleep(node.config.timing.heartbeat).await;
         downloaded = repair::download(node, source, covering).await;
     }
-    let (meta, bytes) = downloaded.map_err(|reason| format!("node {source}: {reason}"))?;
+    let (meta, bytes) = downloaded.map_err(|error| RejoinError::Download { node: source, source: error })?;
     let last = meta.last_log_id.unwrap_or(covering);
     let log = log.clone();
     let reset = move || log.raise_vote(&last).and_then(|()| log.reset(&last));
-    spawn_blocking(reset).await.map_err(|e| e.to_string())??;
+    spawn_blocking(reset).await??;
     node.progress.replace(&meta, bytes).await?;
 
     node.leadership().forget_comparisons(|_| true);
@@ -128,12 +123,12 @@ async fn replace_history(node: &Node, log: &LogStore) -> Result<(), String> {
 ///
 /// Rights are compared by revision, and sessions still carry revisions of a discarded history. A later revocation with a
 /// lower revision would not end them, so the directory first skips past those.
-pub(super) async fn finish(node: &Node, proposer: &Proposer, before: Marks) -> Result<(), String> {
+pub(super) async fn finish(node: &Node, proposer: &Proposer, before: Marks) -> Result<(), NotReady> {
     if before == Marks::default() {
         return Ok(());
     }
     if before.is_diverged || node.standing.marks() != before {
-        return Err("this node is recovering".into());
+        return Err(NotReady::Recovering);
     }
     while let missing @ 1.. = before.discarded_until.0.saturating_sub(node.store.last_applied().0) {
         skip_revisions(proposer, missing.min(SKIP_AT_ONCE)).await?;
@@ -143,19 +138,19 @@ pub(super) async fn finish(node: &Node, proposer: &Proposer, before: Marks) -> R
             *marks = Marks::default();
         }
     });
-    node.standing.save().await?;
+    node.standing.save().await.map_err(Arc::new)?;
     tracing::info!("users: this node has caught up and votes again");
     Ok(())
 }
 
 /// Proposes commands that every version rejects. Each still takes a revision.
-async fn skip_revisions(proposer: &Proposer, count: u64) -> Result<(), String> {
-    let username = Username::new("-").map_err(|error| error.to_string())?;
+async fn skip_revisions(proposer: &Proposer, count: u64) -> Result<(), NotReady> {
+    let username = Username::new("-")?;
     let command = Command::Rehash { username, expected: Revision::EXTERNAL, password: PasswordHash(String::new()) };
     for outcome in join_all((0..count).map(|_| proposer.propose(command.clone()))).await {
         match outcome {
             Ok(_) | Err(ExecuteError::Rejected(_)) => {}
-            Err(error) => return Err(format!("cannot skip the revisions of the discarded history: {error}")),
+            Err(error) => return Err(NotReady::SkipRevisions(error)),
         }
     }
     Ok(())

@@ -11,33 +11,31 @@ use ciqadamq_core::NodeId;
 use openraft::raft::InstallSnapshotRequest;
 use openraft::{LogId, SnapshotMeta, Vote};
 
+use super::error::{NotRunning, TransferError};
 use super::log::LogStore;
 use super::machine::Kept;
 use super::node::{Node, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_TIMEOUT};
 use super::types::{Call, Incarnation, Member, Reply, Types};
 use super::wire::Piece;
 
-/// Why the node is not ready.
-pub(super) const WAITING: &str = "a snapshot install was interrupted; waiting for a snapshot from another member";
-
 /// Time limit for one whole download.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Installs a peer's snapshot if the log begins after the last applied entry. Tries each configured node once.
-pub(super) async fn fill_gap(node: &Node, log: &LogStore) -> Result<(), String> {
+pub(super) async fn fill_gap(node: &Node, log: &LogStore) -> Result<(), NotRunning> {
     let Some(purged) = log.purged().filter(|_| log.begins_after_applied()) else { return Ok(()) };
-    let mut problem = WAITING.to_owned();
+    let mut failures = Vec::new();
     for &peer in node.config.nodes.keys().filter(|peer| **peer != node.id()) {
         match download(node, peer, purged).await {
             Ok((meta, bytes)) => {
                 log.raise_vote(&meta.last_log_id.unwrap_or(purged))?;
                 tracing::warn!(peer, "repairing an interrupted snapshot install");
-                return node.progress.install(&meta, bytes).await;
+                return Ok(node.progress.install(&meta, bytes).await?);
             }
-            Err(reason) => problem += &format!("; node {peer}: {reason}"),
+            Err(error) => failures.push((peer, error)),
         }
     }
-    Err(problem)
+    Err(NotRunning::Repairing { failures })
 }
 
 /// Returns the chunk at `offset` of a snapshot that includes the entry `covering`.
@@ -46,10 +44,10 @@ pub(super) async fn serve(
     from: (NodeId, Incarnation),
     covering: LogId<NodeId>,
     offset: u64,
-) -> Result<Piece, String> {
+) -> Result<Piece, TransferError> {
     let raft = node.raft()?;
     if node.member(from.0).is_none_or(|member| member.incarnation != from.1) {
-        return Err(format!("node {} is not a member with this data directory", from.0));
+        return Err(TransferError::NotMember { node: from.0 });
     }
     let snapshot = snapshot_covering(node, covering).await?;
     let vote = raft.metrics().borrow().vote;
@@ -57,20 +55,24 @@ pub(super) async fn serve(
 }
 
 /// The last snapshot, if it includes the entry `covering`. Otherwise this starts a new one for the next call.
-pub(super) async fn snapshot_covering(node: &Node, covering: LogId<NodeId>) -> Result<Kept, String> {
+pub(super) async fn snapshot_covering(node: &Node, covering: LogId<NodeId>) -> Result<Kept, TransferError> {
     if let Some(snapshot) = node.progress.snapshot().filter(|kept| kept.meta.last_log_id >= Some(covering)) {
         return Ok(snapshot);
     }
     if *node.progress.applied().borrow() >= Some(covering) {
-        node.raft()?.trigger().snapshot().await.map_err(|e| e.to_string())?;
+        node.raft()?.trigger().snapshot().await.map_err(Box::new)?;
     }
-    Err("no recent snapshot yet".into())
+    Err(TransferError::NoSnapshotYet)
 }
 
 /// The chunk of a snapshot that starts at `offset`.
-pub(super) fn piece(snapshot: &Kept, vote: Vote<NodeId>, offset: u64) -> Result<InstallSnapshotRequest<Types>, String> {
+pub(super) fn piece(
+    snapshot: &Kept,
+    vote: Vote<NodeId>,
+    offset: u64,
+) -> Result<InstallSnapshotRequest<Types>, TransferError> {
     let rest = usize::try_from(offset).ok().and_then(|offset| snapshot.bytes.get(offset..));
-    let rest = rest.ok_or("the offset is beyond the end of the snapshot")?;
+    let rest = rest.ok_or(TransferError::Offset)?;
     let data = rest[..rest.len().min(SNAPSHOT_CHUNK_BYTES as usize)].to_vec();
     let done = data.len() == rest.len();
     Ok(InstallSnapshotRequest { vote, meta: snapshot.meta.clone(), offset, data, done })
@@ -81,24 +83,25 @@ pub(super) async fn download(
     node: &Node,
     peer: NodeId,
     covering: LogId<NodeId>,
-) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), String> {
+) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), TransferError> {
     let downloaded = tokio::time::timeout(DOWNLOAD_TIMEOUT, fetch_pieces(node, peer, covering)).await;
-    downloaded.unwrap_or_else(|_| Err("the download timed out".into()))
+    downloaded.unwrap_or(Err(TransferError::TimedOut))
 }
 
 async fn fetch_pieces(
     node: &Node,
     peer: NodeId,
     covering: LogId<NodeId>,
-) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), String> {
+) -> Result<(SnapshotMeta<NodeId, Member>, Vec<u8>), TransferError> {
     let (mut id, mut bytes) = (None, Vec::new());
     loop {
         let call = Call::FetchSnapshot { covering: covering.into(), offset: bytes.len() as u64 };
-        let reply = node.network.call(peer, None, call, SNAPSHOT_TIMEOUT).await.map_err(|e| e.to_string())?;
-        let Reply::FetchSnapshot(piece) = reply else { return Err("unexpected response".into()) };
-        let InstallSnapshotRequest::<Types> { meta, data, done, .. } = piece?.into();
+        let reply = node.network.call(peer, None, call, SNAPSHOT_TIMEOUT).await?;
+        let Reply::FetchSnapshot(piece) = reply else { return Err(TransferError::UnexpectedResponse) };
+        let piece = piece.map_err(|reason| TransferError::Remote { reason })?;
+        let InstallSnapshotRequest::<Types> { meta, data, done, .. } = piece.into();
         if *id.get_or_insert_with(|| meta.snapshot_id.clone()) != meta.snapshot_id {
-            return Err("the snapshot was replaced during the download".into());
+            return Err(TransferError::Replaced);
         }
         bytes.extend(data);
         if done {

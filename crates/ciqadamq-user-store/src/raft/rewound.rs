@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::error::TransferError;
 use super::node::{Node, SNAPSHOT_TIMEOUT};
 use super::repair;
 use super::types::{Call, Incarnation, Reply};
@@ -86,7 +87,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-async fn send_snapshot(node: &Node, follower: &Follower) -> Result<(), String> {
+async fn send_snapshot(node: &Node, follower: &Follower) -> Result<(), TransferError> {
     let Stream { follower: id, incarnation, vote } = follower.stream;
     let snapshot = repair::snapshot_covering(node, follower.acknowledged).await?;
     let mut offset = 0;
@@ -95,9 +96,9 @@ async fn send_snapshot(node: &Node, follower: &Follower) -> Result<(), String> {
         let is_last = piece.done;
         offset += piece.data.len() as u64;
         let reply = node.network.call(id, Some(incarnation), Call::Snapshot(piece.into()), SNAPSHOT_TIMEOUT).await;
-        match reply.map_err(|error| error.to_string())? {
+        match reply? {
             Reply::Snapshot(Taken::Yes(theirs)) if Vote::from(theirs) <= vote => {}
-            _ => return Err("it refused a part of the snapshot".into()),
+            _ => return Err(TransferError::PieceRefused),
         }
         if is_last {
             return Ok(());

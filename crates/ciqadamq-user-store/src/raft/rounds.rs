@@ -11,23 +11,27 @@ use tokio::time::{Instant, sleep_until};
 /// Rounds begin at least this far apart.
 const SPACING: Duration = Duration::from_millis(10);
 
-#[derive(Default)]
-pub(crate) struct Rounds {
+/// `T` is the outcome of a round.
+pub(crate) struct Rounds<T> {
     /// The number of the last round that has begun.
     begun: AtomicU64,
     /// Held during a round.
-    last: Mutex<Option<Round>>,
+    last: Mutex<Option<Round<T>>>,
 }
 
-struct Round {
+struct Round<T> {
     number: u64,
     began: Instant,
-    outcome: Result<(), String>,
+    outcome: T,
 }
 
-impl Rounds {
+impl<T: Clone> Rounds<T> {
+    pub(crate) fn new() -> Self {
+        Self { begun: AtomicU64::new(0), last: Mutex::new(None) }
+    }
+
     /// Returns the outcome of a round that began after this call. Runs `round` if no other caller has run one.
-    pub(crate) async fn join(&self, round: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    pub(crate) async fn join(&self, round: impl Future<Output = T>) -> T {
         let too_early = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if let Some(last) = &*last {
@@ -52,16 +56,16 @@ mod tests {
 
     #[tokio::test]
     async fn callers_that_arrive_during_a_round_share_the_next_one() {
-        let rounds = Rounds::default();
+        let rounds = Rounds::new();
         let count = AtomicU64::new(0);
         let round = async || {
             let number = count.fetch_add(1, Ordering::SeqCst) + 1;
             yield_now().await;
-            Err(format!("round {number}"))
+            number
         };
         let outcomes = join_all((0..20).map(|_| rounds.join(round()))).await;
-        assert_eq!(outcomes[0], Err("round 1".into()));
-        assert!(outcomes[1..].iter().all(|outcome| *outcome == Err("round 2".into())), "{outcomes:?}");
-        assert_eq!(rounds.join(round()).await, Err("round 3".into()));
+        assert_eq!(outcomes[0], 1);
+        assert!(outcomes[1..].iter().all(|outcome| *outcome == 2), "{outcomes:?}");
+        assert_eq!(rounds.join(round()).await, 3);
     }
 }

@@ -1,5 +1,6 @@
 //! What other nodes ask of this one.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,10 @@ use ciqadamq_core::{InternalService, Reachability, ServiceError};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InstallSnapshotError};
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
 
+use super::error::Divergence;
 use super::formation::not_a_member;
 use super::node::{Node, is_leader};
+use super::not_ready::{Forgotten, NotReady};
 use super::types::{
     Batch, Call, Envelope, Hello, Incarnation, Outcome, ProposeError, RaftError, ReadIndexError, Reign, Reply, Types,
     decode, encode_reply,
@@ -41,11 +44,11 @@ impl InternalService for UsersService {
                 me.0, to.0
             )));
         }
-        let raft = || node.raft().map_err(ServiceError::Unavailable);
+        let raft = || node.raft().map_err(unavailable);
         let reply = match call {
             Call::Append(rpc) => {
                 let rpc = AppendEntriesRequest::from(rpc);
-                check_append(node, &rpc).map_err(ServiceError::Unavailable)?;
+                check_append(node, &rpc).map_err(unavailable)?;
                 if !rpc.entries.is_empty() {
                     refuse_without_space(node)?;
                 }
@@ -57,7 +60,7 @@ impl InternalService for UsersService {
             Call::Snapshot(rpc) => {
                 let rpc = InstallSnapshotRequest::<Types>::from(rpc);
                 node.hear(rpc.vote, rpc.meta.last_log_id);
-                comparison::check_snapshot(node, from, &rpc).await.map_err(ServiceError::Unavailable)?;
+                comparison::check_snapshot(node, from, &rpc).await?;
                 refuse_without_space(node)?;
                 Reply::Snapshot(match raft()?.install_snapshot(rpc).await {
                     Ok(taken) => Taken::Yes(taken.vote.into()),
@@ -69,7 +72,8 @@ impl InternalService for UsersService {
                 })
             }
             Call::FetchSnapshot { covering, offset } => {
-                Reply::FetchSnapshot(repair::serve(node, from, covering.into(), offset).await)
+                let piece = repair::serve(node, from, covering.into(), offset).await;
+                Reply::FetchSnapshot(piece.map_err(|error| error.to_string()))
             }
             Call::Status(status) => Reply::Status(probes::respond(node, from, &status)),
             Call::Hello => Reply::Hello(hello(node)),
@@ -97,7 +101,7 @@ impl InternalService for UsersService {
 }
 
 /// Notes the leader, and compares its request with this node's log.
-fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), String> {
+fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), Divergence> {
     node.hear(rpc.vote, rpc.leader_commit);
     let entries = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
     comparison::check_request(node, &rpc.vote, entries)?;
@@ -105,20 +109,28 @@ fn check_append(node: &Node, rpc: &AppendEntriesRequest<Types>) -> Result<(), St
     if let Some(acknowledged) = rpc.prev_log_id.filter(|_| rpc.entries.is_empty())
         && node.log().is_some_and(|log| log.extent().accepts(&rpc.vote) && log.ends_before(&acknowledged))
     {
-        node.abstain(format!("it lacks entry {}, which it acknowledged to the leader", acknowledged.index));
+        node.abstain(Forgotten::AcknowledgedEntry { index: acknowledged.index });
     }
     Ok(())
 }
 
-/// What the others agree on does not come here: a user deleted meanwhile must not be let in.
+/// Refuses entries and snapshots while the disk is nearly full.
+///
+/// The other members go on committing changes without this node, and one may delete a user. The node therefore also refuses
+/// logins until it has caught up.
 fn refuse_without_space(node: &Node) -> Result<(), ServiceError> {
-    let Some(reason) = node.space_problem() else { return Ok(()) };
-    node.miss(format!("user changes are refused: {reason}"));
-    Err(ServiceError::Unavailable(reason))
+    let Some(low_space) = node.space_problem() else { return Ok(()) };
+    node.miss(NotReady::LowSpace(low_space.clone()));
+    Err(unavailable(low_space))
+}
+
+/// The response to a call that the other node should repeat later.
+pub(super) fn unavailable(error: impl Display) -> ServiceError {
+    ServiceError::Unavailable(error.to_string())
 }
 
 /// The raft here has stopped; the other one tries again later.
-fn broken(error: impl std::fmt::Display) -> ServiceError {
+fn broken(error: impl Display) -> ServiceError {
     ServiceError::Unavailable(format!("the replicated log has stopped: {error}"))
 }
 
@@ -140,7 +152,8 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
             return Err(ProposeError::NotLeader);
         }
     }
-    if let Some(reason) = node.space_problem().or_else(|| node.store_problem()) {
+    let low_space = node.space_problem().map(|problem| problem.to_string());
+    if let Some(reason) = low_space.or_else(|| node.store_problem()) {
         return Err(ProposeError::CannotWrite(reason));
     }
     raft.get_read_log_id().await.map_err(|error| match error {

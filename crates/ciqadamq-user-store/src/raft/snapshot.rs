@@ -6,19 +6,20 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{DirectoryError, Revision, User, UserDirectory as _, Username};
+use ciqadamq_core::{DirectoryError, Revision, User, UserDirectory as _};
 
+use super::error::SnapshotError;
 use crate::{Snapshot, UserStore, codec};
 
 const MAGIC: &[u8; 8] = b"ciqusr01";
 
 /// All records of a snapshot.
-pub(crate) fn encode(snapshot: Snapshot) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(snapshot: Snapshot) -> Result<Vec<u8>, SnapshotError> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend(snapshot.last_applied().0.to_be_bytes());
     let mut count = 0u64;
     for user in snapshot {
-        let user = user.map_err(|e| e.reason)?;
+        let user = user?;
         put(&mut bytes, user.username.as_str().as_bytes());
         put(&mut bytes, &codec::encode(&user)?);
         count += 1;
@@ -43,10 +44,10 @@ pub(crate) struct Records {
 }
 
 /// The revision at which received bytes end, and their records.
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), String> {
+pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), SnapshotError> {
     let mut records = Records { received: bytes, at: 0, count: 0, over: false };
     if records.bytes(8)? != MAGIC {
-        return Err("the data is not a snapshot of users".into());
+        return Err(SnapshotError::Foreign);
     }
     let last = Revision(records.number()?);
     Ok((last, records))
@@ -54,12 +55,12 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), String> {
 
 /// Whether received bytes can be a later state of the store's own history. Whatever they date from a revision that the
 /// store has applied must be the same in the store.
-pub(crate) fn continues(bytes: Vec<u8>, store: &UserStore) -> Result<bool, String> {
+pub(crate) fn continues(bytes: Vec<u8>, store: &UserStore) -> Result<bool, SnapshotError> {
     let applied = store.last_applied();
     let (last, records) = decode(bytes)?;
     for theirs in records {
-        let theirs = theirs.map_err(|e| e.reason)?;
-        let own = store.get(theirs.username.as_str()).map_err(|e| e.reason)?;
+        let theirs = theirs?;
+        let own = store.get(theirs.username.as_str())?;
         let fits = match own {
             _ if theirs.valid_from > applied => true,
             Some(own) if theirs.revision > applied => own.valid_from == theirs.valid_from,
@@ -73,37 +74,36 @@ pub(crate) fn continues(bytes: Vec<u8>, store: &UserStore) -> Result<bool, Strin
 }
 
 impl Records {
-    fn bytes(&mut self, length: usize) -> Result<&[u8], String> {
+    fn bytes(&mut self, length: usize) -> Result<&[u8], SnapshotError> {
         let end = self.at.checked_add(length).filter(|end| *end <= self.received.len());
-        let end = end.ok_or("the snapshot is truncated")?;
+        let end = end.ok_or(SnapshotError::Truncated)?;
         let part = &self.received[self.at..end];
         self.at = end;
         Ok(part)
     }
 
-    fn number(&mut self) -> Result<u64, String> {
-        let bytes = self.bytes(8)?.try_into().map_err(|_| "the snapshot is truncated")?;
+    fn number(&mut self) -> Result<u64, SnapshotError> {
+        let bytes = self.bytes(8)?.try_into().map_err(|_| SnapshotError::Truncated)?;
         Ok(u64::from_be_bytes(bytes))
     }
 
-    fn part(&mut self) -> Result<&[u8], String> {
-        let length = self.bytes(4)?.try_into().map_err(|_| "the snapshot is truncated")?;
+    fn part(&mut self) -> Result<&[u8], SnapshotError> {
+        let length = self.bytes(4)?.try_into().map_err(|_| SnapshotError::Truncated)?;
         self.bytes(u32::from_be_bytes(length) as usize)
     }
 
-    fn record(&mut self) -> Result<Option<User>, String> {
+    fn record(&mut self) -> Result<Option<User>, SnapshotError> {
         let name = self.part()?;
         if name.is_empty() {
             let count = self.count;
             return match self.number()? {
                 expected if expected == count && self.at == self.received.len() => Ok(None),
-                expected => Err(format!("the snapshot should have {expected} users, has {count}")),
+                expected => Err(SnapshotError::Count { expected, found: count }),
             };
         }
-        let name = std::str::from_utf8(name).map_err(|_| "a user name is not valid UTF-8")?;
-        let name = Username::new(name).map_err(|e| format!("user name `{}`: {e}", name.escape_debug()))?;
+        let name = codec::decode_username(name)?;
         self.count += 1;
-        codec::decode(name, self.part()?).map(Some)
+        Ok(Some(codec::decode(name, self.part()?)?))
     }
 }
 
@@ -120,9 +120,9 @@ impl Iterator for Records {
                 self.over = true;
                 None
             }
-            Err(reason) => {
+            Err(error) => {
                 self.over = true;
-                Some(Err(DirectoryError { reason }))
+                Some(Err(DirectoryError { reason: error.to_string() }))
             }
         }
     }

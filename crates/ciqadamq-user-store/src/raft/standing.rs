@@ -12,6 +12,8 @@ use ciqadamq_core::Revision;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::error::LogError;
+
 const FILE: &str = "recovering";
 const TEMPORARY: &str = "recovering.new";
 
@@ -58,15 +60,15 @@ impl Standing {
     }
 
     /// Makes the present marks durable.
-    pub(crate) async fn save(self: &Arc<Self>) -> Result<(), String> {
+    pub(crate) async fn save(self: &Arc<Self>) -> Result<(), LogError> {
         let this = self.clone();
         let saved = spawn_blocking(move || this.save_blocking()).await;
-        saved.unwrap_or_else(|_| Err("the write panicked".into()))
+        saved.unwrap_or_else(|panic| Err(LogError::Panicked(panic)))
     }
 
-    pub(crate) fn save_blocking(&self) -> Result<(), String> {
+    pub(crate) fn save_blocking(&self) -> Result<(), LogError> {
         let _writing = self.writing.lock();
-        self.write(self.marks()).map_err(|error| format!("cannot write {:?}: {error}", self.directory.join(FILE)))
+        self.write(self.marks()).map_err(|source| LogError::Marks { path: self.directory.join(FILE), source })
     }
 
     fn write(&self, marks: Marks) -> io::Result<()> {

@@ -3,6 +3,7 @@
 //! Everything here is stored or sent, in postcard: fields and variants are only ever added at the end, and a change of
 //! meaning is a new [`PROTOCOL`].
 
+use ciqadamq_consensus::EncodingError;
 pub(crate) use ciqadamq_consensus::{Incarnation, Member, Metrics};
 use ciqadamq_core::{Command, NodeId, Rejection, Revision, ServiceError};
 use openraft::{LogId, StoredMembership, Vote};
@@ -83,13 +84,12 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, EncodingError> {
         encode(&(self.last.map(wire::Position::from), wire::MembersAt::from(self.membership.clone())))
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (last, membership) = decode::<(Option<wire::Position>, wire::MembersAt)>(bytes)
-            .map_err(|e| format!("the state of the replicated log {e}"))?;
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, EncodingError> {
+        let (last, membership) = decode::<(Option<wire::Position>, wire::MembersAt)>(bytes)?;
         Ok(Self { last: last.map(Into::into), membership: membership.into() })
     }
 }
@@ -192,13 +192,13 @@ pub(crate) enum ChangeError {
 }
 
 /// As bytes, with the protocol's version in front.
-pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
-    ciqadamq_consensus::encode(PROTOCOL, value)
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodingError> {
+    ciqadamq_consensus::to_bytes(PROTOCOL, value)
 }
 
 /// From bytes.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    ciqadamq_consensus::decode(PROTOCOL, bytes)
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    ciqadamq_consensus::from_bytes(PROTOCOL, bytes)
 }
 
 /// A call or an answer that cannot be encoded is a defect; it is answered, not panicked about.
