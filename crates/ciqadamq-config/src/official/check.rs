@@ -1,11 +1,13 @@
 //! Checks the files of the official plugins that start. It opens no store and no socket, so it is safe beside a
 //! running broker.
 
+use std::path::PathBuf;
 use std::thread;
 
 use anyhow::anyhow;
 use rmqtt::context::ServerContext;
 use serde_json::Value;
+use thiserror::Error;
 
 use super::settings::{file_of, read};
 use super::validate::{Findings, is_true, text, validate};
@@ -22,7 +24,7 @@ pub fn check(config: &Config) -> Vec<(&'static str, String)> {
     for plugin in PLUGINS.iter().filter(|plugin| plugin.starts(config)) {
         let mut errors = inspect(config, plugin).errors;
         if errors.is_empty() && TRIAL_START.contains(&plugin.name) {
-            errors.extend(trial_start(config, plugin).err());
+            errors.extend(trial_start(config, plugin).err().map(|error| error.to_string()));
         }
         problems.extend(errors.into_iter().map(|error| ("plugins.enable", error)));
     }
@@ -78,8 +80,20 @@ fn unsafe_setting(config: &Config, name: &str, settings: &Value) -> Option<Strin
     }
 }
 
+/// Why a plugin did not start with its file. `stem` is the file's path without `.toml`.
+#[derive(Debug, Error)]
+enum TrialError {
+    /// It has no source, because rmqtt-acl's error quotes the rule, which may hold a password.
+    #[error("`{}.toml`: {part} is invalid", .stem.display())]
+    AclRule { stem: PathBuf, part: String },
+    #[error("`{}.toml`: hmac_secret, public_key or validate_claims: {source}", .stem.display())]
+    Jwt { stem: PathBuf, source: anyhow::Error },
+    #[error("`{}.toml`: {source}", .stem.display())]
+    Other { stem: PathBuf, source: anyhow::Error },
+}
+
 /// Starts a plugin in a context that has no listeners.
-fn trial_start(config: &Config, plugin: &Official) -> Result<(), String> {
+fn trial_start(config: &Config, plugin: &Official) -> Result<(), TrialError> {
     let dir = config.plugins.dir.clone().unwrap_or_default();
     let start = || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -88,13 +102,11 @@ fn trial_start(config: &Config, plugin: &Official) -> Result<(), String> {
         })
     };
     let outcome = thread::scope(|scope| scope.spawn(start).join());
-    outcome.unwrap_or_else(|_| Err(anyhow!("the plugin panics"))).map_err(|error| {
-        let mut reason = error.to_string();
-        // rmqtt-acl quotes the rule, which may hold a password.
-        if let Some((part, _)) = reason.split_once(" config is ").filter(|_| plugin.name == ACL) {
-            reason = format!("{part} is invalid");
-        }
-        let key = if plugin.name == AUTH_JWT { "hmac_secret, public_key or validate_claims: " } else { "" };
-        format!("`{}.toml`: {key}{reason}", dir.join(plugin.name).display())
+    let Err(source) = outcome.unwrap_or_else(|_| Err(anyhow!("the plugin panics"))) else { return Ok(()) };
+    let stem = dir.join(plugin.name);
+    Err(match (plugin.name, source.to_string().split_once(" config is ")) {
+        (ACL, Some((part, _rule))) => TrialError::AclRule { stem, part: part.to_owned() },
+        (AUTH_JWT, _) => TrialError::Jwt { stem, source },
+        _ => TrialError::Other { stem, source },
     })
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use toml_edit::Value;
 
-use super::kinds::{Input, Kind, a_type, excerpt};
+use super::error::{DurationFault, ValueError};
+use super::kinds::{Input, Kind, excerpt, wrong_type};
 
 /// Seconds within limits, both included.
 pub struct Secs<T>(pub T, pub T);
@@ -25,7 +26,7 @@ const MILLISECOND: Unit =
 
 impl<T: Copy + Display + PartialOrd + TryFrom<u128>> Kind for Secs<T> {
     type Out = T;
-    fn read(&self, input: Input<'_>) -> Result<T, String> {
+    fn read(&self, input: Input<'_>) -> Result<T, ValueError> {
         SECOND.read(input, self.0, self.1)
     }
     fn show(&self, value: &T) -> Option<String> {
@@ -35,7 +36,7 @@ impl<T: Copy + Display + PartialOrd + TryFrom<u128>> Kind for Secs<T> {
 
 impl<T: Copy + Display + PartialOrd + TryFrom<u128>> Kind for Millis<T> {
     type Out = T;
-    fn read(&self, input: Input<'_>) -> Result<T, String> {
+    fn read(&self, input: Input<'_>) -> Result<T, ValueError> {
         MILLISECOND.read(input, self.0, self.1)
     }
     fn show(&self, value: &T) -> Option<String> {
@@ -51,34 +52,32 @@ pub fn show_secs(secs: u32) -> String {
 }
 
 impl Unit {
-    fn read<T: Display + PartialOrd + TryFrom<u128>>(&self, input: Input<'_>, min: T, max: T) -> Result<T, String> {
+    fn read<T: Display + PartialOrd + TryFrom<u128>>(&self, input: Input<'_>, min: T, max: T) -> Result<T, ValueError> {
         let Self { name, examples, .. } = self;
-        let wrong = |found: String| {
-            format!("expects an integer from {min} to {max} ({name}) or a duration such as {examples}, found {found}")
-        };
+        let expected = format!("an integer from {min} to {max} ({name}) or a duration such as {examples}");
         let text = match input {
             Input::Text(text) => text.to_owned(),
             Input::Toml(Value::String(text)) => text.value().clone(),
             Input::Toml(Value::Integer(number)) => number.value().to_string(),
-            Input::Toml(other) => return Err(wrong(a_type(other).into())),
+            Input::Toml(other) => return Err(wrong_type(expected, other)),
         };
-        let shown = format!("`{}`", excerpt(&text));
-        let count = match text.trim().parse::<u128>() {
-            Ok(count) => count,
-            Err(_) => self.count(text.trim()).map_err(|remark| wrong(format!("{shown}{remark}")))?,
-        };
-        let value = T::try_from(count).ok().filter(|value| min <= *value && *value <= max);
-        value.ok_or_else(|| wrong(format!("{shown}, which is out of range")))
+        let within_limits = |count| T::try_from(count).ok().filter(|value| min <= *value && *value <= max);
+        self.count(text.trim())
+            .and_then(|count| within_limits(count).ok_or(DurationFault::OutOfRange))
+            .map_err(|fault| ValueError::Duration { expected, found: excerpt(&text), fault })
     }
 
-    /// How many of this unit a text with units stands for. The error continues a sentence about the text.
-    fn count(&self, text: &str) -> Result<u128, String> {
-        if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
-            return Err("; `M` could mean minutes or months, so write `m` or `d`".into());
+    /// How many of this unit a number, or a text with units, stands for.
+    fn count(&self, text: &str) -> Result<u128, DurationFault> {
+        if let Ok(count) = text.parse() {
+            return Ok(count);
         }
-        let duration = humantime::parse_duration(&text.to_lowercase()).map_err(|_| String::new())?;
+        if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+            return Err(DurationFault::AmbiguousUnit);
+        }
+        let duration = humantime::parse_duration(&text.to_lowercase()).map_err(DurationFault::Syntax)?;
         if !duration.as_nanos().is_multiple_of(self.length.as_nanos()) {
-            return Err(format!(", which is not a whole number of {}", self.name));
+            return Err(DurationFault::Fraction { unit: self.name });
         }
         Ok(duration.as_nanos() / self.length.as_nanos())
     }

@@ -11,6 +11,7 @@ use ciqadamq_session_state::Overflow;
 
 use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
+use super::error::ValueError;
 use super::kinds::{
     Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind,
     LargeSize, List, Networks, NodeList, Opt, Size, VaultPath,
@@ -24,7 +25,7 @@ pub struct Key {
     /// the environment variable that overrides it
     pub env: Option<&'static str>,
     /// reads a value into the configuration
-    pub set: fn(&mut Config, Input<'_>) -> Result<(), String>,
+    pub set: fn(&mut Config, Input<'_>) -> Result<(), ValueError>,
     /// the value as TOML, secrets redacted; `None` if nothing is set
     pub show: fn(&Config) -> Option<String>,
     /// the value itself
@@ -70,6 +71,10 @@ const YEAR_SECS: u64 = 366 * 24 * 3600;
 
 /// The session store has 49,151 Packet Identifiers for what waits and what is in flight: of more it could not keep all.
 pub(super) const QUEUE_MAX: usize = 32_767;
+
+fn check_userid_pattern(regex: &str) -> Result<(), ValueError> {
+    ciqadamq_core::Pattern::with_one_group(regex).map(drop).map_err(|reason| ValueError::Regex { reason })
+}
 
 keys! {
     log ("RUST_LOG") = Filter;
@@ -252,8 +257,8 @@ keys! {
     cluster.raft.more = List;
 
     rabbitmq.compatible = Bool;
-    rabbitmq.default_vhost = Checked(|name| if name.is_empty() { Err("is empty; name a vhost".into()) } else { Ok(()) });
-    rabbitmq.mqtt_exchange = Checked(|name| ciqadamq_core::check_mqtt_exchange(name).map_err(|error| error.to_string()));
+    rabbitmq.default_vhost = Checked(|name| if name.is_empty() { Err(ValueError::EmptyVhost) } else { Ok(()) });
+    rabbitmq.mqtt_exchange = Checked(|name| ciqadamq_core::check_mqtt_exchange(name).map_err(ValueError::ExchangeName));
     rabbitmq.amqp_addr = Opt(Addr);
     rabbitmq.amqp_tls_addr = Opt(Addr);
     rabbitmq.amqp_proxy_protocol_from = Networks;
@@ -263,7 +268,7 @@ keys! {
     rabbitmq.management_proxy_protocol_from = Networks;
     rabbitmq.management_max_connections = Int::<usize>(1, 1_000_000);
     rabbitmq.management_max_connections_per_address = Int::<usize>(0, 1_000_000);
-    rabbitmq.userid_pattern = Opt(Checked(|regex| ciqadamq_core::Pattern::with_one_group(regex).map(drop)));
+    rabbitmq.userid_pattern = Opt(Checked(check_userid_pattern));
 
     plugins.dir = Opt(FilePath);
     plugins.enable = List;

@@ -11,6 +11,7 @@ use ciqadamq_core::Secret;
 use ipnet::IpNet;
 use toml_edit::Value;
 
+use super::error::ValueError;
 use super::model::{DbUrl, LogFilter};
 
 /// A value as it was given.
@@ -23,17 +24,26 @@ pub enum Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    fn text(self, wanted: &str) -> Result<&'a str, String> {
+    fn text(self, wanted: &str) -> Result<&'a str, ValueError> {
         match self {
             Self::Text(text) => Ok(text),
             Self::Toml(Value::String(s)) => Ok(s.value()),
-            Self::Toml(other) => Err(format!("expects {wanted}, found {}", a_type(other))),
+            Self::Toml(other) => Err(wrong_type(wanted, other)),
         }
     }
 }
 
-/// The type of a value, for an error.
-pub fn a_type(value: &Value) -> &'static str {
+/// The error for a value of another TOML type.
+pub fn wrong_type(expected: impl Into<String>, found: &Value) -> ValueError {
+    ValueError::WrongType { expected: expected.into(), found: a_type(found) }
+}
+
+/// The error for a text that is not among the accepted ones. It quotes the text.
+fn invalid(expected: impl Into<String>, found: &str) -> ValueError {
+    ValueError::Invalid { expected: expected.into(), found: format!("`{}`", excerpt(found)) }
+}
+
+fn a_type(value: &Value) -> &'static str {
     match value {
         Value::String(_) => "a string",
         Value::Integer(_) => "an integer",
@@ -50,7 +60,7 @@ pub trait Kind {
     /// the type
     type Out;
     /// Reads a value; the error says what is wrong and what would be right.
-    fn read(&self, input: Input<'_>) -> Result<Self::Out, String>;
+    fn read(&self, input: Input<'_>) -> Result<Self::Out, ValueError>;
     /// The value as TOML; `None` if nothing is set.
     fn show(&self, value: &Self::Out) -> Option<String>;
 }
@@ -60,13 +70,13 @@ pub struct Bool;
 
 impl Kind for Bool {
     type Out = bool;
-    fn read(&self, input: Input<'_>) -> Result<bool, String> {
+    fn read(&self, input: Input<'_>) -> Result<bool, ValueError> {
         match input {
             Input::Toml(Value::Boolean(b)) => Ok(*b.value()),
-            Input::Toml(other) => Err(format!("expects true or false, found {}", a_type(other))),
+            Input::Toml(other) => Err(wrong_type("true or false", other)),
             Input::Text("true" | "1") => Ok(true),
             Input::Text("false" | "0") => Ok(false),
-            Input::Text(other) => Err(format!("expects `true`, `1`, `false` or `0`, found `{}`", excerpt(other))),
+            Input::Text(other) => Err(invalid("`true`, `1`, `false` or `0`", other)),
         }
     }
     fn show(&self, value: &bool) -> Option<String> {
@@ -74,28 +84,24 @@ impl Kind for Bool {
     }
 }
 
-/// An integer within bounds, both included.
+/// An integer within limits, both included.
 pub struct Int<T>(pub T, pub T);
 
 impl<T: Copy + Display + PartialOrd + TryFrom<i64>> Kind for Int<T> {
     type Out = T;
-    fn read(&self, input: Input<'_>) -> Result<T, String> {
+    fn read(&self, input: Input<'_>) -> Result<T, ValueError> {
         let Self(min, max) = self;
+        let wanted = format!("an integer from {min} to {max}");
         let number = match input {
             Input::Toml(Value::Integer(i)) => Some(*i.value()),
-            Input::Toml(other) => {
-                return Err(format!("expects an integer from {min} to {max}, found {}", a_type(other)));
-            }
+            Input::Toml(other) => return Err(wrong_type(wanted, other)),
             Input::Text(text) => text.parse().ok(),
         };
         let wrong = || match input {
-            Input::Toml(value) => value.to_string().trim().to_owned(),
-            Input::Text(text) => format!("`{}`", excerpt(text)),
+            Input::Toml(value) => ValueError::Invalid { expected: wanted, found: value.to_string().trim().to_owned() },
+            Input::Text(text) => invalid(wanted, text),
         };
-        number
-            .and_then(|n| T::try_from(n).ok())
-            .filter(|n| min <= n && n <= max)
-            .ok_or_else(|| format!("expects an integer from {min} to {max}, found {}", wrong()))
+        number.and_then(|n| T::try_from(n).ok()).filter(|n| min <= n && n <= max).ok_or_else(wrong)
     }
     fn show(&self, value: &T) -> Option<String> {
         Some(value.to_string())
@@ -107,7 +113,7 @@ pub struct Size(pub u32, pub u32);
 
 impl Kind for Size {
     type Out = u32;
-    fn read(&self, input: Input<'_>) -> Result<u32, String> {
+    fn read(&self, input: Input<'_>) -> Result<u32, ValueError> {
         let Self(min, max) = *self;
         let wanted = format!("a size from {} to {}, such as \"1MB\"", show_size(min), show_size(max));
         let bytes = match input {
@@ -117,7 +123,7 @@ impl Kind for Size {
         bytes
             .and_then(|n| u32::try_from(n).ok())
             .filter(|n| (min..=max).contains(n))
-            .ok_or_else(|| format!("expects {wanted}"))
+            .ok_or(ValueError::Malformed { expected: wanted })
     }
     fn show(&self, value: &u32) -> Option<String> {
         Some(format!("\"{}\"", show_size(*value)))
@@ -129,14 +135,11 @@ pub struct LargeSize(pub u64, pub u64);
 
 impl Kind for LargeSize {
     type Out = u64;
-    fn read(&self, input: Input<'_>) -> Result<u64, String> {
+    fn read(&self, input: Input<'_>) -> Result<u64, ValueError> {
         let Self(min, max) = *self;
         let with_unit = || parse_size(input.text("a size").ok()?).filter(|bytes| (min..=max).contains(bytes));
-        Int(min, max)
-            .read(input)
-            .ok()
-            .or_else(with_unit)
-            .ok_or_else(|| format!("expects an integer from {min} to {max} (bytes) or a size such as \"10GB\""))
+        let wanted = format!("an integer from {min} to {max} (bytes) or a size such as \"10GB\"");
+        Int(min, max).read(input).ok().or_else(with_unit).ok_or(ValueError::Malformed { expected: wanted })
     }
     fn show(&self, value: &u64) -> Option<String> {
         Some(value.to_string())
@@ -169,10 +172,10 @@ pub struct Addr;
 
 impl Kind for Addr {
     type Out = SocketAddr;
-    fn read(&self, input: Input<'_>) -> Result<SocketAddr, String> {
+    fn read(&self, input: Input<'_>) -> Result<SocketAddr, ValueError> {
         let wanted = "an IP address and a port, such as \"0.0.0.0:1883\" or \"[::]:1883\"";
         let text = input.text(wanted)?;
-        text.parse().map_err(|_| format!("expects {wanted}, found `{}`", excerpt(text)))
+        text.parse().map_err(|_| invalid(wanted, text))
     }
     fn show(&self, value: &SocketAddr) -> Option<String> {
         Some(format!("\"{value}\""))
@@ -184,7 +187,7 @@ pub struct Opt<K>(pub K);
 
 impl<K: Kind> Kind for Opt<K> {
     type Out = Option<K::Out>;
-    fn read(&self, input: Input<'_>) -> Result<Self::Out, String> {
+    fn read(&self, input: Input<'_>) -> Result<Self::Out, ValueError> {
         match input {
             Input::Text("") => Ok(None),
             Input::Toml(Value::String(s)) if s.value().is_empty() => Ok(None),
@@ -201,10 +204,10 @@ pub struct FilePath;
 
 impl Kind for FilePath {
     type Out = PathBuf;
-    fn read(&self, input: Input<'_>) -> Result<PathBuf, String> {
+    fn read(&self, input: Input<'_>) -> Result<PathBuf, ValueError> {
         match input.text("a path")? {
-            "" => Err("expects a path, found an empty string".into()),
-            text if text.chars().any(char::is_control) => Err("expects a path without control characters".into()),
+            "" => Err(ValueError::Empty { expected: "a path" }),
+            text if text.chars().any(char::is_control) => Err(ValueError::ControlCharacterInPath),
             text => Ok(text.into()),
         }
     }
@@ -218,10 +221,11 @@ pub struct HttpServer;
 
 impl Kind for HttpServer {
     type Out = String;
-    fn read(&self, input: Input<'_>) -> Result<String, String> {
+    fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         let text = input.text("a URL, such as \"https://host.example:8200\"")?;
         // The text is not repeated: somebody may have put a password into it.
-        ciqadamq_secrets::parse_address(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+        ciqadamq_secrets::parse_address(text)?;
+        Ok(text.to_owned())
     }
     fn show(&self, value: &String) -> Option<String> {
         Some(quote(value))
@@ -233,7 +237,7 @@ pub struct ClaimName;
 
 impl Kind for ClaimName {
     type Out = String;
-    fn read(&self, input: Input<'_>) -> Result<String, String> {
+    fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         input.text("the name of a claim, such as \"uid\"").map(str::to_owned)
     }
     fn show(&self, value: &String) -> Option<String> {
@@ -242,11 +246,11 @@ impl Kind for ClaimName {
 }
 
 /// A string that a function checks.
-pub struct Checked(pub fn(&str) -> Result<(), String>);
+pub struct Checked(pub fn(&str) -> Result<(), ValueError>);
 
 impl Kind for Checked {
     type Out = String;
-    fn read(&self, input: Input<'_>) -> Result<String, String> {
+    fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         let text = input.text("a string")?;
         self.0(text).map(|()| text.to_owned())
     }
@@ -260,10 +264,10 @@ pub struct VaultPath;
 
 impl Kind for VaultPath {
     type Out = String;
-    fn read(&self, input: Input<'_>) -> Result<String, String> {
+    fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         let text = input.text("a path in the vault, such as \"ciqada/{name}\"")?;
         match ciqadamq_secrets::path_problem(text) {
-            Some(problem) => Err(problem.into()),
+            Some(problem) => Err(ValueError::VaultPath { problem }),
             None => Ok(text.to_owned()),
         }
     }
@@ -287,31 +291,23 @@ pub struct Hidden {
 
 impl Kind for Hidden {
     type Out = Secret;
-    fn read(&self, input: Input<'_>) -> Result<Secret, String> {
+    fn read(&self, input: Input<'_>) -> Result<Secret, ValueError> {
         let text = input.text("a string")?;
         let lower = text.trim().to_ascii_lowercase();
         if self.placeholders.iter().any(|p| lower == *p) {
-            return Err("is a well-known placeholder; generate a random value (openssl rand -hex 32)".into());
+            return Err(ValueError::Placeholder);
         }
         if text.len() < self.min {
-            return Err(format!(
-                "has {} characters, needs at least {}; choose a random one (openssl rand -hex 32)",
-                text.len(),
-                self.min
-            ));
+            return Err(ValueError::SecretTooShort { bytes: text.len(), min: self.min });
         }
         if text.len() > SECRET_BYTES_MAX {
-            return Err(format!(
-                "is longer than {SECRET_BYTES_MAX} bytes; generate a shorter value (openssl rand -hex 32)"
-            ));
+            return Err(ValueError::SecretTooLong { max: SECRET_BYTES_MAX });
         }
         if self.graphic_only && !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(
-                "has a space or a character that is not printable ASCII; choose another (openssl rand -hex 32)".into(),
-            );
+            return Err(ValueError::SecretNotPrintable);
         }
         if text.chars().any(|c| c.is_control()) || text != text.trim() {
-            return Err("has a control character or surrounding whitespace; remove it".into());
+            return Err(ValueError::SecretWithWhitespace);
         }
         Ok(Secret::new(text))
     }
@@ -325,12 +321,12 @@ pub struct Choice<T: 'static>(pub &'static [(&'static str, T)]);
 
 impl<T: Copy + PartialEq> Kind for Choice<T> {
     type Out = T;
-    fn read(&self, input: Input<'_>) -> Result<T, String> {
+    fn read(&self, input: Input<'_>) -> Result<T, ValueError> {
         let words: Vec<String> = self.0.iter().map(|(word, _)| format!("\"{word}\"")).collect();
         let wanted = words.join(" or ");
         let text = input.text(&wanted)?;
         let found = self.0.iter().find(|(word, _)| *word == text);
-        found.map(|(_, value)| *value).ok_or_else(|| format!("expects {wanted}, found `{}`", excerpt(text)))
+        found.map(|(_, value)| *value).ok_or_else(|| invalid(wanted, text))
     }
     fn show(&self, value: &T) -> Option<String> {
         self.0.iter().find(|(_, v)| v == value).map(|(word, _)| format!("\"{word}\""))
@@ -342,16 +338,16 @@ pub struct List;
 
 impl Kind for List {
     type Out = Vec<String>;
-    fn read(&self, input: Input<'_>) -> Result<Vec<String>, String> {
+    fn read(&self, input: Input<'_>) -> Result<Vec<String>, ValueError> {
         let wanted = "a list of strings, such as [\"a\", \"b\"]";
         match input {
             Input::Text(text) => Ok(text.split(',').map(|s| s.trim().to_owned()).filter(|s| !s.is_empty()).collect()),
-            Input::Toml(Value::Array(list)) => list
-                .iter()
-                .map(|item| item.as_str().map(str::to_owned))
-                .collect::<Option<_>>()
-                .ok_or_else(|| format!("expects {wanted}, found an entry that is not a string")),
-            Input::Toml(other) => Err(format!("expects {wanted}, found {}", a_type(other))),
+            Input::Toml(Value::Array(list)) => {
+                list.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<_>>().ok_or_else(|| {
+                    ValueError::WrongType { expected: wanted.into(), found: "an entry that is not a string" }
+                })
+            }
+            Input::Toml(other) => Err(wrong_type(wanted, other)),
         }
     }
     fn show(&self, value: &Vec<String>) -> Option<String> {
@@ -368,18 +364,17 @@ pub struct Networks;
 
 impl Kind for Networks {
     type Out = Vec<IpNet>;
-    fn read(&self, input: Input<'_>) -> Result<Self::Out, String> {
+    fn read(&self, input: Input<'_>) -> Result<Self::Out, ValueError> {
         let network = |entry: &String| {
             let parsed = entry.parse::<IpNet>().or_else(|_| entry.parse::<IpAddr>().map(IpNet::from));
-            parsed.map(|network| network.trunc()).map_err(|_| {
-                let wanted = "expects addresses and networks, such as [\"10.0.0.7\", \"10.1.0.0/24\"]";
-                format!("{wanted}, has `{}`", excerpt(entry))
-            })
+            parsed
+                .map(|network| network.trunc())
+                .map_err(|source| ValueError::Network { entry: excerpt(entry), source })
         };
         let networks = List.read(input)?.iter().map(network).collect::<Result<Vec<_>, _>>()?;
         match networks.len() {
             ..=NETWORKS_MAX => Ok(networks),
-            many => Err(format!("has {many} entries, but the limit is {NETWORKS_MAX}; use larger networks")),
+            count => Err(ValueError::TooManyNetworks { count, max: NETWORKS_MAX }),
         }
     }
     fn show(&self, value: &Self::Out) -> Option<String> {
@@ -395,14 +390,11 @@ pub struct NodeList {
 
 impl Kind for NodeList {
     type Out = Vec<String>;
-    fn read(&self, input: Input<'_>) -> Result<Vec<String>, String> {
+    fn read(&self, input: Input<'_>) -> Result<Vec<String>, ValueError> {
         let entries = List.read(input)?;
         let mut ids = Vec::new();
         for entry in &entries {
-            let wrong = || {
-                let has = excerpt(entry);
-                format!("expects entries `id@{}host:port` with an id from 1 to 65535, found `{has}`", self.scheme)
-            };
+            let wrong = || invalid(format!("entries `id@{}host:port` with an id from 1 to 65535", self.scheme), entry);
             let (id, rest) = entry.split_once('@').ok_or_else(wrong)?;
             let id = u16::from_str(id).ok().filter(|id| *id > 0).ok_or_else(wrong)?;
             // https:// will do where http:// does.
@@ -415,7 +407,7 @@ impl Kind for NodeList {
                 return Err(wrong());
             }
             if ids.contains(&id) {
-                return Err(format!("lists node {id} twice; remove one entry"));
+                return Err(ValueError::DuplicateNode { node: id });
             }
             ids.push(id);
         }
@@ -431,18 +423,14 @@ pub struct Database;
 
 impl Kind for Database {
     type Out = DbUrl;
-    fn read(&self, input: Input<'_>) -> Result<DbUrl, String> {
+    fn read(&self, input: Input<'_>) -> Result<DbUrl, ValueError> {
         let wanted = "\"sled://PATH\"";
         let text = input.text(wanted)?;
         match text.split_once("://") {
             Some(("sled", path)) if !path.is_empty() && !path.contains('\0') => Ok(DbUrl { path: path.into() }),
-            Some(("sled", _)) => Err("has no path; add a directory, as in \"sled://data/users\"".into()),
-            Some(("redb", _)) => {
-                Err("this version cannot read redb; export the users from the running ciqadamq 1.0 (GET \
-                 /internal/users-full), set \"sled://data/users\" here, start, and run `ciqadamq users import FILE`"
-                    .into())
-            }
-            _ => Err(format!("expects {wanted}, such as \"sled://data/users\"")),
+            Some(("sled", _)) => Err(ValueError::NoDatabasePath),
+            Some(("redb", _)) => Err(ValueError::Redb),
+            _ => Err(ValueError::Malformed { expected: format!("{wanted}, such as \"sled://data/users\"") }),
         }
     }
     fn show(&self, value: &DbUrl) -> Option<String> {
@@ -455,24 +443,21 @@ pub struct Filter;
 
 impl Kind for Filter {
     type Out = LogFilter;
-    fn read(&self, input: Input<'_>) -> Result<LogFilter, String> {
+    fn read(&self, input: Input<'_>) -> Result<LogFilter, ValueError> {
         let wanted = "a log filter, such as \"info\" or \"warn,ciqadamq_auth=debug\"";
         let text = input.text(wanted)?;
         if text.trim().is_empty() {
-            return Err(format!("expects {wanted}, found an empty string"));
+            return Err(ValueError::Empty { expected: wanted });
         }
         // A word alone is a target: a level that is misspelt would switch everything off.
         let is_level = |word: &str| word.parse::<tracing::level_filters::LevelFilter>().is_ok();
         let mut words = text.split(',').map(str::trim).filter(|word| !word.contains(['=', '[', ':', '_']));
         if let Some(word) = words.find(|word| !word.is_empty() && !is_level(word)) {
-            return Err(format!(
-                "expects {wanted}: `{word}` is not a level (error, warn, info, debug, trace, off); for one \
-                 module, write NAME=LEVEL"
-            ));
+            return Err(ValueError::UnknownLogLevel { expected: wanted, word: word.to_owned() });
         }
         match tracing_subscriber::EnvFilter::builder().parse(text) {
             Ok(_) => Ok(LogFilter(text.to_owned())),
-            Err(error) => Err(format!("expects {wanted}: {error}")),
+            Err(source) => Err(ValueError::LogFilter { expected: wanted, source }),
         }
     }
     fn show(&self, value: &LogFilter) -> Option<String> {

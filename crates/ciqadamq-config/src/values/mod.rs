@@ -8,6 +8,7 @@ mod certificates;
 mod checks;
 mod cluster;
 mod duration;
+mod error;
 mod files;
 mod keys;
 mod kinds;

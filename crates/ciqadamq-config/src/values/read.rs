@@ -5,6 +5,7 @@ use std::path::Path;
 
 use toml_edit::{Document, Item, TableLike, Value};
 
+use super::error::ValueError;
 use super::keys::{self, KEYS};
 use super::kinds::Input;
 use super::model::Config;
@@ -57,10 +58,10 @@ impl Reading {
             self.places.insert(key.path, Place::Env(name));
             let result = match value.to_str() {
                 Some(text) => (key.set)(&mut self.config, Input::Text(text)),
-                None => Err("is not UTF-8; set it again".into()),
+                None => Err(ValueError::NotUtf8),
             };
-            if let Err(text) = result {
-                self.complain(key.path, text);
+            if let Err(error) = result {
+                self.complain(key.path, error.to_string());
             }
         }
     }
@@ -76,8 +77,8 @@ impl Reading {
             };
             match (keys::find(&path), item) {
                 (Some(key), Item::Value(value)) => {
-                    if let Err(text) = (key.set)(&mut self.config, Input::Toml(value)) {
-                        problem(text);
+                    if let Err(error) = (key.set)(&mut self.config, Input::Toml(value)) {
+                        problem(error.to_string());
                     }
                     self.places.insert(key.path, place);
                 }
