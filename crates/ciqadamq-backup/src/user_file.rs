@@ -1,8 +1,9 @@
 //! Lists of users as CSV, JSON or JSON Lines, and the password files of Mosquitto and EMQX.
-//!
-//! Errors quote headings and no other cell, because a misplaced one may be a password.
 
+#[cfg(feature = "compat")]
+mod compat;
 mod emqx;
+mod error;
 mod foreign;
 mod json;
 mod mosquitto;
@@ -13,10 +14,14 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 
-use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username, excerpt};
+use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username};
 use encoding_rs::UTF_8;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "compat")]
+#[allow(deprecated)]
+pub use self::compat::{read, read_with};
+pub use self::error::{EmqxError, FileError, MosquittoError, RowError};
 pub use self::foreign::{Origin, Source};
 pub use self::scheme::{SaltPosition, Scheme};
 pub use self::table::write_csv;
@@ -73,32 +78,31 @@ type Cells = BTreeMap<&'static str, String>;
 #[derive(Default)]
 struct Parsed {
     /// The place of each user in the file, and its values or its problem.
-    rows: Vec<(String, Result<Row, String>)>,
+    rows: Vec<(String, Result<Row, RowError>)>,
     origin: Option<Origin>,
 }
 
-/// Reads a file in any of the formats. Returns each user with its place, such as `row 3`, or else all problems.
-pub fn read(bytes: &[u8], ignored_columns: &[String]) -> Result<Vec<(String, Row)>, Vec<String>> {
-    read_with(bytes, &Options { ignored_columns: ignored_columns.to_vec(), ..Options::default() }).map(|file| file.rows)
-}
-
-/// Like [`read`], with the options that the files of other brokers need.
-pub fn read_with(bytes: &[u8], options: &Options) -> Result<UserFile, Vec<String>> {
-    let mut parsed = decode(bytes).and_then(|text| parse(&text, options)).map_err(|problem| vec![problem])?;
+/// Reads a file in any of the formats.
+///
+/// # Errors
+/// The problem of the file as a whole, or else a [`FileError::Row`] for each invalid user.
+pub fn parse(bytes: &[u8], options: &Options) -> Result<UserFile, Vec<FileError>> {
+    let mut parsed = decode(bytes).and_then(|text| parse_text(&text, options)).map_err(|error| vec![error])?;
     let mut rows = Vec::new();
-    let mut problems = Vec::new();
+    let mut errors = Vec::new();
     let mut places = HashMap::new();
     for (place, row) in parsed.rows {
-        match row {
-            Err(problem) => problems.push(format!("{place}: {problem}")),
-            Ok(row) => match places.insert(row.username.clone(), place.clone()) {
-                Some(other) => problems.push(format!("{place}: has the same `username` as {other}")),
-                None => rows.push((place, row)),
-            },
+        let unique = row.and_then(|row| match places.insert(row.username.clone(), place.clone()) {
+            Some(other_place) => Err(RowError::DuplicateUsername { other_place }),
+            None => Ok(row),
+        });
+        match unique {
+            Ok(row) => rows.push((place, row)),
+            Err(source) => errors.push(FileError::Row { place, source }),
         }
     }
-    if !problems.is_empty() {
-        return Err(problems);
+    if !errors.is_empty() {
+        return Err(errors);
     }
     if let Some(origin) = &mut parsed.origin {
         rows.iter_mut().for_each(|(_, row)| origin.review(row, options));
@@ -106,9 +110,9 @@ pub fn read_with(bytes: &[u8], options: &Options) -> Result<UserFile, Vec<String
     Ok(UserFile { rows, origin: parsed.origin })
 }
 
-fn parse(text: &str, options: &Options) -> Result<Parsed, String> {
+fn parse_text(text: &str, options: &Options) -> Result<Parsed, FileError> {
     if text.trim().is_empty() {
-        return Err("the file is empty".into());
+        return Err(FileError::Empty);
     }
     let parsed = if text.trim_start().starts_with(['{', '[']) {
         json::read(text, options)?
@@ -118,10 +122,7 @@ fn parse(text: &str, options: &Options) -> Result<Parsed, String> {
         mosquitto::read_password_file(text, options).ok_or_else(|| table::unrecognised(text))?
     };
     if parsed.origin.is_none() && (options.scheme.is_some() || options.salt_position.is_some()) {
-        return Err(
-            "--hash and --salt-position are for files of Mosquitto and EMQX; for EMQX, name the first column `user_id`"
-                .into(),
-        );
+        return Err(FileError::NeedlessScheme);
     }
     Ok(parsed)
 }
@@ -143,30 +144,29 @@ impl Row {
     }
 
     /// Reads the cells of a file in our own columns, or in EMQX's.
-    fn read(cells: Cells, is_emqx: bool, options: &Options) -> Result<Self, String> {
+    fn read(cells: Cells, is_emqx: bool, options: &Options) -> Result<Self, RowError> {
         if is_emqx { emqx::row(&cells, options) } else { Self::new(cells) }
     }
 
-    fn new(cells: Cells) -> Result<Self, String> {
+    fn new(cells: Cells) -> Result<Self, RowError> {
         let get = |name: &str| cell(&cells, name);
-        let flag = |name: &str| flag(&cells, name);
+        let flag = |name| flag(&cells, name);
         let credential = match (get("password"), get("password_hash")) {
-            (Some(_), Some(_)) => return Err("has both `password` and `password_hash`; keep one".into()),
-            (Some(text), _) if text.len() > PASSWORD_BYTES_MAX => {
-                return Err(format!("`password` is longer than {PASSWORD_BYTES_MAX} bytes"));
-            }
+            (Some(_), Some(_)) => return Err(RowError::PasswordAndHash),
+            (Some(text), _) if text.len() > PASSWORD_BYTES_MAX => return Err(RowError::PasswordTooLong),
             (Some(text), _)
                 if HASH_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) || scheme::hash_kind(text).is_some() =>
             {
-                return Err("`password` holds a hash; name the column `password_hash`".into());
+                return Err(RowError::HashInPasswordColumn);
             }
             (Some(text), None) => Some(Credential::Password(text.into())),
             (None, hash) => hash.map(|hash| Credential::Hash(PasswordHash(hash.into()))),
         };
+        let username = get("username").ok_or(RowError::Missing { column: "username" })?;
+        let userid = get("userid").map(UserId::new).transpose();
         Ok(Self {
-            username: Username::new(get("username").ok_or("`username` is missing")?)
-                .map_err(|error| format!("`username`: {error}"))?,
-            userid: get("userid").map(UserId::new).transpose().map_err(|error| format!("`userid`: {error}"))?,
+            username: Username::new(username).map_err(|source| RowError::InvalidName { column: "username", source })?,
+            userid: userid.map_err(|source| RowError::InvalidName { column: "userid", source })?,
             credential,
             superuser: flag("superuser")?,
             admin: flag("admin")?,
@@ -180,52 +180,58 @@ fn cell<'a>(cells: &'a Cells, name: &str) -> Option<&'a str> {
     cells.get(name).map(String::as_str).filter(|text| !text.is_empty())
 }
 
-fn flag(cells: &Cells, name: &str) -> Result<Option<bool>, String> {
-    match cell(cells, name).map(str::to_lowercase).as_deref() {
+fn flag(cells: &Cells, column: &'static str) -> Result<Option<bool>, RowError> {
+    match cell(cells, column).map(str::to_lowercase).as_deref() {
         None => Ok(None),
         Some("true" | "t" | "yes" | "y" | "1") => Ok(Some(true)),
         Some("false" | "f" | "no" | "n" | "0") => Ok(Some(false)),
-        Some(_) => Err(format!("`{name}` must be true or false, yes or no, or 1 or 0")),
+        Some(_) => Err(RowError::InvalidFlag { column }),
     }
 }
 
 /// Accepts UTF-8, and UTF-16 with a byte order mark. A guess at another encoding could change passwords.
-fn decode(bytes: &[u8]) -> Result<String, String> {
+fn decode(bytes: &[u8]) -> Result<String, FileError> {
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
-        return Err("this is a workbook or an archive; save the sheet as \"CSV UTF-8\"".into());
+        return Err(FileError::Workbook);
     }
     if bytes.starts_with(b"\x1f\x8b") {
-        return Err(
-            "this is a compressed file; unpack it. For a backup of EMQX 5, see docs/migrate-mosquitto-emqx.md".into()
-        );
+        return Err(FileError::Compressed);
     }
     let (text, _, has_errors) = UTF_8.decode(bytes);
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     match text.lines().position(|line| line.contains('\0') || has_errors && line.contains('\u{fffd}')) {
-        Some(index) => Err(format!("line {}: the text is not UTF-8; save the file as UTF-8", index + 1)),
+        Some(index) => Err(FileError::NotUtf8 { line: index + 1 }),
         None => Ok(text),
     }
 }
 
-/// The column that a heading means, regardless of case, spaces and punctuation. `None` if it is ignored.
-///
-/// An unknown heading is an error, because a misspelt `disabled` would otherwise let users in.
-fn column(heading: &str, ignored: &[String]) -> Result<Option<&'static str>, String> {
-    fn letters(text: &str) -> impl Iterator<Item = char> {
-        text.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
-    }
-    let is_meant = |name: &str| letters(name).eq(letters(heading));
-    if ignored.iter().any(|name| is_meant(name)) {
-        return Ok(None);
-    }
-    COLUMNS.into_iter().chain(emqx::COLUMNS).find(|name| is_meant(name)).map(Some).ok_or_else(|| {
-        format!("unknown column `{}`; use --ignore-column, or one of {}", excerpt(heading), COLUMNS.join(", "))
-    })
+/// What a heading means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Heading {
+    Column(&'static str),
+    Ignored,
+    /// This is an error, because a misspelt `disabled` would otherwise let users in.
+    Unknown,
 }
 
-/// Lists headings for an error message.
-fn quoted<'a>(headings: impl Iterator<Item = &'a str>) -> String {
-    const SHOWN_MAX: usize = 20;
-    let shown = headings.take(SHOWN_MAX).map(|heading| format!("`{}`", excerpt(heading.trim()).escape_debug()));
-    shown.collect::<Vec<_>>().join(", ")
+impl Heading {
+    /// Disregards case, spaces and punctuation.
+    fn of(text: &str, ignored: &[String]) -> Self {
+        fn letters(text: &str) -> impl Iterator<Item = char> {
+            text.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
+        }
+        let is_meant = |name: &str| letters(name).eq(letters(text));
+        if ignored.iter().any(|name| is_meant(name)) {
+            return Self::Ignored;
+        }
+        COLUMNS.into_iter().chain(emqx::COLUMNS).find(|name| is_meant(name)).map_or(Self::Unknown, Self::Column)
+    }
+}
+
+/// The column that a heading names, if it names one.
+fn column(heading: &str) -> Option<&'static str> {
+    match Heading::of(heading, &[]) {
+        Heading::Column(name) => Some(name),
+        Heading::Ignored | Heading::Unknown => None,
+    }
 }

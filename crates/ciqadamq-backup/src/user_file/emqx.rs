@@ -6,45 +6,42 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
 use super::{
-    Cells, Credential, Options, Origin, Parsed, Row, SaltPosition, Scheme, Source, cell, column, flag, foreign, scheme,
+    Cells, Credential, EmqxError, Heading, Options, Origin, Parsed, Row, RowError, SaltPosition, Scheme, Source, cell,
+    flag, foreign, scheme,
 };
 
 /// The columns that our own files do not have.
 pub(super) const COLUMNS: [&str; 3] = ["salt", "is_superuser", "namespace"];
 /// EMQX 4 stores this much salt in front of the hexadecimal digest.
 const VERSION_4_SALT_BYTES: usize = 4;
-const NO_SCHEME: &str = "the file does not say how passwords are hashed; give EMQX's `password_hash_algorithm` with --hash, such as \
-    --hash sha256 --salt-position suffix";
 
 /// Whether these headings are EMQX's. Its `user_id` is the login name.
 pub(super) fn has_its_columns<'a>(headings: impl Iterator<Item = &'a str> + Clone, ignored: &[String]) -> bool {
-    let has = |name| headings.clone().any(|heading| column(heading, ignored) == Ok(Some(name)));
+    let has = |name| headings.clone().any(|heading| Heading::of(heading, ignored) == Heading::Column(name));
     let has_user_id = headings.clone().any(|heading| heading.trim().eq_ignore_ascii_case("user_id"));
     COLUMNS.into_iter().any(has) || has_user_id && !has("username")
 }
 
-pub(super) fn row(cells: &Cells, options: &Options) -> Result<Row, String> {
-    if let Some(name) = ["superuser", "admin"].into_iter().find(|name| cells.contains_key(name)) {
-        return Err(format!("has `{name}` beside EMQX's columns; import it with a second file"));
+pub(super) fn row(cells: &Cells, options: &Options) -> Result<Row, RowError> {
+    if let Some(column) = ["superuser", "admin"].into_iter().find(|name| cells.contains_key(name)) {
+        return Err(EmqxError::MixedColumns { column }.into());
     }
     if cell(cells, "namespace").is_some() {
-        return Err("has a `namespace`, and users of all namespaces would share one set of topics here; \
-                    import one namespace at a time, with --ignore-column namespace"
-            .into());
+        return Err(EmqxError::Namespace.into());
     }
     let name = match (cell(cells, "username"), cell(cells, "userid")) {
         (Some(name), None) | (None, Some(name)) => name,
-        (Some(_), Some(_)) => return Err("has both `username` and `user_id`; keep the login name only".into()),
-        (None, None) => return Err("`user_id` is missing".into()),
+        (Some(_), Some(_)) => return Err(EmqxError::TwoNames.into()),
+        (None, None) => return Err(RowError::Missing { column: "user_id" }),
     };
     let credential = match (cell(cells, "password"), cell(cells, "password_hash")) {
-        (Some(_), Some(_)) => return Err("has both `password` and `password_hash`; keep one".into()),
+        (Some(_), Some(_)) => return Err(RowError::PasswordAndHash),
         (Some(text), None) if holds_hash(text, cells, options) => {
-            return Err("`password` seems to hold a hash; name the column `password_hash`".into());
+            return Err(EmqxError::HashInPasswordColumn.into());
         }
         (Some(password), None) => scheme::plain(password.as_bytes())?,
         (None, Some(hash)) => hashed(hash.as_bytes(), cell(cells, "salt").unwrap_or_default().as_bytes(), options)?,
-        (None, None) => return Err("has no `password_hash` or `password`".into()),
+        (None, None) => return Err(EmqxError::NoPassword.into()),
     };
     Ok(Row {
         superuser: flag(cells, "is_superuser")?,
@@ -80,42 +77,41 @@ fn holds_hash(text: &str, cells: &Cells, options: &Options) -> bool {
     }
 }
 
-fn exported_user(user: &Value, options: &Options) -> Result<Row, String> {
-    let name = user["login"].as_str().or(user["username"].as_str()).ok_or("`login` is missing")?;
-    let text = user["password"].as_str().ok_or("`password` is missing")?;
+fn exported_user(user: &Value, options: &Options) -> Result<Row, RowError> {
+    let name = user["login"].as_str().or(user["username"].as_str()).ok_or(RowError::Missing { column: "login" })?;
+    let text = user["password"].as_str().ok_or(RowError::Missing { column: "password" })?;
     // Up to 4.2, `auth_mnesia` has this flag, and neither salt nor base64.
     let is_bare = user.get("is_superuser").is_some();
-    let secret =
-        if is_bare { text.into() } else { BASE64_STANDARD.decode(text).map_err(|_| "`password` is not base64")? };
+    let secret = if is_bare { text.into() } else { BASE64_STANDARD.decode(text).map_err(|_| EmqxError::NotBase64)? };
     // An upgrade from 4.2 leaves digests without a salt. Their lengths are multiples of 8.
     let is_unsalted = is_bare || options.scheme != Some(Scheme::Plain) && secret.len().is_multiple_of(8);
     let salt_bytes = if is_unsalted { 0 } else { VERSION_4_SALT_BYTES };
-    let (salt, hash) = secret.split_at_checked(salt_bytes).ok_or("`password` is too short")?;
+    let (salt, hash) = secret.split_at_checked(salt_bytes).ok_or(EmqxError::TooShort)?;
     let options = Options { salt_position: Some(SaltPosition::Prefix), ..options.clone() };
     Ok(Row { superuser: user["is_superuser"].as_bool(), ..foreign::row(name, hashed(hash, salt, &options)?)? })
 }
 
-fn hashed(hash: &[u8], salt: &[u8], options: &Options) -> Result<Credential, String> {
+fn hashed(hash: &[u8], salt: &[u8], options: &Options) -> Result<Credential, RowError> {
     let is_plain = options.scheme == Some(Scheme::Plain);
     if let Some(credential) = std::str::from_utf8(hash).ok().filter(|_| !is_plain).and_then(scheme::self_describing) {
         return Ok(credential);
     }
-    let bytes = || hex::decode(hash).map_err(|_| "`password_hash` is not hexadecimal; check --hash");
+    let bytes = || hex::decode(hash).map_err(|_| EmqxError::NotHexadecimal);
     let position = || {
         let position = options.salt_position.or(salt.is_empty().then_some(SaltPosition::Disable));
-        position.ok_or("the file does not say where the salt goes; give EMQX's `salt_position` with --salt-position")
+        position.ok_or(EmqxError::NeedsSaltPosition)
     };
-    match options.scheme.ok_or(NO_SCHEME)? {
-        Scheme::Bcrypt => Err("`password_hash` is not a bcrypt hash; check --hash".into()),
+    match options.scheme.ok_or(EmqxError::NeedsScheme)? {
+        Scheme::Bcrypt => Err(EmqxError::NotBcrypt.into()),
         Scheme::Digest(function) => Ok(scheme::salted(function, position()?, salt, &bytes()?)),
         Scheme::Pbkdf2(function) => {
-            let iterations = options.iterations.ok_or("PBKDF2 needs EMQX's `iterations`; give --iterations")?;
+            let iterations = options.iterations.ok_or(EmqxError::NeedsIterations)?;
             Ok(scheme::pbkdf2(function, iterations, salt, &bytes()?))
         }
         Scheme::Plain => {
             let [prefix, suffix] = position()?.around(salt);
             let password = hash.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
-            scheme::plain(password.ok_or("`password_hash` does not have the salt there; check --salt-position")?)
+            scheme::plain(password.ok_or(EmqxError::WrongSaltPosition)?)
         }
     }
 }

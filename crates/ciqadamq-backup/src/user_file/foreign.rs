@@ -3,7 +3,7 @@
 use ciqadamq_core::{UserId, Username};
 use sha2::{Digest as _, Sha256};
 
-use super::{Credential, Options, Row};
+use super::{Credential, Options, Row, RowError};
 
 /// The hexadecimal digits of a name's digest in a derived userid. With 64 bits, nobody can pick a name that gets another's userid.
 const DIGEST_DIGITS: usize = 16;
@@ -55,19 +55,19 @@ impl Origin {
 }
 
 /// An ordinary user with a userid of its own.
-pub(super) fn row(name: &str, credential: Credential) -> Result<Row, String> {
-    let username = Username::new(name).map_err(|error| format!("the user name: {error}"))?;
+pub(super) fn row(name: &str, credential: Credential) -> Result<Row, RowError> {
+    let username = Username::new(name).map_err(RowError::InvalidForeignName)?;
     let userid = Some(userid_for(&username)?);
     Ok(Row { username, userid, credential: Some(credential), superuser: None, admin: None, disabled: None })
 }
 
 /// The name if it is a valid userid. Otherwise its allowed characters and a digest, so that `a.b` and `a@b` stay apart.
-fn userid_for(username: &Username) -> Result<UserId, String> {
+fn userid_for(username: &Username) -> Result<UserId, RowError> {
     let name = username.as_str();
     let derive = |_| {
         let allowed = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
         let readable: String = allowed.take(UserId::MAX - DIGEST_DIGITS - 1).collect();
         UserId::new(&format!("{readable}-{:.DIGEST_DIGITS$x}", Sha256::digest(name)))
     };
-    UserId::new(name).or_else(derive).map_err(|error| format!("the derived userid: {error}"))
+    UserId::new(name).or_else(derive).map_err(RowError::InvalidDerivedUserId)
 }

@@ -1,28 +1,26 @@
 //! Users as a JSON array, as `{"users": [...]}`, or as one object per line. Also recognises the JSON files of other brokers.
 
+use ciqadamq_core::excerpt;
 use serde_json::{Deserializer, Value};
 
-use super::{Cells, Options, Origin, Parsed, Row, Source, column, emqx, mosquitto, quoted};
+use super::error::excerpts;
+use super::{Cells, FileError, Heading, Options, Origin, Parsed, Row, RowError, Source, emqx, mosquitto};
 
-pub(super) fn read(text: &str, options: &Options) -> Result<Parsed, String> {
+pub(super) fn read(text: &str, options: &Options) -> Result<Parsed, FileError> {
     let mut documents = Deserializer::from_str(text).into_iter::<Value>();
     let mut users = Vec::new();
     let (mut line, mut offset) = (1, 0);
-    while let Some(mut document) = documents.next().transpose().map_err(|error| format!("invalid JSON: {error}"))? {
+    while let Some(mut document) = documents.next().transpose().map_err(FileError::Json)? {
         line += text[offset..documents.byte_offset()].matches('\n').count();
         offset = documents.byte_offset();
         if document.get("rabbit_version").or(document.get("vhosts")).is_some() {
-            return Err("these are RabbitMQ definitions; run `ciqadamq import rabbitmq`".into());
+            return Err(FileError::RabbitMqDefinitions);
         }
         if let Some(parsed) =
             mosquitto::read_dynamic_security(&document).or_else(|| emqx::read_export(&document, options))
         {
             let is_alone = users.is_empty() && documents.next().is_none();
-            return if is_alone {
-                Ok(parsed)
-            } else {
-                Err("the file has several JSON documents; import each separately".into())
-            };
+            return if is_alone { Ok(parsed) } else { Err(FileError::SeveralDocuments) };
         }
         let list = document.get_mut("users").filter(|list| list.is_array()).map(Value::take).unwrap_or(document);
         match list {
@@ -39,12 +37,18 @@ pub(super) fn read(text: &str, options: &Options) -> Result<Parsed, String> {
     Ok(Parsed { rows, origin: is_emqx.then(|| Origin::new(Source::Emqx)) })
 }
 
-fn cells(user: &Value, ignored: &[String]) -> Result<Cells, String> {
+fn cells(user: &Value, ignored: &[String]) -> Result<Cells, RowError> {
     let mut cells = Cells::new();
-    let fields = user.as_object().ok_or("is not a JSON object")?;
-    let with_fields = |problem| format!("{problem}. The fields are {}", quoted(fields.keys().map(String::as_str)));
+    let fields = user.as_object().ok_or(RowError::NotAnObject)?;
     for (key, value) in fields {
-        let Some(name) = column(key, ignored).map_err(with_fields)? else { continue };
+        let name = match Heading::of(key, ignored) {
+            Heading::Column(name) => name,
+            Heading::Ignored => continue,
+            Heading::Unknown => {
+                let fields = excerpts(fields.keys().map(String::as_str));
+                return Err(RowError::UnknownField { field: excerpt(key).to_owned(), fields });
+            }
+        };
         let text = match value {
             Value::Null => continue,
             Value::String(text) => text.clone(),
@@ -52,10 +56,10 @@ fn cells(user: &Value, ignored: &[String]) -> Result<Cells, String> {
                 flag.to_string()
             }
             Value::Number(number) if !number.is_f64() => number.to_string(),
-            _ => return Err(format!("`{name}` has the wrong type; write it as a string")),
+            _ => return Err(RowError::WrongType { field: name }),
         };
         if cells.insert(name, text).is_some() {
-            return Err(format!("has `{name}` twice"));
+            return Err(RowError::DuplicateField { field: name });
         }
     }
     Ok(cells)

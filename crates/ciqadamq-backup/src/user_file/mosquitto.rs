@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
-use super::{Credential, Options, Origin, Parsed, Row, SaltPosition, Scheme, Source, foreign, scheme};
+use super::{
+    Credential, MosquittoError, Options, Origin, Parsed, Row, RowError, SaltPosition, Scheme, Source, foreign, scheme,
+};
 
 const HASH_BYTES: usize = 64;
-const DAMAGED: &str = "the hash is damaged, or was not written by Mosquitto";
 
 /// Reads lines of `name:hash`. `None` if the text is no such file.
 pub(super) fn read_password_file(text: &str, options: &Options) -> Option<Parsed> {
@@ -40,51 +41,50 @@ pub(super) fn read_dynamic_security(document: &Value) -> Option<Parsed> {
     Some(Parsed { rows, origin: Some(origin) })
 }
 
-fn user(line: &str, options: &Options) -> Result<Row, String> {
+fn user(line: &str, options: &Options) -> Result<Row, RowError> {
     let (name, secret) = split(line)?;
     let credential = match (secret.as_str(), scheme::hash_kind(&secret)) {
-        ("", _) => return Err("has no password; remove the line".into()),
-        (secret, _) if is_hash(secret) => hash(secret).ok_or(DAMAGED)?,
+        ("", _) => return Err(MosquittoError::NoPassword.into()),
+        (secret, _) if is_hash(secret) => hash(secret).ok_or(MosquittoError::DamagedHash)?,
         // The file of mosquitto-go-auth, for one, does not say how its salts are encoded.
-        (_, Some(kind)) => return Err(format!("has {kind}, which cannot be imported; give this user a new password")),
+        (_, Some(kind)) => return Err(MosquittoError::UnsupportedHash { kind }.into()),
         (secret, None) if options.scheme == Some(Scheme::Plain) => scheme::plain(secret.as_bytes())?,
-        _ => return Err("has no hash of Mosquitto; if the file has plain passwords, add --hash plain".into()),
+        _ => return Err(MosquittoError::NoHash.into()),
     };
     foreign::row(&name, credential)
 }
 
 /// Reads `name:secret`, or NanoMQ's `"name": "password"`.
-fn split(line: &str) -> Result<(String, String), String> {
+fn split(line: &str) -> Result<(String, String), MosquittoError> {
     if line.starts_with('"') {
         let pair = serde_json::from_str::<BTreeMap<String, String>>(&format!("{{{}}}", line.trim_end_matches(',')));
         let pair = pair.ok().filter(|pair| pair.len() == 1).and_then(|mut pair| pair.pop_first());
-        return pair.ok_or_else(|| r#"begins with a quote, but is not of the form `"name": "password"`"#.into());
+        return pair.ok_or(MosquittoError::MalformedQuotedLine);
     }
-    let (name, secret) = line.split_once(':').ok_or("is not of the form `name:hash`")?;
+    let (name, secret) = line.split_once(':').ok_or(MosquittoError::MalformedLine)?;
     let secret = secret.trim();
     let is_quoted = |text: &str| text.starts_with(['"', '\'']) && text[1..].contains(&text[..1]);
     if is_quoted(name) || is_quoted(secret) {
-        let remedy = r#"write `"name": "password"`, with `\"` for a quote in the password"#;
-        return Err(format!("has quotes that may or may not belong to its values; {remedy}"));
+        return Err(MosquittoError::AmbiguousQuotes);
     }
     Ok((name.trim().into(), secret.into()))
 }
 
-fn dynamic_security_client(client: &Value) -> Result<Row, String> {
-    let text = |key: &str| client[key].as_str().ok_or_else(|| format!("`{key}` is missing or is not a string"));
+fn dynamic_security_client(client: &Value) -> Result<Row, RowError> {
+    let text = |field: &'static str| client[field].as_str().ok_or(MosquittoError::NotAString { field });
     // Version 2.0 has three fields, and 2.1 has one.
     let encoded = match text("encoded_password") {
         Ok(encoded) => encoded.to_owned(),
         Err(_) => {
-            let iterations = client["iterations"].as_u64().ok_or("`iterations` is missing or is not a whole number")?;
+            let iterations = client["iterations"].as_u64().ok_or(MosquittoError::InvalidIterations)?;
             format!("$7${iterations}${}${}", text("salt")?, text("password")?)
         }
     };
     let disabled = match &client["disabled"] {
         Value::Null => None,
-        flag => Some(flag.as_bool().ok_or("`disabled` must be true or false")?),
+        flag => Some(flag.as_bool().ok_or(MosquittoError::InvalidDisabled)?),
     };
-    Ok(Row { disabled, ..foreign::row(text("username")?, hash(&encoded).ok_or(DAMAGED)?)? })
+    Ok(Row { disabled, ..foreign::row(text("username")?, hash(&encoded).ok_or(MosquittoError::DamagedHash)?)? })
 }
 
 fn is_hash(secret: &str) -> bool {

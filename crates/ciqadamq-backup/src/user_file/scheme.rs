@@ -5,7 +5,7 @@ use std::str::FromStr;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash};
 
-use super::Credential;
+use super::{Credential, RowError};
 
 /// EMQX's name of each hash function, and ours.
 const FUNCTIONS: [(&str, &str); 9] = [
@@ -89,16 +89,14 @@ impl SaltPosition {
     }
 }
 
-pub(super) fn plain(password: &[u8]) -> Result<Credential, String> {
+pub(super) fn plain(password: &[u8]) -> Result<Credential, RowError> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-        return Err(format!("the password must have 1 to {PASSWORD_BYTES_MAX} bytes"));
+        return Err(RowError::PlainPasswordLength);
     }
-    let password = String::from_utf8(password.into()).map_err(|_| "the password is not UTF-8")?;
-    match hash_kind(&password) {
-        Some(kind) => {
-            Err(format!("the password is {kind}; imported as plain text, the hash would become the password"))
-        }
-        None => Ok(Credential::Password(password)),
+    let password = std::str::from_utf8(password).map_err(RowError::PlainPasswordNotUtf8)?;
+    match hash_kind(password) {
+        Some(kind) => Err(RowError::HashAsPlainPassword { kind }),
+        None => Ok(Credential::Password(password.into())),
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::io;
 
+use ciqadamq_core::excerpt;
 use csv::{QuoteStyle, ReaderBuilder, StringRecord, WriterBuilder};
 use serde_json::Value;
 
-use super::{COLUMNS, Cells, Options, Origin, Parsed, Row, Source, column, emqx, quoted};
+use super::error::excerpts;
+use super::{COLUMNS, Cells, FileError, Heading, Options, Origin, Parsed, Row, RowError, Source, column, emqx};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many rows. Those above it are titles.
@@ -28,7 +30,7 @@ pub fn write_csv(users: &[Value], with_hashes: bool) -> io::Result<Vec<u8>> {
 }
 
 /// `None` if the text has no header that we know.
-pub(super) fn read(text: &str, options: &Options) -> Option<Result<Parsed, String>> {
+pub(super) fn read(text: &str, options: &Options) -> Option<Result<Parsed, FileError>> {
     let headers = DELIMITERS.into_iter().filter_map(|delimiter| {
         let mut rest = records(text, delimiter);
         Some((rest.by_ref().take(HEADER_WITHIN).find(|(_, record)| is_header(record))?, rest, delimiter))
@@ -39,27 +41,22 @@ pub(super) fn read(text: &str, options: &Options) -> Option<Result<Parsed, Strin
 }
 
 /// The error for a text that is in none of the formats.
-pub(super) fn unrecognised(text: &str) -> String {
+pub(super) fn unrecognised(text: &str) -> FileError {
     // A row with digits or signs is probably a user, and may hold a password.
     let is_word = |cell: &str| cell.chars().all(|c| c.is_alphabetic() || " _-.()".contains(c));
-    let has_known_column = |record: &StringRecord| record.iter().any(|cell| column(cell, &[]).is_ok());
+    let has_known_column = |record: &StringRecord| record.iter().any(|cell| column(cell).is_some());
     let candidates = DELIMITERS.into_iter().filter_map(|delimiter| {
         records(text, delimiter)
             .take(HEADER_WITHIN)
             .find(|(_, record)| record.iter().filter(|cell| !cell.is_empty()).count() > 1)
     });
     let first_row = candidates.min_by_key(|(number, _)| *number).or_else(|| records(text, b',').next());
-    let found = match first_row {
-        Some((number, record)) if has_known_column(&record) || record.iter().all(is_word) => {
-            format!("row {number} has the headings {}", quoted(record.iter()))
+    match first_row {
+        Some((row, record)) if has_known_column(&record) || record.iter().all(is_word) => {
+            FileError::UnknownHeader { row, headings: excerpts(record.iter()) }
         }
-        _ => "the first row holds values, not headings".into(),
-    };
-    format!(
-        "no header row found: {found}. Start with one such as `username,userid,password` or EMQX's \
-         `user_id,password_hash,salt,is_superuser`, separated by commas, semicolons or tabs. JSON must start with `[` or `{{`. \
-         A Mosquitto password file has lines of `name:hash`"
-    )
+        _ => FileError::NoHeader,
+    }
 }
 
 fn read_rows(
@@ -67,16 +64,20 @@ fn read_rows(
     (number, header): (u64, StringRecord),
     rest: impl Iterator<Item = (u64, StringRecord)>,
     options: &Options,
-) -> Result<Parsed, String> {
+) -> Result<Parsed, FileError> {
     let mut columns = Vec::new();
     for heading in &header {
-        let name = match heading.trim() {
-            "" => None,
-            heading => column(heading, &options.ignored_columns)
-                .map_err(|problem| format!("row {number}: {problem}. The headings are {}", quoted(header.iter())))?,
+        let heading = heading.trim();
+        let name = match Heading::of(heading, &options.ignored_columns) {
+            Heading::Column(name) => Some(name),
+            Heading::Unknown if !heading.is_empty() => {
+                let heading = excerpt(heading).to_owned();
+                return Err(FileError::UnknownColumn { row: number, heading, headings: excerpts(header.iter()) });
+            }
+            Heading::Ignored | Heading::Unknown => None,
         };
-        if let Some(name) = name.filter(|_| columns.contains(&name)) {
-            return Err(format!("row {number}: has the column `{name}` twice"));
+        if let Some(column) = name.filter(|_| columns.contains(&name)) {
+            return Err(FileError::DuplicateColumn { row: number, column });
         }
         columns.push(name);
     }
@@ -85,7 +86,7 @@ fn read_rows(
     // Sorting a sheet can move users above the header, where they would be skipped as titles.
     let is_user = |user: Row| user.credential.is_some() || user.superuser.or(user.admin).or(user.disabled).is_some();
     if let Some((above, _)) = titles.find(|(_, record)| row(record).is_ok_and(is_user)) {
-        return Err(format!("row {above}: looks like a user above the header in row {number}; move or delete it"));
+        return Err(FileError::UserAboveHeader { row: above, header_row: number });
     }
     // Joined files repeat the header.
     let rest = rest.filter(|(_, record)| *record != header);
@@ -106,25 +107,22 @@ fn records(text: &str, delimiter: u8) -> impl Iterator<Item = (u64, StringRecord
 }
 
 fn is_header(record: &StringRecord) -> bool {
-    let names: Vec<_> = record.iter().filter_map(|heading| column(heading, &[]).ok()?).collect();
+    let names: Vec<_> = record.iter().filter_map(column).collect();
     names.len() > 1
         && (names.contains(&"username") || names.contains(&"userid") && emqx::has_its_columns(record.iter(), &[]))
 }
 
-fn cells(header: &StringRecord, columns: &[Option<&'static str>], record: &StringRecord) -> Result<Cells, String> {
-    if is_header(record) && record.iter().all(|cell| column(cell, &[]).is_ok()) {
-        return Err("is a second, different header; import each table separately".into());
+fn cells(header: &StringRecord, columns: &[Option<&'static str>], record: &StringRecord) -> Result<Cells, RowError> {
+    if is_header(record) && record.iter().all(|cell| column(cell).is_some()) {
+        return Err(RowError::SecondHeader);
     }
     if let Some(name) = columns.iter().skip(record.len()).flatten().next() {
-        return Err(format!("ends before the column `{name}`"));
+        return Err(RowError::TooFewCells { column: name });
     }
     let mut cells = Cells::new();
     for (index, cell) in record.iter().enumerate().filter(|(_, cell)| !cell.trim().is_empty()) {
         if header.get(index).is_none_or(|heading| heading.trim().is_empty()) {
-            return Err(format!(
-                "cell {} has no heading; put quotes around a value that contains the separator",
-                index + 1
-            ));
+            return Err(RowError::CellWithoutHeading { cell: index + 1 });
         }
         if let Some(name) = columns[index] {
             cells.insert(name, value(name, cell)?.into());
@@ -133,18 +131,13 @@ fn cells(header: &StringRecord, columns: &[Option<&'static str>], record: &Strin
     Ok(cells)
 }
 
-fn value<'a>(name: &str, cell: &'a str) -> Result<&'a str, String> {
+fn value<'a>(name: &'static str, cell: &'a str) -> Result<&'a str, RowError> {
     let text = cell.trim();
     if is_rounded_number(text) || ["#NAME?", "#VALUE!", "#REF!", "#N/A", "#DIV/0!", "#ERROR!"].contains(&text) {
-        return Err(format!(
-            "a spreadsheet has replaced `{name}` with a rounded number or an error; format the column as text"
-        ));
+        return Err(RowError::ChangedBySpreadsheet { column: name });
     }
     match name {
-        "password" if text != cell || text.contains('\n') => {
-            Err("`password` has a line break or surrounding spaces; remove them, or use JSON if they are intended"
-                .into())
-        }
+        "password" if text != cell || text.contains('\n') => Err(RowError::PasswordWithWhitespace),
         "password" => Ok(text),
         _ => Ok(text.strip_prefix('\'').filter(|rest| needs_apostrophe(rest)).unwrap_or(text)),
     }

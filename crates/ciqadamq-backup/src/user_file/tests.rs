@@ -4,6 +4,16 @@ use super::*;
 
 const PLAIN: &str = "username,userid,password,admin\nann,1,\"pä,s;s\",true\nbob,2,=x,\n";
 
+fn read(bytes: &[u8], ignored_columns: &[String]) -> Result<Vec<(String, Row)>, Vec<String>> {
+    let options = Options { ignored_columns: ignored_columns.to_vec(), ..Options::default() };
+    parse(bytes, &options).map(|file| file.rows).map_err(texts)
+}
+
+/// Each error with its fields, so that a check for passwords covers both.
+fn texts(errors: Vec<FileError>) -> Vec<String> {
+    errors.iter().map(|error| format!("{error} {error:?}")).collect()
+}
+
 fn rows(bytes: impl AsRef<[u8]>) -> Vec<Row> {
     read(bytes.as_ref(), &["e-mail".into()]).unwrap().into_iter().map(|(_, row)| row).collect()
 }
@@ -49,6 +59,17 @@ fn an_error_names_the_row_and_the_cause_but_no_password() {
 }
 
 #[test]
+fn a_caller_can_tell_which_option_a_file_needs() {
+    let errors = |text: &str| parse(text.as_bytes(), &Options::default()).err().unwrap();
+    let unknown = errors("username,userid,E-Mail\n");
+    assert!(matches!(&unknown[..], [FileError::UnknownColumn { row: 1, heading, .. }] if heading == "E-Mail"));
+    let hashed = errors("user_id,password_hash\nann,00ff\n");
+    assert!(matches!(&hashed[..], [FileError::Row { source: RowError::Emqx(EmqxError::NeedsScheme), .. }]));
+    let plain = errors("ann:secret\n");
+    assert!(matches!(&plain[..], [FileError::Row { source: RowError::Mosquitto(MosquittoError::NoHash), .. }]));
+}
+
+#[test]
 fn exported_cells_are_no_formulas_and_are_read_back_unchanged() {
     let users = ["=1+1", "+1", "-1", "@a", "'=a", "'", "007", "1E+5", "123456789012345678"]
         .map(|name| json!({"username": name, "userid": "-u", "superuser": false, "admin": true, "disabled": false}));
@@ -73,7 +94,7 @@ fn a_misplaced_or_missing_header_is_an_error() {
 
 fn read_plain(text: &str) -> Result<Vec<(String, Option<Credential>)>, String> {
     let options = Options { scheme: Some(Scheme::Plain), ..Options::default() };
-    let file = read_with(text.as_bytes(), &options).map_err(|problems| problems.join("\n"))?;
+    let file = parse(text.as_bytes(), &options).map_err(|errors| texts(errors).join("\n"))?;
     Ok(file.rows.into_iter().map(|(_, row)| (row.username.as_str().into(), row.credential)).collect())
 }
 

@@ -24,7 +24,7 @@ const LINES_MAX: usize = 20;
 
 pub(super) async fn import(api: &Api, args: &UsersImportArgs, as_json: bool) -> Result<Done, Failure> {
     let bytes = read_bounded(&args.file, FILE_BYTES_MAX).map_err(|error| bad_file(&args.file, error))?;
-    let file = user_file::read_with(&bytes, &options(args)).map_err(|problems| invalid(&args.file, &problems))?;
+    let file = user_file::parse(&bytes, &options(args)).map_err(|errors| invalid(&args.file, &errors))?;
     let UserFile { mut rows, origin, .. } = file;
     let mut problems = Vec::new();
     for batch in rows.chunks_mut(ROWS_MAX) {
@@ -132,8 +132,9 @@ fn is_workbook(path: &Path) -> bool {
     ["xls", "xlsx", "ods"].into_iter().any(|name| extension.eq_ignore_ascii_case(name))
 }
 
-fn invalid(path: &Path, problems: &[String]) -> Failure {
-    bad_file(path, format!("nothing was imported{}", list(problems)))
+fn invalid(path: &Path, problems: &[impl ToString]) -> Failure {
+    let lines: Vec<_> = problems.iter().map(ToString::to_string).collect();
+    bad_file(path, format!("nothing was imported{}", list(&lines)))
 }
 
 fn list(lines: &[String]) -> String {
