@@ -19,7 +19,7 @@
 //! | file | idea |
 //! | --- | --- |
 //! | `store.rs` | [`UserStore`], the `UserDirectory` of the broker |
-//! | `writer.rs` | the thread: batch, commit, tell, answer |
+//! | `writer.rs` | the thread: batch, commit, notify, respond |
 //! | `state_machine.rs` | commands and snapshots into records |
 //! | `records.rs` | what readers see |
 //! | `snapshot.rs` | all records as of one revision |

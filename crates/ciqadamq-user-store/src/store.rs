@@ -126,8 +126,8 @@ impl UserStore {
     where
         I: Iterator<Item = Result<Arc<User>, DirectoryError>> + Send + 'static,
     {
-        let (answer, outcome) = oneshot::channel();
-        self.send(Job::Install(last_applied, Box::new(records), None, answer))?;
+        let (responder, outcome) = oneshot::channel();
+        self.send(Job::Install(last_applied, Box::new(records), None, responder))?;
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
@@ -141,9 +141,9 @@ impl UserStore {
     where
         I: Iterator<Item = Result<Arc<User>, DirectoryError>> + Send + 'static,
     {
-        let (answer, outcome) = oneshot::channel();
+        let (responder, outcome) = oneshot::channel();
         self.replicated.store(true, Ordering::Release);
-        self.send(Job::Install(last_applied, Box::new(records), Some(raft_state), answer))?;
+        self.send(Job::Install(last_applied, Box::new(records), Some(raft_state), responder))?;
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
@@ -154,8 +154,8 @@ impl UserStore {
         records: Source,
         raft_state: Vec<u8>,
     ) -> Result<Applied, ExecuteError> {
-        let (answer, outcome) = oneshot::channel();
-        self.send(Job::Discard(last_applied, records, raft_state, answer))?;
+        let (responder, outcome) = oneshot::channel();
+        self.send(Job::Discard(last_applied, records, raft_state, responder))?;
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
@@ -171,9 +171,9 @@ impl UserStore {
         commands: Vec<Command>,
         raft_state: Vec<u8>,
     ) -> Result<Vec<Result<Applied, Rejection>>, StoreError> {
-        let (answer, outcome) = oneshot::channel();
+        let (responder, outcome) = oneshot::channel();
         self.replicated.store(true, Ordering::Release);
-        self.send(Job::Agreed(commands, raft_state, answer)).map_err(StoreError::Queue)?;
+        self.send(Job::Agreed(commands, raft_state, responder)).map_err(StoreError::Queue)?;
         from_thread(outcome).await.unwrap_or_else(|_| Err(StoreError::Queue(writer_gone())))
     }
 
@@ -203,7 +203,7 @@ impl UserStore {
     fn send(&self, job: Job) -> Result<(), ExecuteError> {
         match self.queue.read().as_ref().map(|queue| queue.try_send(job)) {
             Some(Ok(())) => Ok(()),
-            // The replicated log sends one job at a time, so this is never its answer.
+            // The replicated log sends one job at a time, so it never gets this error.
             Some(Err(TrySendError::Full(_))) => {
                 count(&self.tally.busy, 1);
                 Err(ExecuteError::Busy)
@@ -235,8 +235,8 @@ impl UserDirectory for UserStore {
                 "these users can only be changed through their replicated log".into(),
             ));
         }
-        let (answer, outcome) = oneshot::channel();
-        self.send(Job::Execute(command, answer))?;
+        let (responder, outcome) = oneshot::channel();
+        self.send(Job::Execute(command, responder))?;
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 

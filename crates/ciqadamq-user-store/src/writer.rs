@@ -1,7 +1,7 @@
 //! The one thread that changes users.
 //!
 //! It takes what is waiting, up to a batch, applies it, makes it durable with one fsync, tells the observers, and then
-//! answers. While it waits for the disk the next batch gathers: under load many commands share an fsync, and a lonely
+//! responds. While it waits for the disk the next batch gathers: under load many commands share an fsync, and a lonely
 //! command does not wait for company.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,7 @@ use crate::state_machine::{AppliedBatch, Changed, StateMachine};
 const NAMES_LOGGED: usize = 50;
 
 /// Where the outcome of a command goes.
-pub(crate) type Answer = oneshot::Sender<Result<Applied, ExecuteError>>;
+pub(crate) type Responder = oneshot::Sender<Result<Applied, ExecuteError>>;
 
 /// Records to install.
 pub(crate) type Source = Box<dyn Iterator<Item = Result<Arc<User>, DirectoryError>> + Send>;
@@ -31,17 +31,17 @@ pub(crate) type Source = Box<dyn Iterator<Item = Result<Arc<User>, DirectoryErro
 /// What the writer is asked to do.
 pub(crate) enum Job {
     /// One change.
-    Execute(Command, Answer),
+    Execute(Command, Responder),
     /// Changes of the replicated log, and its state after them.
-    Agreed(Vec<Command>, Vec<u8>, AgreedAnswer),
+    Agreed(Vec<Command>, Vec<u8>, AgreedResponder),
     /// Other users instead of these, and the state of the replicated log that belongs to them.
-    Install(Revision, Source, Option<Vec<u8>>, Answer),
+    Install(Revision, Source, Option<Vec<u8>>, Responder),
     /// The same from another history, because this one has diverged.
-    Discard(Revision, Source, Vec<u8>, Answer),
+    Discard(Revision, Source, Vec<u8>, Responder),
 }
 
 /// Where the outcomes of agreed commands go: one each, or why none could be written.
-pub(crate) type AgreedAnswer = oneshot::Sender<Result<Vec<Result<Applied, Rejection>>, StoreError>>;
+pub(crate) type AgreedResponder = oneshot::Sender<Result<Vec<Result<Applied, Rejection>>, StoreError>>;
 
 /// What has happened since the store was opened.
 #[derive(Default)]
@@ -76,14 +76,14 @@ impl Writer {
     /// Works until the queue is closed and empty.
     pub(crate) fn run(mut self, jobs: Receiver<Job>) {
         while let Ok(first) = jobs.recv() {
-            let (mut commands, mut answers) = (Vec::new(), Vec::new());
+            let (mut commands, mut responders) = (Vec::new(), Vec::new());
             let mut next = Some(first);
             // Anything but a single change ends the batch and comes after it, as it was sent.
             let other = loop {
                 match next {
-                    Some(Job::Execute(command, answer)) => {
+                    Some(Job::Execute(command, responder)) => {
                         commands.push(command);
-                        answers.push(answer);
+                        responders.push(responder);
                     }
                     other => break other,
                 }
@@ -93,15 +93,15 @@ impl Writer {
                 next = jobs.try_recv().ok();
             };
             if !commands.is_empty() {
-                self.execute(&commands, answers);
+                self.execute(&commands, responders);
             }
             match other {
-                Some(Job::Agreed(commands, raft_state, answer)) => self.agreed(&commands, &raft_state, answer),
-                Some(Job::Install(last, source, raft_state, answer)) => {
-                    self.install(last, source, raft_state.as_deref(), answer);
+                Some(Job::Agreed(commands, raft_state, responder)) => self.agreed(&commands, &raft_state, responder),
+                Some(Job::Install(last, source, raft_state, responder)) => {
+                    self.install(last, source, raft_state.as_deref(), responder);
                 }
-                Some(Job::Discard(last, source, raft_state, answer)) => {
-                    reply(answer, self.discard(last, source, &raft_state).map_err(ExecuteError::from));
+                Some(Job::Discard(last, source, raft_state, responder)) => {
+                    respond(responder, self.discard(last, source, &raft_state).map_err(ExecuteError::from));
                 }
                 Some(Job::Execute(..)) | None => {}
             }
@@ -109,32 +109,32 @@ impl Writer {
         self.machine.close();
     }
 
-    fn execute(&mut self, commands: &[Command], answers: Vec<Answer>) {
+    fn execute(&mut self, commands: &[Command], responders: Vec<Responder>) {
         match self.apply(commands, None) {
             Ok(batch) => {
-                for (answer, result) in answers.into_iter().zip(batch.results) {
-                    reply(answer, result.map_err(ExecuteError::Rejected));
+                for (responder, result) in responders.into_iter().zip(batch.results) {
+                    respond(responder, result.map_err(ExecuteError::Rejected));
                 }
             }
             Err(reason) => {
                 count(&self.tally.failed, commands.len());
                 tracing::warn!(commands = commands.len(), %reason, "user changes refused");
-                for answer in answers {
-                    reply(answer, Err(reason.clone().into()));
+                for responder in responders {
+                    respond(responder, Err(reason.clone().into()));
                 }
             }
         }
     }
 
     /// Commands that a quorum has in its logs. They cannot be refused, only delayed.
-    fn agreed(&mut self, commands: &[Command], raft_state: &[u8], answer: AgreedAnswer) {
+    fn agreed(&mut self, commands: &[Command], raft_state: &[u8], responder: AgreedResponder) {
         let outcome = self.apply(commands, Some(raft_state));
         if let Err(reason) = &outcome {
             count(&self.tally.failed, commands.len());
             tracing::error!(commands = commands.len(), %reason, "committed user changes cannot be written");
         }
         // Whoever asked may be gone; the changes stand.
-        let _ = answer.send(outcome.map(|batch| batch.results));
+        let _ = responder.send(outcome.map(|batch| batch.results));
     }
 
     fn apply(&mut self, commands: &[Command], raft_state: Option<&[u8]>) -> Result<AppliedBatch, StoreError> {
@@ -151,7 +151,7 @@ impl Writer {
         Ok(batch)
     }
 
-    fn install(&mut self, last: Revision, mut source: Source, raft_state: Option<&[u8]>, answer: Answer) {
+    fn install(&mut self, last: Revision, mut source: Source, raft_state: Option<&[u8]>, responder: Responder) {
         let install = |machine: &mut StateMachine| machine.install_snapshot(last, &mut source, raft_state);
         let outcome = self.recover(false).and_then(|()| self.guarded(install));
         match outcome {
@@ -159,11 +159,11 @@ impl Writer {
                 count(&self.tally.commits, 1);
                 tracing::info!(revision = last.0, changed = changed.len(), "users replaced by a snapshot");
                 self.tell_all(changed);
-                reply(answer, Ok(Applied { revision: last }));
+                respond(responder, Ok(Applied { revision: last }));
             }
             Err(reason) => {
                 tracing::warn!(revision = last.0, %reason, "snapshot not installed");
-                reply(answer, Err(reason.into()));
+                respond(responder, Err(reason.into()));
             }
         }
     }
@@ -207,7 +207,7 @@ impl Writer {
     }
 
     /// sled panics where it finds its own files inconsistent: that ends the changes, not the thread, which still has to
-    /// answer.
+    /// respond.
     fn guarded<T>(&mut self, f: impl FnOnce(&mut StateMachine) -> Result<T, StoreError>) -> Result<T, StoreError> {
         catch_unwind(AssertUnwindSafe(|| f(&mut self.machine))).unwrap_or_else(|_| Err(self.machine.give_up()))
     }
@@ -249,7 +249,7 @@ impl Writer {
     }
 }
 
-fn reply(answer: Answer, result: Result<Applied, ExecuteError>) {
-    // A caller that went away does not want the answer; its change stands.
-    let _ = answer.send(result);
+fn respond(responder: Responder, result: Result<Applied, ExecuteError>) {
+    // The caller may have stopped waiting. Its change still applies.
+    let _ = responder.send(result);
 }

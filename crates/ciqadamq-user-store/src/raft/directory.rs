@@ -71,7 +71,7 @@ impl StartError {
 /// The user directory, the same on all members.
 ///
 /// Reads come from this node and need no other. Until it has caught up with what was acknowledged before it started, and
-/// again after it may have missed something (it stood still, its disk is full or slow, it was taken out), reads are refused: a
+/// again after it may have missed something (it was paused, its disk is full or slow, it was removed), reads are refused: a
 /// user deleted meanwhile must not be let in once more. Else it goes on with what it knows, whoever else can be reached.
 pub struct ReplicatedUsers {
     node: Arc<Node>,

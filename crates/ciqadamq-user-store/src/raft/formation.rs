@@ -2,7 +2,7 @@
 //!
 //! **Forming.** Only the founder forms a cluster, only with all configured nodes, and only when each of them says that it
 //! has no users yet. So no two nodes ever form one, a founder that lost its disk does not begin anew beside the others,
-//! and a node that comes late is taken in by an operator.
+//! and a node that comes late is added by an operator.
 //!
 //! **Catching up.** A node lets nobody log in before it has applied everything that was acknowledged up to a moment after
 //! its start. The leader says up to where that is, after a quorum has confirmed that it leads.
@@ -61,7 +61,7 @@ pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
         }
         tracing::info!(members = ?node.members().keys().collect::<Vec<_>>(), "users: caught up");
         if !node.config.is_clustered() {
-            // Nobody else changes anything: it misses nothing, whether it stood still or its log cannot be written.
+            // Nobody else changes anything: it misses nothing, whether it was paused or its log cannot be written.
             return;
         }
         let reason = keep_looking(&node).await;
@@ -90,7 +90,7 @@ async fn catch_up(node: &Node) -> Result<(), NotReady> {
     }
     match apply_all(node).await {
         Err(reason) => {
-            // A refusal comes at once, and a node that does not answer must not hold this one up.
+            // A refusal comes at once, and a node that does not respond must not hold this one up.
             let greeted = timeout(TRY_EVERY, greet(node)).await.unwrap_or_default();
             Err(with_refusal(reason, &greeted))
         }
@@ -148,7 +148,7 @@ async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
     if let Some(leader) = metrics.current_leader.filter(|leader| *leader != node.id()) {
         asked.retain(|id, _| *id == leader);
     }
-    let answers = join_all(asked.into_iter().map(|(id, member)| async move {
+    let responses = join_all(asked.into_iter().map(|(id, member)| async move {
         let reply = node.network.call(id, Some(member.incarnation), Call::ReadIndex, READ_INDEX).await;
         match reply {
             Ok(Reply::ReadIndex(result)) => Some(result),
@@ -156,11 +156,11 @@ async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
         }
     }));
     let mut worst = ReadIndexError::NotLeader;
-    for answer in answers.await.into_iter().flatten() {
-        match answer {
+    for response in responses.await.into_iter().flatten() {
+        match response {
             Ok(_) | Err(ReadIndexError::NotMember) => {
-                node.is_removed.store(answer.is_err(), Ordering::Release);
-                return answer;
+                node.is_removed.store(response.is_err(), Ordering::Release);
+                return response;
             }
             Err(ReadIndexError::NoQuorum) => worst = ReadIndexError::NoQuorum,
             Err(ReadIndexError::NotLeader) => {}
@@ -289,7 +289,7 @@ async fn keep_looking(node: &Node) -> NotReady {
         if lags_since.is_some_and(|since: Instant| since.elapsed() >= LAG_LIMIT) {
             return NotReady::SlowDisk { write_time: node.progress.disk.delay() };
         }
-        // Whoever was taken out, or does not get what the others agree on, is not told.
+        // Nobody tells a node that it was removed, or that it no longer receives committed entries, so it has to ask.
         let is_leaderless = node.metrics().is_none_or(|metrics| metrics.current_leader.is_none());
         if is_leaderless || asked.elapsed() >= ASK_EVERY {
             asked = Instant::now();

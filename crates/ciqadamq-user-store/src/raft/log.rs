@@ -47,7 +47,7 @@ use crate::error::WriteError;
 const FORMAT: u32 = 1;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Entries read at once for another node; with the bound on a batch this stays below the bound on a call.
+/// Entries read at once for another node; with the limit of a batch this stays below the limit of a call.
 const READ_MAX: usize = 32;
 
 /// The log of this node. Clones are the same log.

@@ -41,7 +41,7 @@ use crate::{OpenError, UserStore};
 const LOG_DIRECTORY: &str = "raft";
 /// Entries after which a snapshot is made.
 const SNAPSHOT_EVERY: u64 = 5000;
-/// Entries sent at once; with the bound on a batch this stays below the bound on a call.
+/// Entries sent at once; with the limit of a batch this stays below the limit of a call.
 const PAYLOAD_ENTRIES: u64 = 32;
 pub(super) const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 /// Time to send a piece of a snapshot, and to install it after the last.
@@ -51,7 +51,7 @@ const RESTART_EVERY: Duration = Duration::from_secs(1);
 /// How often this process notes that it runs.
 const PULSE: Duration = Duration::from_millis(100);
 /// After a pause of this length, the others may have acknowledged a change without this process.
-pub(super) const STOOD_STILL: Duration = Duration::from_secs(1);
+pub(super) const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// Name of the condition of readiness.
 const CONDITION: &str = "users";
 
@@ -311,7 +311,7 @@ impl Node {
     /// Whether logins may be answered: since this process began, it has seen everything acknowledged before that, and nothing
     /// has happened by which it may have missed a change.
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.caught_up.load(Ordering::Acquire) && (!self.config.is_clustered() || self.stood_still() < STOOD_STILL)
+        self.caught_up.load(Ordering::Acquire) && (!self.config.is_clustered() || self.paused_for() < LONG_PAUSE)
     }
 
     /// Others may know of changes that this node does not: it serves no logins before it has caught up again.
@@ -330,17 +330,17 @@ impl Node {
         self.missed.lock().take()
     }
 
-    fn stood_still(&self) -> Duration {
+    fn paused_for(&self) -> Duration {
         self.begun.elapsed().saturating_sub(Duration::from_millis(self.pulse.load(Ordering::Acquire)))
     }
 
-    /// Notes that this process runs, for ever. One that stood still (stopped, or on a machine that was) was given up by the others, who
+    /// Notes that this process runs, and never returns. While a process or its machine is paused, the other members
     /// acknowledge changes without it.
     pub(crate) async fn beat(self: Arc<Self>) {
         loop {
-            let stood_still = self.stood_still();
-            if stood_still >= STOOD_STILL {
-                self.miss(NotReady::Paused(stood_still));
+            let pause = self.paused_for();
+            if pause >= LONG_PAUSE {
+                self.miss(NotReady::Paused(pause));
             }
             self.pulse.store(self.begun.elapsed().as_millis() as u64, Ordering::Release);
             tokio::time::sleep(PULSE).await;

@@ -10,13 +10,13 @@ use ciqadamq_core::{NodeId, PeerError, Reachability};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::node::{Node, STOOD_STILL};
+use super::node::{LONG_PAUSE, Node};
 use super::types::{Call, Incarnation, Reached, Reply};
 
 /// How long a member may take to apply a change before it responds that it refuses reads.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 /// How long that response is awaited. A member that is later than this was paused, and refuses reads for that reason.
-const RESPONSE_WAIT: Duration = APPLY_WAIT.saturating_add(STOOD_STILL);
+const RESPONSE_WAIT: Duration = APPLY_WAIT.saturating_add(LONG_PAUSE);
 /// A member that has been silent for this long is not waited for.
 const GONE_AFTER: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
