@@ -1,5 +1,4 @@
 //! Nodes that offer an upgrade and then refuse it, or misbehave on the standing connection.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,4 @@
 //! Calls to nodes that answer, refuse, hang, or are not there.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::net::SocketAddr;
 use std::sync::Arc;

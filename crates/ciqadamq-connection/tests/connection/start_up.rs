@@ -1,13 +1,12 @@
 //! A caller that comes before the plugin is complete waits or gets an error.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use ciqadamq_connection::RetainedBy;
 use ciqadamq_tests::{Client, Connect, Link, Version, eventually, free_addresses};
 use prometheus::{Registry, TextEncoder};
 use rmqtt::context::ServerContext;
 use tokio::runtime::Runtime;
+
+use crate::support;
 
 #[test]
 fn a_client_that_comes_before_the_restore_is_served_after_it() {

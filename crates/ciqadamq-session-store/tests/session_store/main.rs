@@ -4,8 +4,10 @@
 mod damage;
 mod faults;
 mod killed;
+mod migration;
 mod model;
 mod queues;
 mod starts;
+mod stock_server;
 mod support;
 mod version_2_0;

@@ -1,7 +1,4 @@
 //! The plugin fires rmqtt's hooks in the order in which rmqtt's own connection loop fires them.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +15,8 @@ use rmqtt::net::Builder;
 use rmqtt::server::MqttServer;
 use rmqtt::types::PublishAclResult;
 use tokio::runtime::Runtime;
+
+use crate::support;
 
 #[rustfmt::skip]
 const HOOKS: [Type; 23] = [

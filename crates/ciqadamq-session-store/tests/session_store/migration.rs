@@ -1,5 +1,4 @@
 //! Imports old stores into a `State`.
-#![allow(clippy::unwrap_used)]
 
 mod fixtures;
 mod records;

@@ -1,5 +1,5 @@
 //! The deprecated plugin on a server with rmqtt's own listener.
-#![allow(clippy::unwrap_used, deprecated)]
+#![allow(deprecated)]
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,0 +1,6 @@
+//! The plugin in one process with the engine.
+#![allow(clippy::unwrap_used)]
+
+mod hook_order;
+mod start_up;
+mod support;
