@@ -479,6 +479,8 @@ fn command_for(binary: PathBuf, dir: &Path) -> Command {
             command.env(name, value);
         }
     }
+    // To parse the system's root certificates takes a quarter of a start, and no test's certificate comes from them.
+    command.env("SSL_CERT_FILE", "/dev/null");
     command
 }
 
