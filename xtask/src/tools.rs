@@ -104,7 +104,7 @@ pub const RABBITMQADMIN: Tool = Tool {
     program: None,
     path: "bin/rabbitmqadmin",
     works: |program| is_there(Command::new(program).args(["users", "--help"])),
-    install: |dir| cargo_install(dir, &["rabbitmqadmin@2.35.0", "--debug", "--config", "profile.dev.debug=false"]),
+    install: |dir| cargo_install_unoptimised(dir, "rabbitmqadmin@2.35.0", &[]),
 };
 
 /// A `node_modules` directory with MQTT.js.
@@ -225,18 +225,22 @@ pub const CARGO_DEB: Tool = Tool {
     program: Some("cargo-deb"),
     path: "bin/cargo-deb",
     works: |deb| is_there(Command::new(deb).arg("--version")),
-    install: |dir| cargo_install(dir, &["cargo-deb@3.8.0", "--debug", "--config", "profile.dev.debug=false"]),
+    install: |dir| cargo_install_unoptimised(dir, "cargo-deb@3.8.0", &[]),
 };
 
 /// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
-/// Its development profile is optimised too, and saves the link-time optimisation.
+/// Its development profile optimises its 300 dependencies, which takes far longer than the runs save.
 pub const SEMVER_CHECKS: Tool = Tool {
     variable: "CIQADAMQ_SEMVER_CHECKS",
     program: Some("cargo-semver-checks"),
     path: "bin/cargo-semver-checks",
     works: |checks| is_there(Command::new(checks).arg("--version")),
     install: |dir| {
-        cargo_install(dir, &["cargo-semver-checks@0.51.0", "--debug", "--config", "profile.dev.debug=false"])
+        let unoptimised = [
+            r#"--config=profile.dev.package."*".opt-level=0"#,
+            r#"--config=profile.dev.package."*".debug-assertions=false"#,
+        ];
+        cargo_install_unoptimised(dir, "cargo-semver-checks@0.51.0", &unoptimised)
     },
 };
 
@@ -263,6 +267,11 @@ impl Tool {
 
 fn cargo_install(dir: &Path, args: &[&str]) -> anyhow::Result<()> {
     execute(cargo(&["install", "--locked", "--root"])?.arg(dir).args(args))
+}
+
+fn cargo_install_unoptimised(dir: &Path, package: &str, args: &[&str]) -> anyhow::Result<()> {
+    let unoptimised = [package, "--debug", "--config=profile.dev.debug=false"];
+    cargo_install(dir, &[&unoptimised, args].concat())
 }
 
 /// Needs no root, because it keeps package lists of its own and installs no dependencies.
