@@ -37,6 +37,12 @@ pub struct Args {
     crates: Vec<String>,
 }
 
+impl Default for Args {
+    fn default() -> Self {
+        Self { baseline: RELEASE.into(), cache: None, crates: Vec::new() }
+    }
+}
+
 /// Checks every crate of the baseline, and reports at the end.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let checker = tools::SEMVER_CHECKS.provide()?;
@@ -134,7 +140,14 @@ fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Resul
     let target = work.join("rustdoc");
     // No file of the other side, or of an earlier run, may be left.
     recreate(&target)?;
-    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps"])?;
+    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq-tests"])?;
+    // Cargo checks the dependencies of every crate that it documents, and the internal crates have the most.
+    for entry in fs::read_dir(workspace.join("crates"))? {
+        let entry = entry?;
+        if version(&entry.path())?.starts_with(INTERNAL) {
+            doc.arg("--exclude").arg(entry.file_name());
+        }
+    }
     doc.args(cargo_args).arg("--target-dir").arg(&target).current_dir(workspace);
     doc.env("CARGO_BUILD_BUILD_DIR", target_directory()?);
     doc.env("RUSTDOC", unstable_rustdoc(work)?).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);

@@ -2,11 +2,22 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+
+use crate::phases;
+
+/// Gives every package of a build the features that it has in the broker, so that our crates are compiled once. Their
+/// default feature `compat` stays off.
+pub const SHIPPED_FEATURES: [&str; 2] = ["--no-default-features", "--features=ciqadamq/default"];
+
+/// Makes the crate `openssl-sys` link the system's OpenSSL instead of compiling its own.
+const SYSTEM_OPENSSL: &str = "OPENSSL_NO_VENDOR";
 
 /// The root of the workspace.
 pub fn root() -> &'static Path {
@@ -14,8 +25,20 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// A cargo command in the root, with `PROTOC` set.
+/// A cargo command in the root, with `PROTOC` set. It uses the system's OpenSSL if that is installed, unless
+/// `OPENSSL_NO_VENDOR` is set.
 pub fn cargo(args: &[&str]) -> anyhow::Result<Command> {
+    static HAS_OPENSSL: LazyLock<bool> =
+        LazyLock::new(|| is_there(Command::new("pkg-config").args(["--atleast-version=3", "openssl"])));
+    let mut command = portable_cargo(args)?;
+    if env::var_os(SYSTEM_OPENSSL).is_none() && *HAS_OPENSSL {
+        command.env(SYSTEM_OPENSSL, "1");
+    }
+    Ok(command)
+}
+
+/// A cargo command for a binary that other machines run, which must not need their OpenSSL.
+pub fn portable_cargo(args: &[&str]) -> anyhow::Result<Command> {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
     // `cargo run` says to us who we are. Some build scripts ask for these variables, and would run again, with all that
@@ -39,11 +62,12 @@ const LONG: Duration = Duration::from_secs(10);
 /// Runs a command to its end, after saying what it is; anything but success is an error.
 pub fn execute(command: &mut Command) -> anyhow::Result<()> {
     let line = show(command);
-    eprintln!("$ {line}");
+    phases::say(&format!("$ {line}"));
     let begun = Instant::now();
-    let status = command.status().with_context(|| format!("`{line}` cannot be started"))?;
+    let child = phases::spawn(command, false).with_context(|| format!("`{line}` cannot be started"))?;
+    let status = phases::wait(child)?;
     if begun.elapsed() >= LONG {
-        eprintln!("({} s)", begun.elapsed().as_secs());
+        phases::say(&format!("({} s)", begun.elapsed().as_secs()));
     }
     if !status.success() {
         bail!("`{line}` failed: {status}");
@@ -54,11 +78,15 @@ pub fn execute(command: &mut Command) -> anyhow::Result<()> {
 /// The trimmed output of a command that must succeed. The error names only the program: arguments may be secret.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("`{program}` cannot be started"))?;
-    if !output.status.success() {
-        bail!("`{program}` failed: {}", output.status);
+    let mut child = phases::spawn(command, true).with_context(|| format!("`{program}` cannot be started"))?;
+    let mut output = Vec::new();
+    let read = child.stdout.take().map(|mut stdout| stdout.read_to_end(&mut output));
+    let status = phases::wait(child)?;
+    read.transpose().with_context(|| format!("cannot read the output of `{program}`"))?;
+    if !status.success() {
+        bail!("`{program}` failed: {status}");
     }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+    Ok(String::from_utf8_lossy(&output).trim().into())
 }
 
 /// Whether a program can be started (it is asked for its version).
@@ -89,6 +117,19 @@ pub fn metadata(args: &[&str]) -> anyhow::Result<serde_json::Value> {
 pub fn broker_binary(release: bool) -> anyhow::Result<PathBuf> {
     let profile = if release { "release" } else { "debug" };
     Ok(target_directory()?.join(profile).join(format!("ciqadamq{}", env::consts::EXE_SUFFIX)))
+}
+
+/// Builds the broker for development, and returns its binary.
+pub fn build_broker() -> anyhow::Result<PathBuf> {
+    execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked"])?)?;
+    broker_binary(false)
+}
+
+/// Builds the broker for a benchmark, and returns its binary. It is a release build without link-time optimisation.
+pub fn build_benchmark_broker() -> anyhow::Result<PathBuf> {
+    eprintln!("building ciqadamq with optimisation, which takes many minutes the first time");
+    execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked", "--profile", "benchmark"])?)?;
+    Ok(target_directory()?.join(format!("benchmark/ciqadamq{}", env::consts::EXE_SUFFIX)))
 }
 
 /// Where builds go.

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, cargo, execute, locate, root};
+use crate::cargo::{broker_binary, execute, locate, portable_cargo, root};
 use crate::tools;
 
 /// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
@@ -46,7 +46,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let binary = match &args.binary {
         Some(binary) => path::absolute(binary)?,
         None => {
-            execute(&mut cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?)?;
+            execute(&mut portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?)?;
             broker_binary(true)?
         }
     };

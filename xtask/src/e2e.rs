@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, cargo, execute, is_there, root};
+use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute, is_there, root};
 use crate::{cluster, haproxy, requirements};
 
 /// What to try.
@@ -87,7 +87,9 @@ fn local(release: bool) -> anyhow::Result<Site> {
     if release {
         execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked", "--release"])?)?;
     } else {
-        execute(&mut cargo(&["build", "--workspace", "--bins", "--tests", "--locked"])?)?;
+        execute(
+            cargo(&["build", "--workspace", "--locked", "--bin=ciqadamq", "--test=cross_node"])?.args(SHIPPED_FEATURES),
+        )?;
     }
     let haproxy = haproxy::is_installed();
     if !haproxy {
@@ -107,7 +109,8 @@ fn local(release: bool) -> anyhow::Result<Site> {
 
 fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
     // With the workspace's features: those of one package alone would compile what they share once more.
-    let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "cross_node", "--"])?;
+    let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "cross_node"])?;
+    tests.args(SHIPPED_FEATURES).arg("--");
     tests.args(["--test-threads", "1", "--nocapture"]).args(filter);
     tests.env("CIQADAMQ_NODES", site.nodes.each_ref().map(|node| node.join(",")).join(" "));
     if let Some((doors, source)) = &site.front {

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 
-use crate::cargo::{broker_binary, cargo, execute};
+use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute};
 
 /// How long, and in which order.
 #[derive(Debug, clap::Args)]
@@ -21,9 +21,9 @@ pub struct Args {
 /// Builds the broker and runs the test with its output.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let profile: &[&str] = if args.release { &["--release"] } else { &[] };
-    execute(cargo(&["build", "--workspace", "--bins", "--tests", "--locked"])?.args(profile))?;
+    execute(cargo(&["build", "--package", "ciqadamq", "--locked"])?.args(profile))?;
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
-    command.args(profile).args(["--", "--nocapture"]);
+    command.args(SHIPPED_FEATURES).args(profile).args(["--", "--nocapture"]);
     command.env("CIQADAMQ_BIN", broker_binary(args.release)?);
     let secs = args.minutes.checked_mul(60).context("that is too long")?;
     command.env("CIQADAMQ_FAULTS_SECS", secs.to_string());

@@ -43,6 +43,11 @@ impl Args {
     pub fn short() -> Self {
         Self { target: None, seconds: 10, keep: false, build_only: false }
     }
+
+    /// Builds every target and runs none.
+    pub fn build_only() -> Self {
+        Self { build_only: true, ..Self::short() }
+    }
 }
 
 /// Every target runs, whatever the others find.

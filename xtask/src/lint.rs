@@ -3,41 +3,36 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::bail;
-
 use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
+use crate::phases::Phases;
 use crate::tools::Tool;
 use crate::{chat, features, licences, perf, simulate, tools};
 
 type Check = fn() -> anyhow::Result<()>;
 
+/// Each check with its name.
+pub const CHECKS: [(&str, Check); 10] = [
+    ("formatting", formatting),
+    ("clippy", clippy),
+    ("clippy without compat", features::lint_broker),
+    ("clippy on the simulation", simulate::lint),
+    ("console", console),
+    ("AMQP backends", amqp_backends),
+    ("documentation", documentation),
+    ("licences", licences::check),
+    ("features", features::check),
+    ("cargo-deny", deny),
+];
+
 /// Runs every check, whatever the others say, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
-    let checks: [(&str, Check); 10] = [
-        ("formatting", formatting),
-        ("clippy", clippy),
-        ("clippy without compat", features::lint_broker),
-        ("clippy on the simulation", simulate::lint),
-        ("console", console),
-        ("AMQP backends", amqp_backends),
-        ("documentation", documentation),
-        ("licences", licences::check),
-        ("features", features::check),
-        ("cargo-deny", deny),
-    ];
-    let mut failed = Vec::new();
-    for (name, check) in checks {
-        if let Err(error) = check() {
-            eprintln!("{name}: {error:#}");
-            failed.push(name);
-        }
+    let phases = Phases::start("lint")?;
+    for (name, check) in CHECKS {
+        phases.run(name, check);
     }
-    if failed.is_empty() {
-        eprintln!("lint: all passed");
-        Ok(())
-    } else {
-        bail!("lint failed: {}", failed.join(", "))
-    }
+    phases.finish()?;
+    eprintln!("lint: all passed");
+    Ok(())
 }
 
 fn formatting() -> anyhow::Result<()> {
@@ -50,7 +45,8 @@ fn formatting() -> anyhow::Result<()> {
 }
 
 fn clippy() -> anyhow::Result<()> {
-    execute(&mut cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])?)?;
+    let mut workspace = cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--features=ciqadamq/compat"])?;
+    execute(workspace.args(["--", "-D", "warnings"]))?;
     let mut own = cargo(&["clippy", "--all-targets", "--locked"])?;
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }

@@ -5,8 +5,8 @@
 
 mod api;
 mod cargo;
+mod changed;
 mod chat;
-mod checks;
 mod cluster;
 mod dist;
 mod e2e;
@@ -18,15 +18,18 @@ mod image;
 mod licences;
 mod lint;
 mod perf;
+mod phases;
 mod process;
 mod quick_start;
 mod rabbitmq;
 mod requirements;
 mod run;
 mod simulate;
+mod suite;
 mod targets;
 mod test;
 mod tools;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -139,7 +142,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Rabbitmq(args) => rabbitmq::compare(&args),
         Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
         Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
-        Task::Ci => test::everything(true),
+        Task::Ci => test::run(&test::Args::ci()),
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),
         Task::PerfConnects(args) => perf::run("perf-connects", &args),

@@ -4,10 +4,11 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::cargo::{cargo, execute, target_directory};
+use crate::cargo::{broker_binary, build_benchmark_broker, cargo, execute, target_directory};
 use crate::tools;
 
 /// Everything is handed on; `--help` shows it.
@@ -33,6 +34,13 @@ pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
             .env("CIQADAMQ_BIN", if counts_instructions { build_with_symbols() } else { build(task == "flamegraph") }?);
     }
     execute(&mut measure)
+}
+
+/// The command that builds and runs the load generator's own tests, which measure the development broker.
+pub fn tests() -> anyhow::Result<Command> {
+    let mut tests = cargo(&["test", "--locked"])?;
+    tests.args(package()?).env("CIQADAMQ_BIN", broker_binary(false)?);
+    Ok(tests)
 }
 
 /// What makes cargo work on that package. Its builds go below ours, so that one `target` is all there is.
@@ -61,9 +69,7 @@ fn build(for_profile: bool) -> anyhow::Result<PathBuf> {
     let name = format!("ciqadamq{}", std::env::consts::EXE_SUFFIX);
     let target = target_directory()?;
     if !for_profile {
-        eprintln!("building ciqadamq as for production, which takes many minutes the first time");
-        execute(&mut cargo(&["build", "--release", "--package", "ciqadamq"])?)?;
-        return Ok(target.join("release").join(name));
+        return build_benchmark_broker();
     }
     eprintln!("building ciqadamq with names and frame pointers, which takes many minutes the first time");
     let dir = target.join("flamegraph");

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::cargo::{broker_binary, cargo, execute, locate};
+use crate::cargo::{SHIPPED_FEATURES, build_benchmark_broker, build_broker, cargo, execute, locate};
 use crate::{lint, tools};
 
 /// The script that Debian puts on `PATH` changes to a user who cannot read the test's directory. It then runs this one.
@@ -84,16 +84,14 @@ pub fn measure_amqp(args: &MeasureAmqp) -> anyhow::Result<()> {
 }
 
 /// Selects ignored tests too. Builds the broker, unless `CIQADAMQ_BIN` names one.
-fn e2e_tests(filters: &[&str], release: bool) -> anyhow::Result<Command> {
+fn e2e_tests(filters: &[&str], is_benchmark: bool) -> anyhow::Result<Command> {
     let broker = match env::var_os("CIQADAMQ_BIN") {
         Some(broker) => path::absolute(broker)?,
-        None => {
-            let targets: &[&str] = if release { &["--release"] } else { &["--workspace", "--bins", "--test", "e2e"] };
-            execute(cargo(&["build", "--locked"])?.args(targets))?;
-            broker_binary(release)?
-        }
+        None if is_benchmark => build_benchmark_broker()?,
+        None => build_broker()?,
     };
-    let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "e2e", "--"])?;
+    let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "e2e"])?;
+    tests.args(SHIPPED_FEATURES).arg("--");
     tests.args(filters).args(["--include-ignored", "--nocapture", "--test-threads=1"]).env("CIQADAMQ_BIN", broker);
     Ok(tests)
 }

@@ -113,6 +113,7 @@ pub struct Setup {
     /// Environment variables that tell the tests where the tools are.
     pub env: Vec<(&'static str, PathBuf)>,
     missing: Vec<(anyhow::Error, &'static [&'static str])>,
+    left_out: Vec<&'static str>,
 }
 
 impl Setup {
@@ -122,8 +123,14 @@ impl Setup {
     }
 
     /// The same, but only for the tests with these names.
-    pub fn prepare_for(long: bool, names: &[String]) -> anyhow::Result<Self> {
+    pub fn prepare_for(long: bool, names: &[&str]) -> anyhow::Result<Self> {
         Self::prepare_where(long, |pattern| names.iter().any(|name| name.contains(pattern)))
+    }
+
+    /// Installs and probes nothing, and skips every test that has a requirement.
+    pub fn without_requirements() -> Self {
+        let tests = REQUIREMENTS.iter().flat_map(|(_, tests)| tests.iter().copied());
+        Self { left_out: tests.collect(), ..Self::default() }
     }
 
     fn prepare_where(long: bool, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
@@ -150,7 +157,7 @@ impl Setup {
 
     /// Substrings of the names of the tests that cannot run.
     pub fn skipped(&self) -> impl Iterator<Item = &'static str> {
-        self.missing.iter().flat_map(|(_, tests)| tests.iter().copied())
+        self.missing.iter().flat_map(|(_, tests)| tests.iter()).chain(&self.left_out).copied()
     }
 
     /// Prints which tests were skipped, and why.

@@ -1,120 +1,100 @@
-//! Finds the test binaries that can hold a test, so that a filtered run builds no others.
+//! Selects the test binaries to build, and their features.
 //!
-//! Only a built binary knows the names of its tests. This module reads the sources instead, and errs towards
-//! selecting too much.
+//! Only a built binary knows the names of its tests. So that a filtered run builds no others, this module reads the
+//! sources instead, and errs towards selecting too much.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
-use serde_json::Value;
+use crate::cargo::SHIPPED_FEATURES;
+use crate::workspace::{BROKER, Package, TestBinary};
 
-use crate::cargo::metadata;
+/// `session-state` is optimised for its own tests. The tests of `compat` are not worth that time again.
+const UNOPTIMISED_STATE: &str = "--config=profile.dev.package.ciqadamq-session-state.opt-level=0";
 
-const BROKER: &str = "ciqadamq";
+/// The features of our own crates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Features {
+    /// Those of the broker that we ship.
+    Shipped,
+    /// With `compat`. It selects only the packages to which that feature adds something.
+    Compat,
+}
 
 /// The test binaries to build.
 #[derive(Debug)]
 pub struct Selection {
-    /// The arguments that select them for cargo and nextest.
-    pub args: Vec<String>,
-    /// The arguments that select the integration tests among them, which may start the broker.
-    pub integration_tests: Vec<String>,
+    /// The arguments that select their packages.
+    pub packages: Vec<String>,
+    /// The arguments that select their features.
+    pub features: Vec<String>,
+    /// The arguments that select the binaries in those packages.
+    pub binaries: Vec<String>,
+    /// Whether one of them may start the broker.
+    pub needs_broker: bool,
 }
 
 impl Selection {
-    /// Every test binary.
+    /// Every test binary that exists without `compat`.
     pub fn all() -> Self {
-        Self { args: words(["--workspace", "--bins", "--lib", "--tests"]), integration_tests: words(["--tests"]) }
+        Self::in_workspace(&["--tests"], true)
     }
 
     /// The unit tests of all packages.
     pub fn units() -> Self {
-        Self { args: words(["--workspace", "--bins", "--lib"]), integration_tests: Vec::new() }
+        Self::in_workspace(&["--bins", "--lib"], false)
     }
 
     /// The end-to-end tests.
     pub fn e2e() -> Self {
-        Self { args: words(["--workspace", "--test=e2e"]), integration_tests: words(["--test=e2e"]) }
+        Self::in_workspace(&["--test=e2e"], true)
     }
 
-    /// The binaries of `package`, or of all packages, that can hold a test whose name contains one of `filters`.
+    /// The binaries of `packages` that can hold a test whose name contains one of `filters`, if there are any.
     /// Without filters, every name matches.
-    pub fn matching(package: Option<&str>, filters: &[String]) -> anyhow::Result<Self> {
-        let metadata = metadata(&["--locked"])?;
-        let mut targets = Vec::new();
-        for target in members(&metadata).flat_map(Target::all_of) {
-            let is_in_package =
-                package.is_none_or(|name| target.package == name || target.package == format!("{BROKER}-{name}"));
-            if is_in_package && (filters.is_empty() || target.may_match(filters)?) {
-                targets.push(target);
+    pub fn matching(packages: &[&Package], filters: &[String], features: Features) -> anyhow::Result<Option<Self>> {
+        let mut selected: Vec<(&Package, &TestBinary)> = Vec::new();
+        for package in packages {
+            if features == Features::Compat && !package.has_compat_items()? {
+                continue;
+            }
+            for binary in package.tests.iter().filter(|binary| features == Features::Compat || !binary.needs_compat) {
+                let source = binary.source()?;
+                if filters.is_empty() || filters.iter().any(|filter| may_match(&source, filter)) {
+                    selected.push((package, binary));
+                }
             }
         }
-        anyhow::ensure!(!targets.is_empty(), "no test matches");
-
-        // `--workspace` would build the unit tests of every library, and namesakes in other packages.
-        let is_ambiguous = package.is_some() || targets.iter().any(|target| target.kind == "lib");
-        let mut args = if is_ambiguous { packages(&metadata, &targets) } else { words(["--workspace"]) };
-        args.extend(targets.iter().map(Target::selector).collect::<BTreeSet<_>>());
-        let starting_brokers = targets.iter().filter(|target| target.kind == "test" && target.may_start_broker);
-        Ok(Self { args, integration_tests: starting_brokers.map(Target::selector).collect() })
-    }
-}
-
-struct Target<'a> {
-    package: &'a str,
-    kind: &'a str,
-    name: &'a str,
-    root: PathBuf,
-    may_start_broker: bool,
-}
-
-impl<'a> Target<'a> {
-    fn all_of(package: &'a Value) -> impl Iterator<Item = Self> {
-        let name = text(&package["name"]);
-        let uses_test_support = list(&package["dependencies"]).any(|dependency| dependency["name"] == "ciqadamq-tests");
-        // `cargo xtask simulate` builds the test that needs a feature.
-        let is_test = |target: &&Value| target["test"] == true && target["required-features"].is_null();
-        list(&package["targets"]).filter(is_test).map(move |target| Self {
-            package: name,
-            kind: text(&target["kind"][0]),
-            name: text(&target["name"]),
-            root: text(&target["src_path"]).into(),
-            may_start_broker: uses_test_support || ["ciqadamq-tests", "xtask"].contains(&name),
-        })
+        if selected.is_empty() {
+            return Ok(None);
+        }
+        let names: BTreeSet<&str> = selected.iter().map(|(package, _)| package.name.as_str()).collect();
+        let binaries: BTreeSet<&String> = selected.iter().map(|(_, binary)| &binary.selector).collect();
+        let starts_broker =
+            |(package, binary): &(&Package, &TestBinary)| package.may_start_broker() && binary.is_integration_test();
+        let mut selection = Self {
+            // The broker gives third-party crates the features that they have in every other build, so that cargo
+            // compiles none again. `cargo xtask lint` checks that no test asks for more.
+            packages: (&names | &[BROKER].into()).iter().map(|name| format!("--package={name}")).collect(),
+            features: words(&SHIPPED_FEATURES),
+            binaries: binaries.into_iter().cloned().collect(),
+            needs_broker: features == Features::Shipped && selected.iter().any(starts_broker),
+        };
+        if features == Features::Compat {
+            selection.features.extend(names.iter().map(|name| format!("--features={name}/compat")));
+            selection.features.push(UNOPTIMISED_STATE.into());
+        }
+        Ok(Some(selection))
     }
 
-    fn selector(&self) -> String {
-        if self.kind == "lib" { "--lib".into() } else { format!("--{}={}", self.kind, self.name) }
+    /// The arguments for cargo and nextest.
+    pub fn args(&self) -> impl Iterator<Item = &String> {
+        self.packages.iter().chain(&self.features).chain(&self.binaries)
     }
 
-    fn may_match(&self, filters: &[String]) -> anyhow::Result<bool> {
-        let mut source = String::new();
-        read_sources(self.root.parent().unwrap_or(&self.root), &mut source)?;
-        Ok(filters.iter().any(|filter| may_match(&source, filter)))
+    fn in_workspace(binaries: &[&str], needs_broker: bool) -> Self {
+        let features = words(&SHIPPED_FEATURES);
+        Self { packages: words(&["--workspace"]), features, binaries: words(binaries), needs_broker }
     }
-}
-
-/// Selects the packages of `targets`, with the features that the whole workspace gives their dependencies.
-///
-/// The broker supplies the features of third-party crates; `cargo xtask lint` checks that no test asks for more. The
-/// features of our own crates are named. Otherwise cargo would compile both a second time.
-fn packages(metadata: &Value, targets: &[Target<'_>]) -> Vec<String> {
-    let selected: BTreeSet<&str> = targets.iter().map(|target| target.package).chain([BROKER]).collect();
-    let dependencies: BTreeSet<&str> = members(metadata)
-        .filter(|member| selected.contains(text(&member["name"])))
-        .flat_map(|member| list(&member["dependencies"]))
-        .filter(|dependency| dependency["optional"] == false)
-        .map(|dependency| text(&dependency["name"]))
-        .collect();
-    let mut args: Vec<String> = selected.iter().map(|name| format!("--package={name}")).collect();
-    for member in members(metadata).filter(|member| dependencies.contains(text(&member["name"]))) {
-        let resolved = list(&metadata["resolve"]["nodes"]).filter(|node| node["id"] == member["id"]);
-        let features = resolved.flat_map(|node| list(&node["features"]));
-        args.extend(features.map(|feature| format!("--features={}/{}", text(&member["name"]), text(feature))));
-    }
-    args
 }
 
 /// Whether each `::`-separated part of `filter` occurs in the name of a module or test in `source`.
@@ -138,37 +118,22 @@ fn may_match(source: &str, filter: &str) -> bool {
     filter.split(':').all(|part| names.iter().any(|name| name.contains(part)))
 }
 
-fn read_sources(dir: &Path, source: &mut String) -> anyhow::Result<()> {
-    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
-        let path = entry?.path();
-        if path.is_dir() {
-            read_sources(&path, source)?;
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            *source += &fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        }
-    }
-    Ok(())
-}
-
-fn members(metadata: &Value) -> impl Iterator<Item = &Value> {
-    list(&metadata["packages"]).filter(|package| list(&metadata["workspace_members"]).any(|id| *id == package["id"]))
-}
-
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
-    words.map(String::from).into()
+fn words(words: &[&str]) -> Vec<String> {
+    words.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use anyhow::Context as _;
+
     use super::*;
+    use crate::workspace;
+
+    fn select(filters: &[&str], features: Features) -> anyhow::Result<Selection> {
+        let packages = workspace::packages()?;
+        let packages: Vec<&Package> = packages.iter().collect();
+        Selection::matching(&packages, &words(filters), features)?.context("nothing is selected")
+    }
 
     #[test]
     fn a_filter_matches_modules_and_tests_but_no_helpers() {
@@ -184,14 +149,29 @@ mod tests {
 
     #[test]
     fn a_test_name_selects_only_its_binary() -> anyhow::Result<()> {
-        let selection = Selection::matching(None, &words(["main_job::"]))?;
-        assert_eq!(selection.args, ["--workspace", "--test=e2e"]);
-        assert_eq!(selection.integration_tests, ["--test=e2e"]);
+        let selection = select(&["main_job::"], Features::Shipped)?;
+        assert_eq!(selection.packages, ["--package=ciqadamq", "--package=ciqadamq-tests"]);
+        assert_eq!(selection.binaries, ["--test=e2e"]);
+        assert_eq!(selection.features, SHIPPED_FEATURES);
+        assert!(selection.needs_broker);
 
-        let selection = Selection::matching(None, &words(["the_cli_reference_is_up_to_date"]))?;
-        let args: Vec<_> = selection.args.iter().filter(|arg| !arg.starts_with("--features")).collect();
-        assert_eq!(args, ["--package=ciqadamq", "--package=ciqadamq-cli", "--lib"]);
-        assert!(selection.integration_tests.is_empty());
+        let selection = select(&["the_cli_reference_is_up_to_date"], Features::Shipped)?;
+        assert_eq!(selection.packages, ["--package=ciqadamq", "--package=ciqadamq-cli"]);
+        assert_eq!(selection.binaries, ["--lib"]);
+        assert!(!selection.needs_broker);
+        Ok(())
+    }
+
+    #[test]
+    fn the_compat_selection_has_the_binaries_and_features_that_the_shipped_one_lacks() -> anyhow::Result<()> {
+        let compat = select(&[], Features::Compat)?;
+        let shipped = select(&[], Features::Shipped)?;
+        for arg in ["--test=few_descriptors", "--features=ciqadamq/compat", "--features=ciqadamq-gate/compat"] {
+            assert!(compat.args().any(|it| it == arg), "{arg}");
+            assert!(!shipped.args().any(|it| it == arg), "{arg}");
+        }
+        assert!(compat.args().any(|it| it == "--bin=ciqadamq"));
+        assert!(!compat.args().any(|it| it == "--test=e2e"));
         Ok(())
     }
 }

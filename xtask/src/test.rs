@@ -1,27 +1,18 @@
-//! `cargo xtask test`: builds the tests that are asked for, and runs them.
+//! `cargo xtask test`: decides which tests and checks run, and in which order.
 
-use std::env;
-use std::fs::{self, File};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+use std::thread;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, cargo, execute, is_there, target_directory};
-use crate::checks::Checks;
+use crate::cargo::{cargo, execute};
+use crate::phases::Phases;
 use crate::requirements::{KAFKA_TESTS, Setup};
-use crate::targets::Selection;
-use crate::{fuzz, perf, simulate};
-
-/// Ignored tests that check nothing: entry points of child processes, and benchmarks.
-const NOT_CHECKS: [&str; 6] = [
-    "rabbitmq::live::",
-    "rabbitmq::benchmark::",
-    "::process_that_",
-    "alone::throughput",
-    "concurrency::throughput",
-    "faulty_node::measurement::",
-];
+use crate::suite::Suite;
+use crate::targets::{Features, Selection};
+use crate::workspace::{self, BROKER, END_TO_END, Package};
+use crate::{api, changed, fuzz, lint, perf, simulate};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
@@ -32,6 +23,10 @@ pub struct Args {
     /// Run only the unit tests and the basic end-to-end tests
     #[arg(long, conflicts_with_all = ["long", "package", "filter"])]
     quick: bool,
+    /// Run the tests of the crates that differ from BASE and of their dependants, except those that need other programs
+    #[arg(long, value_name = "BASE", num_args = 0..=1, default_missing_value = "main")]
+    #[arg(conflicts_with_all = ["quick", "long", "with_checks", "package", "filter"])]
+    changed: Option<String>,
     /// Run the long checks, one at a time, instead of the other tests
     #[arg(long)]
     long: bool,
@@ -45,187 +40,154 @@ pub struct Args {
     filter: Vec<String>,
 }
 
-/// Builds and runs them.
+impl Args {
+    /// What CI runs.
+    pub fn ci() -> Self {
+        Self { with_checks: true, ..Self::default() }
+    }
+}
+
+/// Builds and runs them, and prints the time of each phase.
 pub fn run(args: &Args) -> anyhow::Result<()> {
+    let packages = workspace::packages()?;
+    let phases = Phases::start("test")?;
     if args.quick {
-        return quick();
-    }
-    if args.package.is_some() || !args.filter.is_empty() {
-        let selection = Selection::matching(args.package.as_deref(), &args.filter)?;
-        return Built::some(selection, &args.filter, args.long)?.run();
-    }
-    if args.long { Built::all(true)?.run() } else { everything(args.with_checks) }
-}
-
-/// Runs all tests but the long ones. A failed step does not hide the others.
-pub fn everything(with_checks: bool) -> anyhow::Result<()> {
-    // Asked for before the build, which may replace the file.
-    let program = env::current_exe().context("this program has no name")?;
-    let tests = Built::all(false)?;
-    let checks = with_checks.then(|| Checks::start(program)).transpose()?;
-    let mut steps = vec![("tests", tests.run()), ("benchmark and documentation tests", run_perf_and_doc_tests())];
-    if let Some(checks) = checks {
-        steps.push(("checks", checks.finish()));
-        // Last, because the fuzzers' time limits need a processor.
-        steps.push(("fuzz", fuzz::run(&fuzz::Args::short())));
+        run_without_programs(&phases, || {
+            Ok(vec![Suite::build("unit tests", Selection::units(), &[], false)?, quick_e2e()?])
+        });
+    } else if let Some(base) = &args.changed {
+        run_without_programs(&phases, || build_changed(&packages, base));
+    } else if args.long || args.package.is_some() || !args.filter.is_empty() {
+        run_matching(&phases, &packages, args);
     } else {
-        steps.push(("simulation", simulate::run(&simulate::Args::default())));
+        run_all(&phases, &packages, args.with_checks);
     }
-    let failures: Vec<_> =
-        steps.into_iter().filter_map(|(name, outcome)| Some(format!("{name}: {:#}", outcome.err()?))).collect();
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
+    phases.finish()
 }
 
-fn quick() -> anyhow::Result<()> {
-    let units = Built::some(Selection::units(), &[], false)?.run();
+/// Runs everything but the long checks.
+///
+/// The tests that wait on a real clock run on this thread, one phase after the other. All other work runs beside them
+/// in the background. It has two threads: cargo locks `target/debug`, so the first has all builds in that directory.
+fn run_all(phases: &Phases, packages: &[Package], with_checks: bool) {
+    let (suite, setup) = thread::scope(|scope| {
+        let setup = scope.spawn(|| phases.run("install tools", || Setup::prepare(false)));
+        let suite = phases.run("build", || Suite::build("tests", Selection::all(), &[], false));
+        (suite, setup.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    let (Some(suite), Some(setup)) = (suite, setup) else { return };
+    let packages: Vec<&Package> = packages.iter().collect();
+    let (compat_sender, compat_receiver) = mpsc::channel();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let compat = phases.run_in_background("build with compat", || build_compat(&packages, &[], false));
+            // The receiver outlives this scope.
+            compat_sender.send(compat.flatten()).ok();
+            drop(compat_sender);
+            phases.run_in_background("documentation tests", || run_doc_tests(&packages));
+            if with_checks {
+                for (name, check) in lint::CHECKS {
+                    phases.run_in_background(name, check);
+                }
+                // After lint, whose dependencies it reuses.
+                phases.run_in_background("API", || api::run(&api::Args::default()));
+            }
+        });
+        scope.spawn(|| {
+            phases.run_in_background("build the load generator", || execute(perf::tests()?.arg("--no-run")));
+            if with_checks {
+                phases.run_in_background("build the fuzz targets", || fuzz::run(&fuzz::Args::build_only()));
+            }
+            phases.run_in_background("simulations", || simulate::run(&simulate::Args::default()));
+        });
+        suite.run(&setup, phases);
+        phases.run("load generator tests", || execute(&mut perf::tests()?));
+        if with_checks {
+            phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
+        }
+        if let Ok(Some(compat)) = compat_receiver.recv() {
+            compat.without([&suite]).run(&setup, phases);
+        }
+    });
+    setup.report();
+}
+
+/// Runs the tests that a package, a filter or `--long` selects, and installs only their tools.
+fn run_matching(phases: &Phases, packages: &[Package], args: &Args) {
+    let Some(suites) = phases.run("build", || build_matching(packages, args)) else { return };
+    let names: Vec<&str> = suites.iter().flat_map(Suite::names).collect();
+    let Some(setup) = phases.run("install tools", || Setup::prepare_for(args.long, &names)) else { return };
+    let has_kafka = args.long && names.iter().any(|name| name.contains(KAFKA_TESTS));
+    let needs_kafka = has_kafka && !setup.skipped().any(|tests| tests == KAFKA_TESTS);
+    let build_kafka = || execute(&mut cargo(&["build", "--locked", "--package", BROKER, "--features=bridge-kafka"])?);
+    if needs_kafka && phases.run("build with Kafka", build_kafka).is_none() {
+        return;
+    }
+    suites.iter().for_each(|suite| suite.run(&setup, phases));
+    setup.report();
+}
+
+fn run_without_programs(phases: &Phases, build: impl FnOnce() -> anyhow::Result<Vec<Suite>>) {
+    let setup = Setup::without_requirements();
+    for suite in phases.run("build", build).unwrap_or_default() {
+        suite.run(&setup, phases);
+    }
+}
+
+fn build_matching(packages: &[Package], args: &Args) -> anyhow::Result<Vec<Suite>> {
+    let is_selected = |package: &&Package| {
+        args.package.as_ref().is_none_or(|name| package.name == *name || package.name == format!("{BROKER}-{name}"))
+    };
+    let packages: Vec<&Package> = packages.iter().filter(is_selected).collect();
+    let mut suites = Vec::from_iter(build_shipped(&packages, &args.filter, args.long)?);
+    let has_tests = |suites: &[Suite]| suites.iter().flat_map(Suite::names).next().is_some();
+    // The second build takes minutes, so a filter gets it only if the first has no such test.
+    if args.filter.is_empty() || !has_tests(&suites) {
+        let compat = build_compat(&packages, &args.filter, args.long)?.map(|compat| compat.without(&suites));
+        suites.extend(compat);
+    }
+    ensure!(has_tests(&suites), "no test matches");
+    Ok(suites)
+}
+
+fn build_changed(packages: &[Package], base: &str) -> anyhow::Result<Vec<Suite>> {
+    let files = changed::files(base).with_context(|| format!("cannot compare with `{base}`"))?;
+    let changed = changed::owners(packages, &files)?;
+    let affected = changed::with_dependants(packages, &changed);
+    if affected.is_empty() {
+        eprintln!("no crate differs from {base}");
+        return Ok(Vec::new());
+    }
+    eprintln!("testing {}", Vec::from_iter(affected.iter().copied()).join(", "));
+    let named = |names: &BTreeSet<&str>| -> Vec<&Package> {
+        packages.iter().filter(|package| names.contains(package.name.as_str())).collect()
+    };
+    let mut suites = Vec::from_iter(build_shipped(&named(&affected), &[], false)?);
+    let compat = build_compat(&named(&changed), &[], false)?.map(|compat| compat.without(&suites));
+    suites.extend(compat);
+    if affected.contains(BROKER) && !affected.contains(END_TO_END) {
+        suites.push(quick_e2e()?);
+    }
+    Ok(suites)
+}
+
+fn quick_e2e() -> anyhow::Result<Suite> {
     let modules: Vec<String> = QUICK_E2E.iter().map(ToString::to_string).collect();
-    units.and(Built::some(Selection::e2e(), &modules, false)?.run())
+    Suite::build("basic end-to-end tests", Selection::e2e(), &modules, false)
 }
 
-/// Runs the tests that the main runner does not cover. The broker must be built.
-fn run_perf_and_doc_tests() -> anyhow::Result<()> {
-    // The load generator is a workspace of its own; its tests measure the same broker.
-    let mut measured = cargo(&["test", "--locked"])?;
-    let measured = execute(measured.args(perf::package()?).env("CIQADAMQ_BIN", broker_binary(false)?));
-    // nextest does not know documentation tests.
-    let documented = execute(&mut cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?);
-    measured.and(documented)
+fn build_shipped(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result<Option<Suite>> {
+    let selection = Selection::matching(packages, filter, Features::Shipped)?;
+    selection.map(|selection| Suite::build("tests", selection, filter, long)).transpose()
 }
 
-/// The tests are built. From here on they leave cargo's lock to others.
-pub struct Built {
-    broker: PathBuf,
-    selection: Selection,
-    filter: Vec<String>,
-    long: bool,
-    setup: Setup,
-    /// what cargo-nextest has to know; `None` where there is none
-    nextest: Option<Described>,
+fn build_compat(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result<Option<Suite>> {
+    let selection = Selection::matching(packages, filter, Features::Compat)?;
+    selection.map(|selection| Suite::build("compat tests", selection, filter, long)).transpose()
 }
 
-/// The packages, and the test binaries, as files.
-struct Described {
-    packages: PathBuf,
-    binaries: PathBuf,
-}
-
-impl Built {
-    /// Builds the broker and all tests. The requirements come first, so that a missing one is reported at once.
-    pub fn all(long: bool) -> anyhow::Result<Self> {
-        let setup = Setup::prepare(long)?;
-        let selection = Selection::all();
-        build(&selection)?;
-        let needs_kafka = long && !setup.skipped().any(|tests| tests == KAFKA_TESTS);
-        Self::new(selection, &[], long, setup, needs_kafka)
-    }
-
-    /// Builds some test binaries, and installs only the tools of the tests that match `filter`.
-    fn some(selection: Selection, filter: &[String], long: bool) -> anyhow::Result<Self> {
-        build(&selection)?;
-        let names = list(&selection, filter, long)?;
-        ensure!(!names.is_empty(), "no test matches");
-        let setup = Setup::prepare_for(long, &names)?;
-        let has_kafka = long && names.iter().any(|name| name.contains(KAFKA_TESTS));
-        let needs_kafka = has_kafka && !setup.skipped().any(|tests| tests == KAFKA_TESTS);
-        Self::new(selection, filter, long, setup, needs_kafka)
-    }
-
-    fn new(
-        selection: Selection,
-        filter: &[String],
-        long: bool,
-        setup: Setup,
-        needs_kafka: bool,
-    ) -> anyhow::Result<Self> {
-        let has_nextest = is_there(Command::new("cargo-nextest").args(["nextest", "--version"]));
-        let nextest = has_nextest.then(|| Described::new(&selection)).transpose()?;
-        if needs_kafka {
-            let mut broker = cargo(&["build", "--workspace", "--bins", "--locked"])?;
-            execute(broker.args(["--features", "ciqadamq/bridge-kafka"]))?;
-        }
-        Ok(Self { broker: broker_binary(false)?, selection, filter: filter.into(), long, setup, nextest })
-    }
-
-    /// Runs them; a failure of some does not hide the others.
-    pub fn run(&self) -> anyhow::Result<()> {
-        let tested = execute(&mut self.runner()?);
-        self.setup.report();
-        tested
-    }
-
-    fn runner(&self) -> anyhow::Result<Command> {
-        let mut tests;
-        if let Some(described) = &self.nextest {
-            // Most tests spend their time waiting for brokers. Some long checks measure speed and need an idle machine.
-            let threads = if self.long { 1 } else { 2 * std::thread::available_parallelism()?.get() };
-            tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
-            tests.arg("--cargo-metadata").arg(&described.packages);
-            tests.arg("--binaries-metadata").arg(&described.binaries).arg("--");
-        } else {
-            eprintln!("cargo-nextest is not installed: running cargo test");
-            tests = cargo(&["test", "--locked", "--no-fail-fast"])?;
-            tests.args(&self.selection.args).arg("--").args(self.long.then_some("--test-threads=1"));
-        }
-        // Both runners accept these arguments after `--`.
-        let skip = |name| ["--skip", name];
-        tests.args(&self.filter).args(self.setup.skipped().flat_map(skip));
-        if self.long {
-            tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
-            if env::var_os("CIQADAMQ_OLD_BIN").is_none() {
-                eprintln!("CIQADAMQ_OLD_BIN does not name a released binary: skipping the mixed-cluster test");
-                tests.args(skip("migration::mixed_cluster_"));
-            }
-            if env::var_os("CIQADAMQ_2_1_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_1_BIN does not name the binary of 2.1.0: skipping the upgrade from it");
-                tests.args(skip("::released_binary_"));
-            }
-            if env::var_os("CIQADAMQ_2_2_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_2_BIN does not name the binary of 2.2.0: skipping the upgrade from it");
-                tests.args(skip("::binary_of_2_2_"));
-            }
-        }
-        tests.env("CIQADAMQ_BIN", &self.broker).envs(self.setup.env.iter().cloned());
-        // Tests run in parallel here, so they cannot share an external cluster.
-        tests.env_remove("CIQADAMQ_NODES");
-        Ok(tests)
-    }
-}
-
-/// Builds the broker if a selected test may start it. The end-to-end tests find it through `CIQADAMQ_BIN`.
-fn build(selection: &Selection) -> anyhow::Result<()> {
-    if selection.integration_tests.is_empty() {
-        return Ok(());
-    }
-    // Together with a test, so that the dependencies have the features that they have in the tests.
-    execute(cargo(&["build", "--workspace", "--locked", "--bin=ciqadamq"])?.args(&selection.integration_tests))
-}
-
-/// Builds the selected binaries and returns the names of their tests that match.
-fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<Vec<String>> {
-    let mut command = cargo(&["test", "--locked"])?;
-    command.args(&selection.args).args(["--", "--list"]).args(long.then_some("--ignored")).args(filter);
-    let output = command.stderr(Stdio::inherit()).output().context("cargo test cannot be started")?;
-    ensure!(output.status.success(), "the tests cannot be built: {}", output.status);
-    let listing = String::from_utf8_lossy(&output.stdout);
-    Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(Into::into).collect())
-}
-
-impl Described {
-    fn new(selection: &Selection) -> anyhow::Result<Self> {
-        let dir = target_directory()?.join("xtask");
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        let write = |name: &str, command: &mut Command| {
-            let path = dir.join(name);
-            let file = File::create(&path).with_context(|| path.display().to_string())?;
-            execute(command.stdout(file))?;
-            anyhow::Ok(path)
-        };
-        let mut binaries =
-            cargo(&["nextest", "list", "--locked", "--list-type=binaries-only", "--message-format=json"])?;
-        Ok(Self {
-            packages: write("packages.json", &mut cargo(&["metadata", "--format-version", "1", "--locked"])?)?,
-            binaries: write("test-binaries.json", binaries.args(&selection.args))?,
-        })
-    }
+/// nextest does not run documentation tests. Some need `compat`, so they use the libraries of that build.
+fn run_doc_tests(packages: &[&Package]) -> anyhow::Result<()> {
+    let compat = Selection::matching(packages, &[], Features::Compat)?.context("no package has `compat`")?;
+    execute(cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?.args(&compat.features))
 }

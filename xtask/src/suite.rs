@@ -1,0 +1,176 @@
+//! Builds a selection of tests, and runs it with nextest or `cargo test`.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use crate::cargo::{broker_binary, cargo, execute, is_there, output, root, target_directory};
+use crate::phases::Phases;
+use crate::requirements::Setup;
+use crate::targets::Selection;
+
+/// Ignored tests that check nothing: entry points of child processes, and benchmarks.
+const NOT_CHECKS: [&str; 6] = [
+    "rabbitmq::live::",
+    "rabbitmq::benchmark::",
+    "::process_that_",
+    "alone::throughput",
+    "concurrency::throughput",
+    "faulty_node::measurement::",
+];
+
+/// Where `.config/nextest.toml` makes every run write its report.
+const JUNIT: &str = "target/nextest/default/junit.xml";
+
+/// Tests that are built. With nextest, they run without cargo's lock, so other builds can go on.
+pub struct Suite {
+    name: &'static str,
+    selection: Selection,
+    filter: Vec<String>,
+    long: bool,
+    tests: BTreeSet<Test>,
+    /// `None` if nextest is not installed.
+    nextest: Option<Described>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Test {
+    /// The root module of its binary.
+    binary: String,
+    name: String,
+}
+
+/// The files that describe the packages and the test binaries to nextest.
+struct Described {
+    packages: PathBuf,
+    binaries: PathBuf,
+}
+
+impl Suite {
+    /// Builds the selected binaries, and the broker if they may start it. `name` names the phase that runs them.
+    pub fn build(name: &'static str, selection: Selection, filter: &[String], long: bool) -> anyhow::Result<Self> {
+        if selection.needs_broker {
+            let mut build = cargo(&["build", "--locked", "--timings", "--bin=ciqadamq"])?;
+            // Together with the tests, so that the dependencies have the features that they have in the tests.
+            let is_test = |binary: &&String| binary.starts_with("--test");
+            execute(
+                build
+                    .args(&selection.packages)
+                    .args(&selection.features)
+                    .args(selection.binaries.iter().filter(is_test)),
+            )?;
+        }
+        let tests = list(&selection, filter, long)?;
+        let has_nextest = is_there(Command::new("cargo-nextest").args(["nextest", "--version"]));
+        let nextest = has_nextest.then(|| Described::new(name, &selection)).transpose()?;
+        Ok(Self { name, selection, filter: filter.into(), long, tests, nextest })
+    }
+
+    /// Leaves out the tests that `others` run.
+    pub fn without<'a>(mut self, others: impl IntoIterator<Item = &'a Self>) -> Self {
+        for other in others {
+            self.tests = &self.tests - &other.tests;
+        }
+        self.filter = self.names().map(Into::into).collect();
+        self
+    }
+
+    /// The names of its tests.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.tests.iter().map(|test| test.name.as_str())
+    }
+
+    /// Runs the tests as a phase, if there are any. A failure of some does not hide the others.
+    pub fn run(&self, setup: &Setup, phases: &Phases) {
+        if self.tests.is_empty() {
+            return;
+        }
+        phases.run(self.name, || {
+            let tested = execute(&mut self.runner(setup)?);
+            let kept = if self.nextest.is_some() { keep_junit(&phases.report(self.name, "xml")) } else { Ok(()) };
+            tested.and(kept)
+        });
+    }
+
+    fn runner(&self, setup: &Setup) -> anyhow::Result<Command> {
+        let mut tests;
+        if let Some(described) = &self.nextest {
+            // Most tests spend their time waiting for brokers. Some long checks measure speed and need an idle machine.
+            let threads = if self.long { 1 } else { 2 * std::thread::available_parallelism()?.get() };
+            tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
+            tests.arg("--cargo-metadata").arg(&described.packages);
+            tests.arg("--binaries-metadata").arg(&described.binaries).arg("--");
+        } else {
+            eprintln!("cargo-nextest is not installed: running cargo test");
+            tests = cargo(&["test", "--locked", "--no-fail-fast"])?;
+            tests.args(self.selection.args()).arg("--").args(self.long.then_some("--test-threads=1"));
+        }
+        // Both runners accept these arguments after `--`.
+        let skip = |name| ["--skip", name];
+        tests.args(&self.filter).args(setup.skipped().flat_map(skip));
+        if self.long {
+            tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
+            if env::var_os("CIQADAMQ_OLD_BIN").is_none() {
+                eprintln!("CIQADAMQ_OLD_BIN does not name a released binary: skipping the mixed-cluster test");
+                tests.args(skip("migration::mixed_cluster_"));
+            }
+            if env::var_os("CIQADAMQ_2_1_BIN").is_none() {
+                eprintln!("CIQADAMQ_2_1_BIN does not name the binary of 2.1.0: skipping the upgrade from it");
+                tests.args(skip("::released_binary_"));
+            }
+            if env::var_os("CIQADAMQ_2_2_BIN").is_none() {
+                eprintln!("CIQADAMQ_2_2_BIN does not name the binary of 2.2.0: skipping the upgrade from it");
+                tests.args(skip("::binary_of_2_2_"));
+            }
+        }
+        tests.env("CIQADAMQ_BIN", broker_binary(false)?).envs(setup.env.iter().cloned());
+        // Tests run in parallel here, so they cannot share an external cluster.
+        tests.env_remove("CIQADAMQ_NODES");
+        Ok(tests)
+    }
+}
+
+/// Builds the selected binaries and returns their tests that match.
+fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<BTreeSet<Test>> {
+    let mut build = cargo(&["test", "--locked", "--no-run", "--timings", "--message-format=json-render-diagnostics"])?;
+    let messages = output(build.args(selection.args())).context("the tests cannot be built")?;
+    let mut tests = BTreeSet::new();
+    for line in messages.lines().filter(|line| line.contains(r#""executable":""#)) {
+        let artifact: Value = serde_json::from_str(line).context("cargo's message is not JSON")?;
+        if artifact["profile"]["test"] != true {
+            continue;
+        }
+        let mut listing = Command::new(artifact["executable"].as_str().context("cargo names no test binary")?);
+        let listing = output(listing.arg("--list").args(long.then_some("--ignored")).args(filter))?;
+        let test = |name: &str| Test { binary: artifact["target"]["src_path"].to_string(), name: name.into() };
+        tests.extend(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(test));
+    }
+    Ok(tests)
+}
+
+fn keep_junit(report: &Path) -> anyhow::Result<()> {
+    let junit = root().join(JUNIT);
+    fs::copy(&junit, report).and_then(|_| fs::remove_file(&junit)).with_context(|| junit.display().to_string())
+}
+
+impl Described {
+    fn new(suite: &str, selection: &Selection) -> anyhow::Result<Self> {
+        let dir = target_directory()?.join("xtask").join(suite.replace(' ', "-"));
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        let write = |name: &str, command: &mut Command| {
+            let path = dir.join(name);
+            fs::write(&path, output(command)?).with_context(|| path.display().to_string())?;
+            anyhow::Ok(path)
+        };
+        let mut binaries =
+            cargo(&["nextest", "list", "--locked", "--list-type=binaries-only", "--message-format=json"])?;
+        Ok(Self {
+            packages: write("packages.json", &mut cargo(&["metadata", "--format-version", "1", "--locked"])?)?,
+            binaries: write("test-binaries.json", binaries.args(selection.args()))?,
+        })
+    }
+}
