@@ -33,14 +33,19 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
             .spawn()
             .unwrap();
         let stdout = child.stdout.take().unwrap();
+        let (progress, has_progress) = std::sync::mpsc::channel();
         let reader = std::thread::spawn(move || {
             let lines = BufReader::new(stdout).lines().map_while(Result::ok);
-            lines.filter_map(|line| line.strip_prefix("> ").map(str::to_owned)).collect::<Vec<_>>()
+            let reports = lines.filter_map(|line| line.strip_prefix("> ").map(str::to_owned));
+            reports.inspect(|_| progress.send(()).unwrap()).collect::<Vec<_>>()
         });
+        // On a busy machine, the start can take longer than the time until the kill.
+        let started = has_progress.recv_timeout(ciqadamq_tests::WAIT);
         std::thread::sleep(Duration::from_millis(150 + random % 350));
         child.kill().unwrap();
         child.wait().unwrap();
         let lines = reader.join().unwrap();
+        assert!(started.is_ok(), "round {round}: the process reported nothing");
         // What was acknowledged, less what was delivered to its end: both were printed after they were done.
         let mut last: BTreeMap<u64, u64> = BTreeMap::new();
         let mut done: BTreeMap<u64, u64> = BTreeMap::new();
