@@ -23,7 +23,7 @@ pub const STREAM_READERS: usize = 3;
 pub const DISTANT_DELAY_SECS: i32 = 1_000_000_000;
 
 /// A released version that has fixtures.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
     /// 2.0.0
     V2_0,
@@ -31,11 +31,18 @@ pub enum Release {
     V2_1,
     /// 2.2.0
     V2_2,
+    /// 2.3.0
+    V2_3,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 3] = [Self::V2_0, Self::V2_1, Self::V2_2];
+    pub const ALL: [Self; 4] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3];
+
+    /// This release and the later ones.
+    pub fn and_later(self) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(move |release| *release >= self)
+    }
 
     /// The path of one of its fixtures.
     pub fn path(self, name: &str) -> PathBuf {
@@ -43,6 +50,7 @@ impl Release {
             Self::V2_0 => "d2901d0",
             Self::V2_1 => "1762b51",
             Self::V2_2 => "d5932c0",
+            Self::V2_3 => "6a82a49",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -61,7 +69,7 @@ pub fn options() -> BrokerOptions {
     keys.iter().fold(BrokerOptions::new(), |options, key| options.set(key, i64::from(u32::MAX)))
 }
 
-/// The settings of the archives `queues-*`, which have the features of 2.2.0.
+/// The settings of the archives `queues-*`, which have the features of 2.2.0 and later.
 pub fn queue_options(amqp: SocketAddr) -> BrokerOptions {
     options()
         .set("rabbitmq.amqp_addr", amqp.to_string())
@@ -84,6 +92,30 @@ pub fn amqp_message(number: i64) -> amqp::Message {
 /// The AMQP queue with messages.
 pub fn amqp_queue() -> amqp::Queue {
     amqp::Queue::quorum("inbox").with("x-max-length", 1000)
+}
+
+/// The declared exchanges: one of each type, and one with each flag.
+pub fn amqp_exchanges() -> [amqp::Exchange; 6] {
+    let alternate = amqp::table([("alternate-exchange", "unrouted".into())]);
+    [
+        amqp::Exchange::new("unrouted", "fanout"),
+        amqp::Exchange { arguments: alternate, ..amqp::Exchange::new("jobs", "direct") },
+        amqp::Exchange { is_internal: true, ..amqp::Exchange::new("inbound", "topic") },
+        amqp::Exchange::new("outbound", "fanout"),
+        amqp::Exchange::new("failed", "headers"),
+        amqp::Exchange { is_auto_delete: true, ..amqp::Exchange::new("temporary", "fanout") },
+    ]
+}
+
+/// The AMQP queue with dead-lettering.
+pub fn amqp_work_queue() -> amqp::Queue {
+    amqp::Queue::durable("work").with("x-dead-letter-exchange", "failed").with("x-dead-letter-routing-key", "given-up")
+}
+
+/// A message for that queue. Its header decides its route as a dead letter.
+pub fn amqp_job(body: &str) -> amqp::Message {
+    let headers = amqp::table([("kind", "job".into())]);
+    amqp::Message::to("jobs", "work", body).with(|properties| properties.headers = headers)
 }
 
 /// The credentials of a user in the fixtures.

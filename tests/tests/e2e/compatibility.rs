@@ -1,6 +1,10 @@
 //! The interface and the data of the released versions keep working. See `fixtures/README.md`.
 
 pub(crate) mod data;
+#[cfg(unix)]
+mod events;
+#[cfg(unix)]
+mod exchanges;
 mod interface;
 #[cfg(unix)]
 mod queues;

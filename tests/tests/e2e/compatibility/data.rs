@@ -45,7 +45,7 @@ fn crash_after_the_first_start_loses_nothing() {
 
 #[test]
 fn backup_is_restored() {
-    for release in [Release::V2_1, Release::V2_2] {
+    for release in Release::V2_1.and_later() {
         let broker = open(release, "backup");
         let output = broker.run(&["--config", "ciqadamq.toml", "restore", BACKUP]);
         assert!(output.status.success(), "{output:?}");
@@ -55,7 +55,9 @@ fn backup_is_restored() {
 
 #[test]
 fn node_that_was_held_at_cluster_version_2() {
-    check(&open(Release::V2_2, "version-2"));
+    for release in Release::V2_2.and_later() {
+        check(&open(release, "version-2"));
+    }
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Opens the streams, delayed messages, AMQP queues and credentials of 2.2.0. `examples/fixtures/queues.rs` writes them.
+//! Opens the streams, delayed messages, AMQP queues and credentials that releases have stored since 2.2.0.
+//! `examples/fixtures/queues.rs` writes them.
 
 use std::net::SocketAddr;
 
@@ -11,53 +12,74 @@ use ciqadamq_tests::{Account, Broker, Host, Message, Version, free_addresses};
 use serde_json::json;
 
 use super::data::{self, assert_properties, backend, resume};
+use super::{events, exchanges};
 use crate::backup::run;
 
 struct Node {
+    release: Release,
     broker: Broker,
     amqp: SocketAddr,
     host: Host,
 }
 
-fn open(name: &str) -> Node {
-    let host = Host::build();
-    let [amqp] = free_addresses();
-    let broker = Broker::start_with_files(host.run(queue_options(amqp)), |dir| Release::V2_2.unpack(name, dir));
-    Node { broker, amqp, host }
+/// A node for each release that has this archive.
+fn open(name: &str) -> impl Iterator<Item = Node> {
+    Release::V2_2.and_later().map(move |release| {
+        let host = Host::build();
+        let [amqp] = free_addresses();
+        let broker = Broker::start_with_files(host.run(queue_options(amqp)), |dir| release.unpack(name, dir));
+        Node { release, broker, amqp, host }
+    })
 }
 
 #[test]
 fn node_that_was_killed() {
-    let mut node = open("queues-killed");
-    check(&mut node);
-    data::check(&node.broker);
+    for mut node in open("queues-killed") {
+        check_unacknowledged_push(&node);
+        check(&mut node);
+        data::check(&node.broker);
+    }
 }
 
 #[test]
 fn node_with_a_checkpoint() {
-    let mut node = open("queues-checkpointed");
-    // Only an orderly stop is sure to have written these.
-    let presence = node.broker.rest.post("/api/v1/presence", &json!({"userids": ["verified"]})).json();
-    assert!(presence["presence"]["verified"]["last_seen"].is_i64(), "{presence}");
-    node.broker.client(&account("verified"), Version::V5, "").disconnect();
-    assert_eq!(node.broker.rest.metric("ciqadamq_auth_logins_hashed_total", &[]), 0.0);
-    check(&mut node);
-    data::check(&node.broker);
+    for mut node in open("queues-checkpointed") {
+        // Only an orderly stop is sure to have written these.
+        let presence = node.broker.rest.post("/api/v1/presence", &json!({"userids": ["verified"]})).json();
+        assert!(presence["presence"]["verified"]["last_seen"].is_i64(), "{presence}");
+        node.broker.client(&account("verified"), Version::V5, "").disconnect();
+        assert_eq!(node.broker.rest.metric("ciqadamq_auth_logins_hashed_total", &[]), 0.0);
+        check_unacknowledged_push(&node);
+        check(&mut node);
+        data::check(&node.broker);
+    }
 }
 
 #[test]
 fn backup_is_restored() {
-    let mut node = open("queues-backup");
-    run(&node.broker, &format!("restore {BACKUP}"), 0);
-    check(&mut node);
-    data::check_without_wills(&node.broker);
+    for mut node in open("queues-backup") {
+        run(&node.broker, &format!("restore {BACKUP}"), 0);
+        check(&mut node);
+        data::check_without_wills(&node.broker);
+    }
 }
 
 fn check(node: &mut Node) {
     check_credentials(&node.broker);
     check_stream(&node.broker);
     check_amqp_queues(node.amqp);
+    if node.release >= Release::V2_3 {
+        exchanges::check(&node.broker, node.amqp);
+        events::check(&node.broker, node.amqp);
+    }
     check_delayed(node);
+}
+
+/// A backup of 2.3.0 does not record which messages wait in a socket.
+fn check_unacknowledged_push(node: &Node) {
+    if node.release >= Release::V2_3 {
+        events::check_unacknowledged(&node.broker);
+    }
 }
 
 fn texts(messages: &[Message]) -> Vec<String> {

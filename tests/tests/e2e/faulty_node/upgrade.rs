@@ -1,10 +1,13 @@
 //! Three nodes go from cluster version 1 to the latest, one at a time and under traffic.
 
+mod backend;
+
 use std::env;
 use std::path::PathBuf;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, damage, eventually, eventually_within};
 
+use self::backend::Backend;
 use super::site::PATIENCE;
 use crate::replication::devices::Devices;
 
@@ -70,6 +73,33 @@ fn binary_of_2_2_is_upgraded_node_by_node_and_rolled_back() {
     upgrade.finish();
 }
 
+#[test]
+#[ignore = "needs the binary of 2.3.0 in CIQADAMQ_2_3_BIN"]
+fn binary_of_2_3_is_upgraded_node_by_node_and_rolled_back() {
+    const RELEASED: i64 = 4;
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_3_BIN").expect("set CIQADAMQ_2_3_BIN to the binary of 2.3.0"));
+    let mut backend = Backend::new();
+    let mut upgrade = Upgrade::start(&|node| {
+        node.binary = Some(old.clone());
+        backend.configure(node);
+    });
+    wait_for_version(&upgrade.cluster, RELEASED);
+    backend.declare(&upgrade.cluster[1]);
+    for (node, is_old) in [(1, false), (2, false), (2, true), (3, false)] {
+        upgrade.replace(node, &|node| node.binary = is_old.then(|| old.clone()));
+        upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));
+        let versions: Vec<_> = upgrade.cluster.nodes().iter().map(version).collect();
+        assert_eq!(versions, [RELEASED; 3], "a node of 2.3.0 remains");
+    }
+    upgrade.replace(2, &|node| node.binary = None);
+    wait_for_version(&upgrade.cluster, LATEST);
+    upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));
+    // This node replays entries of both releases.
+    upgrade.replace(1, &|_| ());
+    backend.check(&upgrade.cluster[1]);
+    upgrade.finish();
+}
+
 /// Three nodes under traffic.
 struct Upgrade {
     cluster: Cluster,
@@ -120,11 +150,7 @@ fn rolling_upgrade(old: Install, new: Install) -> (Cluster, Devices) {
     upgrade.replace(2, old);
     upgrade.replace(2, new);
     upgrade.replace(3, new);
-    wait_for_status(&upgrade.cluster, &[&format!("cluster version {LATEST}")]);
-    let nodes = upgrade.cluster.nodes();
-    eventually("every node is at the latest version", || {
-        nodes.iter().all(|node| version(node) == LATEST).then_some(())
-    });
+    wait_for_version(&upgrade.cluster, LATEST);
     // This node replays entries of both versions.
     upgrade.replace(1, new);
     upgrade.finish()
@@ -132,6 +158,14 @@ fn rolling_upgrade(old: Install, new: Install) -> (Cluster, Devices) {
 
 fn version(node: &Broker) -> i64 {
     node.rest.metric("ciqadamq_sessions_cluster_version", &[]) as i64
+}
+
+#[track_caller]
+fn wait_for_version(cluster: &Cluster, wanted: i64) {
+    wait_for_status(cluster, &[&format!("cluster version {wanted}")]);
+    eventually(&format!("every node is at version {wanted}"), || {
+        cluster.nodes().iter().all(|node| version(node) == wanted).then_some(())
+    });
 }
 
 /// Waits until one line of `cluster status` has all these parts.
