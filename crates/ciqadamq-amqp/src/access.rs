@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ciqadamq_core::{
     Binding, ExchangeName, ExchangeRequest, Permissions, Principal, Provenance, Publication, QueueConnection,
-    QueueError, QueueRequest, Queues, ResourceAccess, Routing, ServiceRights, covering_filter,
+    QueueError, QueueRequest, Queues, ResourceAccess, Routing, ServiceRights, covering_filter, names_event,
 };
 use rmqtt::types::Publish;
 
@@ -175,6 +175,7 @@ impl Access {
             Rights::Service(rights) if provenance.is_relayed => {
                 self.service(rights).use_key(ResourceAccess::Read, &ExchangeName::Mqtt, &key()).await
             }
+            Rights::All if provenance.is_relayed && names_event(topic) => check_event_reader(session, topic).await,
             _ => Ok(()),
         };
         verdict
@@ -267,6 +268,12 @@ async fn check_native_binding(session: &Session, binding: &Binding) -> Result<()
     check_prefix(&binding.key)?;
     let is_allowed = session.may_subscribe(&covering_filter(&binding.key)).await;
     if is_allowed { Ok(()) } else { Err(denied("the ACL does not allow this binding key")) }
+}
+
+/// Events are for superusers, even without the ACL.
+async fn check_event_reader(session: &Session, topic: &str) -> Result<(), QueueError> {
+    let is_allowed = session.is_superuser() || session.may_subscribe(topic).await;
+    if is_allowed { Ok(()) } else { Err(denied("only superusers may read events")) }
 }
 
 /// The routing key of a message, which [`Content::key`] may have only the start of.

@@ -4,6 +4,7 @@
 //! treat both alike. Its window in the log holds the messages that named queues have assigned to it.
 
 mod assignments;
+mod event_keys;
 mod lifecycle;
 mod publish;
 
@@ -96,6 +97,7 @@ impl QueueConnection<Publish> for QueueClient {
 
     async fn request(&mut self, queue: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
         self.check_open()?;
+        self.check_keys_of(&request)?;
         let replica = self.broker.replica();
         replica.hold().await;
         let request = named_queues::within_version(replica, request)?;
@@ -132,6 +134,9 @@ impl QueueConnection<Publish> for QueueClient {
 
     async fn change_exchange(&mut self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {
         self.check_open()?;
+        if let ExchangeRequest::Bind(binding) = &request {
+            self.check_binding_key(binding)?;
+        }
         let replica = self.broker.replica();
         let id = self.session.connection;
         exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request)).await

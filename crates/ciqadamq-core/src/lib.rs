@@ -42,6 +42,7 @@ mod command;
 mod compat;
 mod credentials;
 mod directory;
+mod event_keys;
 mod excerpt;
 mod exchanges;
 mod filter_cache;
@@ -94,6 +95,7 @@ pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
 #[allow(deprecated)]
 pub use compat::*;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
+pub use event_keys::names_event;
 pub use excerpt::excerpt;
 pub use exchanges::{
     ALTERNATE_EXCHANGE, Address, BINDING_ARGUMENTS_BYTES_MAX, Binding, Destination, ExchangeKind, ExchangeName,

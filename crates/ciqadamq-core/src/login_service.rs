@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use thiserror::Error;
 
 use crate::permissions::is_system;
-use crate::{AccessRules, FilterPrefix, PublishRefusal, ResourceAccess, Subject, SubscribeRefusal};
+use crate::{AccessRules, FilterPrefix, PublishRefusal, ResourceAccess, Subject, SubscribeRefusal, names_event};
 
 /// Checks the passwords of names that are not in the directory.
 #[async_trait]
@@ -91,7 +91,7 @@ impl AccessRules {
     /// Refuses the Topic Names that neither a service nor a user's own permissions can allow. It allows nothing itself.
     pub fn screen_topic(&self, subject: &Subject<'_>, topic: &str) -> Result<(), PublishRefusal> {
         self.may_publish(&Subject { superuser: true, ..*subject }, topic)?;
-        if is_system(topic) { Err(PublishRefusal::NotGranted) } else { Ok(()) }
+        if is_system(topic) || names_event(topic) { Err(PublishRefusal::NotGranted) } else { Ok(()) }
     }
 
     /// The same for Topic Filters.

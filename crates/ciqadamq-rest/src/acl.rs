@@ -1,6 +1,6 @@
 //! `/api/v1/acl/check`: asks the access rule what it would say.
 
-use ciqadamq_core::{AccessRules, Grant, Permissions, Subject, split_prefix};
+use ciqadamq_core::{AccessRules, Grant, Permissions, Subject, names_event, split_prefix};
 use salvo::Depot;
 use salvo::http::Request;
 use salvo::oapi::{ToSchema, endpoint};
@@ -149,8 +149,7 @@ fn names_events(action: Action, topic: &str) -> bool {
         (Action::Subscribe, Ok((_, filter))) => filter,
         _ => topic,
     };
-    let second_level = topic.strip_prefix("$events/").and_then(|rest| rest.split('/').next());
-    matches!(second_level, Some("presence" | "offline" | "+" | "#"))
+    names_event(topic)
 }
 
 /// Check a topic against the ACL
@@ -176,7 +175,7 @@ pub(crate) async fn check_access(req: &mut Request, depot: &mut Depot) -> Answer
     } else {
         AccessVerdict::of(&call.app.deps.rules, &subject, question.action, &question.topic)
     };
-    if verdict.allowed && !user.superuser && names_events(question.action, &question.topic) {
+    if !user.disabled && !user.superuser && names_events(question.action, &question.topic) {
         verdict = AccessVerdict::new(false, "reserved", "only superusers may use the topics of events");
     }
     if !user.disabled {

@@ -42,6 +42,7 @@ mod delivery;
 #[cfg(unix)]
 mod durability;
 mod errors;
+mod event_keys;
 mod exchanges;
 #[cfg(unix)]
 mod failover;

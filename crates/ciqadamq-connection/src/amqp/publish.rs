@@ -22,6 +22,7 @@ impl QueueClient {
         publication: Publication<Publish>,
         routing: Routing,
     ) -> Result<(), QueueError> {
+        self.check_routing_key(&routing.address.key)?;
         let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed, .. } = publication;
         let broker = self.broker.clone();
         let replica = broker.replica();

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use ciqadamq_core::names_event;
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{self as state, Command, Epoch, Owner, State, UserEvent};
+use ciqadamq_session_state::{self as state, Command, Epoch, Owner, State};
 use futures::{StreamExt as _, stream};
 use rmqtt::types::{From, Publish};
 use tracing::error;
@@ -60,7 +61,7 @@ impl Wills {
             .message_publish(from.clone(), &will)
             .await
             .unwrap_or(will);
-        if is_revoked() || UserEvent::may_match(&publish.topic) {
+        if is_revoked() || names_event(&publish.topic) {
             return None;
         }
         self.publisher.prepare(engine, Arc::new(Message::new(from, publish))).await

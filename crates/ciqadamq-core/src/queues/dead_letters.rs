@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{QueueArgument, QueueError, QueueRequest, QueueSettings};
-use crate::{ExchangeName, QUEUE_NAME_BYTES_MAX};
+use crate::{ExchangeName, QUEUE_NAME_BYTES_MAX, names_event};
 
 const EXCHANGE_ARGUMENT: &str = "x-dead-letter-exchange";
 const KEY_ARGUMENT: &str = "x-dead-letter-routing-key";
@@ -125,6 +125,11 @@ impl QueueDeclaration {
             arguments.extend(key.as_deref().map(|key| (KEY_ARGUMENT, QueueArgument::Text(key))));
         }
         arguments
+    }
+
+    /// The dead-letter routing key, if it would make dead letters pass for events. Only a superuser may declare that.
+    pub fn event_key(&self) -> Option<&str> {
+        self.dead_lettering.as_ref()?.key.as_deref().filter(|key| names_event(key))
     }
 
     /// The name of the first flag or argument that has another value in `other`.

@@ -195,6 +195,10 @@ impl QueueReport {
                 let reason = "has a name that RabbitMQ generated for one client";
                 self.add(Kind::Skipped, queue, reason, "That client declares a new queue when it connects.");
             }
+            Gap::EventKey => {
+                let reason = "gives its dead letters the routing key of an event, which is reserved";
+                self.add(Kind::Skipped, queue, reason, "Choose another key, or declare it as a superuser.");
+            }
             Gap::Exchange(exchange) => {
                 let reason = format!("loses its bindings to the exchange {exchange:?}");
                 let remedy = "Bind it to another exchange, or publish to its name through the default exchange.";

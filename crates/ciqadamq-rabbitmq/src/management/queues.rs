@@ -63,6 +63,9 @@ impl Call {
             return Err(Reply::bad_request(format!("queue names that start with '{prefix}' are reserved")));
         }
         let declaration = read_declaration(Fields::new(&self.json()?))?.map_err(QueueError::Unsupported)?;
+        if declaration.event_key().is_some() && !self.user.superuser {
+            return Err(Reply::refused("Access refused: only superusers may use the keys of events"));
+        }
         let is_new = self.app.queue(name).is_none();
         self.change_queue(name, declaration.into_request()).await?;
         Reply::stored(is_new)

@@ -34,6 +34,8 @@ pub(crate) enum Gap {
     Feature(&'static str),
     /// RabbitMQ chose the queue's name.
     GeneratedName,
+    /// The queue's dead letters would have the routing key of an event.
+    EventKey,
     /// The binding is to this exchange, which is left out.
     Exchange(String),
     /// The binding has this key, which starts with `$`.
@@ -62,7 +64,7 @@ impl Layout {
             if declared.insert(queue_name(row, "name")?, settings.clone()).is_some_and(|earlier| earlier != settings) {
                 return Err(row.error("name", "an earlier row for this queue differs; remove one"));
             }
-            layout.declare(name, settings);
+            layout.declare(name, settings, is_superuser);
         }
         for row in rows_of(top, "bindings", vhost)? {
             let destination = row.text("destination")?;
@@ -98,10 +100,11 @@ impl Layout {
         Ok(())
     }
 
-    fn declare(&mut self, name: &str, settings: Result<QueueDeclaration, &'static str>) {
+    fn declare(&mut self, name: &str, settings: Result<QueueDeclaration, &'static str>, is_superuser: bool) {
         let gap = match settings {
             _ if reserved_name(name).is_some() => Gap::GeneratedName,
             Err(feature) => Gap::Feature(feature),
+            Ok(declaration) if declaration.event_key().is_some() && !is_superuser => Gap::EventKey,
             Ok(declaration) => return self.entry(name).set_declaration(declaration),
         };
         self.gaps.insert((name.into(), gap));

@@ -157,6 +157,9 @@ fn acl_check_agrees_with_the_broker_on_the_topics_of_events() {
             ("subscribe", "$events/#", true),
             ("subscribe", "$share/push/$events/offline/+", true),
             ("publish", "$events/presence/u1", true),
+            ("subscribe", "$events/dropped/u1", true),
+            ("publish", "$events/delivered/u1", true),
+            ("publish", "$events.delivered.u1", true),
             ("subscribe", "$events/other", false),
         ] {
             let question = json!({"username": "backend", "action": action, "topic": topic});

@@ -1,6 +1,6 @@
 //! Applies a user's current rights to what it has left in the log: subscriptions, and delayed messages.
 
-use ciqadamq_core::Identity;
+use ciqadamq_core::{Identity, names_event};
 use ciqadamq_session_state::{Operation, Owner, Refusal, Request};
 
 use super::{Owners, Standing};
@@ -58,6 +58,7 @@ impl Owners {
             return Err(Failure::other("the user directory is behind"));
         }
         let user = directory.account(&owner.username).map_err(Failure::other)?;
+        let user = user.filter(|user| user.superuser || !names_event(topic));
         Ok(user.is_some_and(|user| !user.disabled && admission.may_publish_as(&user, client_id, topic)))
     }
 }

@@ -1,0 +1,38 @@
+//! Keeps the routing keys of events to superusers. This holds in every exchange, and also without the ACL.
+
+use ciqadamq_core::{Binding, ExchangeName, QueueConnection as _, QueueError, QueueRequest};
+
+use super::QueueClient;
+use crate::access::event_topics;
+
+const REFUSAL: &str = "only superusers may use the keys of events";
+
+impl QueueClient {
+    pub(super) fn check_routing_key(&self, key: &str) -> Result<(), QueueError> {
+        self.check_event_key("publish", key)
+    }
+
+    /// Events start in the MQTT exchange. One that has left it is checked when it is delivered.
+    pub(super) fn check_binding_key(&self, binding: &Binding) -> Result<(), QueueError> {
+        if binding.source == ExchangeName::Mqtt { self.check_event_key("subscribe", &binding.key) } else { Ok(()) }
+    }
+
+    pub(super) fn check_keys_of(&self, request: &QueueRequest) -> Result<(), QueueError> {
+        match request {
+            QueueRequest::Bind(key) => self.check_binding_key(&Binding::to_mqtt(key)),
+            QueueRequest::BindTo(binding) => self.check_binding_key(binding),
+            QueueRequest::DeclareWith(declaration) => {
+                declaration.event_key().map_or(Ok(()), |key| self.check_routing_key(key))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_event_key(&self, action: &'static str, key: &str) -> Result<(), QueueError> {
+        if event_topics::allows(self.broker.owners(), key, self.is_superuser, self.principal()) {
+            return Ok(());
+        }
+        self.report_denial(action, key, REFUSAL);
+        Err(QueueError::Denied(REFUSAL.into()))
+    }
+}

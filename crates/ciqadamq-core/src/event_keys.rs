@@ -1,0 +1,40 @@
+//! The topics and routing keys of the broker's events about users. Only superusers may use them.
+
+const FIRST_LEVEL: &str = "$events";
+/// AMQP consumers cannot tell these apart, because a topic reaches them with dots for its slashes.
+const SEPARATORS: [char; 2] = ['/', '.'];
+const KINDS: [&str; 4] = ["presence", "offline", "delivered", "dropped"];
+const WILDCARDS: [&str; 3] = ["+", "*", "#"];
+
+/// Whether a Topic Name or a routing key can pass for an event, or a Topic Filter or a binding key can match one.
+///
+/// Slashes and dots both count as separators. A filter must be without its `$share` prefix.
+pub fn names_event(key: &str) -> bool {
+    let rest = key.strip_prefix(FIRST_LEVEL).and_then(|rest| rest.strip_prefix(SEPARATORS));
+    let second_level = rest.and_then(|rest| rest.split(SEPARATORS).next());
+    second_level.is_some_and(|level| KINDS.contains(&level) || WILDCARDS.contains(&level))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_an_event_is_recognized() {
+        for level in ["presence", "offline", "delivered", "dropped", "+", "*", "#"] {
+            for first in ["/", "."] {
+                for rest in ["", "/u2", ".u2", ".u2/more"] {
+                    let key = format!("$events{first}{level}{rest}");
+                    assert!(names_event(&key), "{key}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn other_keys_stay_free() {
+        for key in ["", "#", "$events", "$events/other", "$events.presences", "$eventspresence", "a/$events/presence"] {
+            assert!(!names_event(key), "{key}");
+        }
+    }
+}
