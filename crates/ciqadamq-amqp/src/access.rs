@@ -16,6 +16,7 @@ use ciqadamq_core::{
 use rmqtt::types::Publish;
 
 use self::service::Service;
+use crate::mapping::KeptHeaders;
 use crate::plugin::AmqpConfig;
 use crate::protocol::{Content, DIRECT_REPLY_TO, mask};
 
@@ -146,6 +147,22 @@ impl Access {
             principal.meter.charge(self.config.publish_rate, message.annex.len() + message.message.payload.len());
         }
         verdict.inspect_err(|error| report(session, "publish", key, error))
+    }
+
+    /// Which of the broker's own headers the user may publish on this route.
+    ///
+    /// A user who may publish there with every key could also send real dead letters there, so it may keep a history.
+    pub(crate) fn kept_headers(&self, session: &Session, routing: &Routing) -> KeptHeaders {
+        if session.is_superuser() {
+            return KeptHeaders::All;
+        }
+        let may_forward = match self.rights(session) {
+            Rights::All => true,
+            Rights::Imported(_, permissions) => imported::may_forward(&permissions, routing),
+            Rights::Service(_) => !routing.may_enter_mqtt,
+            Rights::Native => false,
+        };
+        if may_forward { KeptHeaders::History } else { KeptHeaders::None }
     }
 
     /// Judges a message as it was published.

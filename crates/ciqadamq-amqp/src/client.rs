@@ -278,11 +278,18 @@ impl Client {
         self.progress().await;
     }
 
-    async fn publish(&mut self, published: Published) {
+    async fn publish(&mut self, mut published: Published) {
         let Some(session) = &mut self.session else { return };
         let key = published.key.clone();
         let publishing = async {
-            let routing = mapping::routing(&published, self.server.exchanges()?)?;
+            let exchanges = self.server.exchanges()?;
+            let mut routing = mapping::routing(&published, exchanges)?;
+            // A removal can change the route through a headers exchange, and the route decides what may stay.
+            while mapping::has_broker_headers(&published)
+                && mapping::remove_broker_headers(&mut published, self.access.kept_headers(&**session, &routing))
+            {
+                routing = mapping::routing(&published, exchanges)?;
+            }
             let publication = mapping::to_mqtt(published, &routing)?;
             self.access.check_publish(&**session, &publication, &routing).await?;
             session.publish_routed(publication, routing).await

@@ -3,6 +3,7 @@
 //! A message from AMQP is stored in its MQTT form with an [annex], from which consumers get it unchanged.
 
 mod annex;
+mod broker_headers;
 mod history;
 
 use std::num::NonZeroU32;
@@ -17,15 +18,13 @@ use ciqadamq_core::{
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
+use self::broker_headers::is_broker_header;
+pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_broker_headers};
 pub(crate) use self::history::add_history;
 use crate::protocol::{Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked};
 
 const CORRELATION_HEADER: &str = "x-correlation-id";
 const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
-/// Has the whole topic if the routing key had to be cut.
-const TOPIC_HEADER: &str = "x-mqtt-topic";
-/// Replaces headers that do not fit into a frame.
-const DROPPED_HEADER: &str = "x-headers-dropped";
 const PERSISTENT: u8 = 2;
 const TRANSIENT: u8 = 1;
 
@@ -86,7 +85,7 @@ pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) 
 /// Limits the properties to `properties_max` bytes, because a larger frame would stop every consumer in turn.
 pub(crate) fn fit(content: &mut Content, properties_max: usize) {
     if content.properties.len() > properties_max {
-        let headers = RawProperties::default().headers_with(&[(DROPPED_HEADER, AMQPValue::Boolean(true))]);
+        let headers = RawProperties::default().headers_with(&[(broker_headers::DROPPED, AMQPValue::Boolean(true))]);
         let mut properties = RawProperties::split(&content.properties).unwrap_or_default();
         properties.set(Property::Headers, Some(&headers));
         content.properties = properties.encode();
@@ -151,7 +150,7 @@ fn amqp_properties(message: &Publish) -> AMQPProperties {
         }
     };
     if message.topic.len() > QUEUE_NAME_BYTES_MAX {
-        add(TOPIC_HEADER.into(), message.topic.as_bytes());
+        add(broker_headers::TOPIC.into(), message.topic.as_bytes());
     }
     if let Some(mqtt) = &message.properties {
         if let Some(content_type) = mqtt.content_type.as_deref().and_then(short) {
@@ -170,7 +169,7 @@ fn amqp_properties(message: &Publish) -> AMQPProperties {
             amqp = amqp.with_expiration((u64::from(secs.get()) * 1000).to_string().into());
             amqp = amqp.with_timestamp(message.create_time.unwrap_or_default().unsigned_abs() / 1000);
         }
-        for (name, value) in mqtt.user_properties.iter().filter(|(name, _)| **name != *TOPIC_HEADER) {
+        for (name, value) in mqtt.user_properties.iter().filter(|(name, _)| !is_broker_header(name)) {
             if let Some(name) = short(name) {
                 add(name, value.as_bytes());
             }

@@ -35,6 +35,7 @@ macro_rules! shared_story {
     };
 }
 
+mod broker_headers;
 mod chains;
 mod consumers;
 mod dead_letters;

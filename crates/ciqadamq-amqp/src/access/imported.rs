@@ -52,6 +52,12 @@ pub(super) fn publish(
     Ok(())
 }
 
+/// Whether the user may publish on this route with every key.
+pub(super) fn may_forward(permissions: &Permissions, routing: &Routing) -> bool {
+    let may_write = |exchange: &ExchangeName| permissions.write_every_key(exchange).allowed;
+    may_write(&routing.address.exchange) && (!routing.may_enter_mqtt || may_write(&ExchangeName::Mqtt))
+}
+
 /// Checks a key of the MQTT exchange.
 pub(super) fn read_key(principal: &Principal, permissions: &Permissions, key: &str) -> Result<(), QueueError> {
     check_prefix(key)?;

@@ -3,10 +3,8 @@
 use amq_protocol::types::{AMQPValue, FieldTable};
 use ciqadamq_core::{Death, Provenance};
 
+use super::broker_headers::{DEATHS, DELIVERY_COUNT, FIRST_DEATH, LAST_DEATH};
 use crate::protocol::{Content, Property, RawProperties};
-
-const FIRST_DEATH: [&str; 3] = ["x-first-death-queue", "x-first-death-reason", "x-first-death-exchange"];
-const LAST_DEATH: [&str; 3] = ["x-last-death-queue", "x-last-death-reason", "x-last-death-exchange"];
 
 /// Readdresses a dead letter and adds its `x-death`. A `delivery_count` above 0 becomes `x-delivery-count`.
 pub(crate) fn add_history(content: &mut Content, provenance: Provenance, delivery_count: u32) {
@@ -21,12 +19,12 @@ pub(crate) fn add_history(content: &mut Content, provenance: Provenance, deliver
     let mut properties = RawProperties::split(&content.properties).unwrap_or_default();
     let mut added = Vec::new();
     if delivery_count > 0 {
-        added.push(("x-delivery-count", AMQPValue::LongLongInt(delivery_count.into())));
+        added.push((DELIVERY_COUNT, AMQPValue::LongLongInt(delivery_count.into())));
     }
     if let Some((last, first)) = deaths.first().zip(deaths.iter().find(|death| death.is_first)) {
         let expiration = properties.get(Property::Expiration);
         let entries: Vec<_> = deaths.iter().map(|death| entry(death, expiration)).collect();
-        added.push(("x-death", AMQPValue::FieldArray(entries.into())));
+        added.push((DEATHS, AMQPValue::FieldArray(entries.into())));
         added.extend(FIRST_DEATH.into_iter().zip(summary(first)));
         added.extend(LAST_DEATH.into_iter().zip(summary(last)));
         properties.set(Property::Expiration, None);

@@ -75,15 +75,21 @@ impl<'a> RawProperties<'a> {
         encoded
     }
 
-    /// The value of [`Property::Headers`] with these headers in place of any that have their names.
-    pub(crate) fn headers_with(&self, added: &[(&str, AMQPValue)]) -> Vec<u8> {
+    /// The value of [`Property::Headers`] without the headers whose names meet a condition.
+    pub(crate) fn headers_without(&self, is_removed: impl Fn(&str) -> bool) -> Vec<u8> {
         let table = self.get(Property::Headers).unwrap_or_default();
         let mut headers = Vec::with_capacity(table.len());
         for Field { name, value, .. } in fields(table, true) {
-            if added.iter().all(|(added, _)| added.as_bytes() != &table[name.clone()]) {
+            if !std::str::from_utf8(&table[name.clone()]).is_ok_and(&is_removed) {
                 headers.extend_from_slice(&table[name.start - 1..value.end]);
             }
         }
+        headers
+    }
+
+    /// The value of [`Property::Headers`] with these headers in place of any that have their names.
+    pub(crate) fn headers_with(&self, added: &[(&str, AMQPValue)]) -> Vec<u8> {
+        let mut headers = self.headers_without(|name| added.iter().any(|(added, _)| *added == name));
         for (name, value) in added {
             let Ok(encoded) = gen_value(value)(Vec::new().into()) else { continue };
             headers.push(name.len() as u8);
@@ -190,6 +196,12 @@ mod tests {
         raw.set(Property::Headers, Some(&headers));
         raw.set(Property::ReplyTo, Some(b"q"));
         assert_eq!(raw.encode(), b"\x26\0\0\0\0\x0e\x01\xffF\0\0\0\x04\x01\xfet\x01\x01nV\x02a\xc3\x01q");
+    }
+
+    #[test]
+    fn a_removal_takes_every_header_of_that_name() {
+        let raw = RawProperties::split(b"\x20\0\0\0\0\x09\x01aV\x01\xffV\x01aV").unwrap();
+        assert_eq!(raw.headers_without(|name| name == "a"), b"\x01\xffV");
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! Assembles published messages, and confirms or returns them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use amq_protocol::protocol::{AMQPClass, basic};
+use amq_protocol::types::ShortString;
 use bytes::Bytes;
 use ciqadamq_core::{ExchangeName, PublishOutcome, QueueError};
 
 use super::frames::{ContentHeader, MethodId};
+use super::properties::{Property, RawProperties};
 use super::{Code, Connection, Event, Exception};
 
 /// The reply code 312 and its text.
@@ -243,6 +245,20 @@ impl Connection {
 }
 
 impl Published {
+    /// Removes the headers whose names meet a condition, from both forms of the properties. Returns whether there was one.
+    pub(crate) fn remove_headers(&mut self, is_removed: impl Fn(&str) -> bool) -> bool {
+        let headers = self.properties.headers().as_ref().map(|all| all.inner());
+        let is_affected = |all: &&BTreeMap<ShortString, _>| all.keys().any(|name| is_removed(name.as_str()));
+        let Some(mut parsed) = headers.filter(is_affected).cloned() else { return false };
+        parsed.retain(|name, _| !is_removed(name.as_str()));
+        self.properties = std::mem::take(&mut self.properties).with_headers(parsed.into());
+        let mut raw = RawProperties::split(&self.encoded_properties).unwrap_or_default();
+        let headers = raw.headers_without(is_removed);
+        raw.set(Property::Headers, Some(&headers));
+        self.encoded_properties = raw.encode();
+        true
+    }
+
     /// The property `expiration`.
     pub(crate) fn expiry_millis(&self) -> Result<Option<u64>, QueueError> {
         let parsed = self.properties.expiration().as_ref().map(|millis| millis.as_str().parse()).transpose();
