@@ -27,7 +27,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
 pub(crate) use self::lifecycle::Connector;
-use crate::access::event_topics;
+use crate::access::{event_topics, reload};
 use crate::broker::Broker;
 use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
@@ -106,6 +106,10 @@ impl QueueConnection<Publish> for QueueClient {
         let flush = Flush::now_if(named_queues::is_change(&request));
         let commit = replica.submit(flush, |node| node.request_queue(self.session.connection, queue, request.clone()));
         let reply = named_queues::complete(replica, queue, &request, commit.await.map_err(unavailable)?).await?;
+        let is_bind = matches!(request, QueueRequest::Bind(_) | QueueRequest::BindTo(_));
+        if let Some(binding) = request.binding().filter(|_| is_bind) {
+            reload::recheck_binding(&self.broker, &self.session, queue, binding).await.map_err(unavailable)?;
+        }
         if joins {
             self.queues.insert(ShareId(reply.id));
             // The queue may be gone already.

@@ -1,6 +1,6 @@
 //! Applies a reloaded ACL to existing subscriptions.
 
-use ciqadamq_core::{QueueRequest, covering_filter};
+use ciqadamq_core::{Binding, Destination, ExchangeName, QueueRequest, covering_filter};
 use ciqadamq_session_state::{Operation, Options, QueueCommand, Subscription, SubscriptionKey};
 use futures::{StreamExt as _, stream};
 
@@ -41,23 +41,54 @@ async fn check(broker: &Broker, session: &Session) -> Result<(), Failure> {
     unbind_forbidden(broker, session).await
 }
 
-/// A native user's bindings stand for subscriptions. Those of a RabbitMQ user do not depend on the ACL.
 async fn unbind_forbidden(broker: &Broker, session: &Session) -> Result<(), Failure> {
-    if session.principal.as_ref().is_none_or(|principal| principal.permissions().is_some()) {
+    if !has_acl_bindings(session) {
         return Ok(());
     }
-    let replica = broker.replica();
-    let bindings: Vec<(Box<str>, Box<str>)> = replica.read(|state| {
-        let queues = state.exclusive_queues(session.handle.session);
-        queues.flat_map(|queue| state.queue_bindings(queue).map(move |key| (queue.into(), key.into()))).collect()
+    let bindings = broker.replica().read(|state| {
+        let of_queue = |queue: &str| {
+            let queue = Box::<str>::from(queue);
+            let bindings = state.bindings_to(&Destination::Queue(queue.clone()));
+            bindings.into_iter().map(move |binding| (queue.clone(), binding))
+        };
+        state.exclusive_queues(session.handle.session).flat_map(of_queue).collect()
     });
+    unbind_if_forbidden(broker, session, bindings).await
+}
+
+/// Checks a binding that was just committed. A reload since its first check may not have seen it.
+pub(crate) async fn recheck_binding(
+    broker: &Broker,
+    session: &Session,
+    queue: &str,
+    binding: Binding,
+) -> Result<(), Failure> {
+    if !has_acl_bindings(session) {
+        return Ok(());
+    }
+    unbind_if_forbidden(broker, session, vec![(queue.into(), binding)]).await
+}
+
+/// A native user's bindings stand for subscriptions. Those of other users do not depend on the ACL.
+fn has_acl_bindings(session: &Session) -> bool {
+    session.principal.as_ref().is_some_and(|principal| {
+        !principal.subject().superuser && principal.permissions().is_none() && principal.service().is_none()
+    })
+}
+
+/// Each binding comes with the name of its queue.
+async fn unbind_if_forbidden(
+    broker: &Broker,
+    session: &Session,
+    bindings: Vec<(Box<str>, Binding)>,
+) -> Result<(), Failure> {
     let who = identity(&session.engine.id, session.principal.clone());
     let mut last_commit = None;
-    for (name, key) in bindings {
-        let filter = SubscriptionKey { filter: covering_filter(&key).into(), share: None };
+    for (name, binding) in bindings.into_iter().filter(|(_, binding)| binding.source == ExchangeName::Mqtt) {
+        let filter = SubscriptionKey { filter: covering_filter(&binding.key).into(), share: None };
         if !broker.owners().may_keep(&who, &Subscription { key: filter, options: Options::default() }) {
-            let command = QueueCommand { session: None, name, request: QueueRequest::Unbind(key) };
-            last_commit = Some(replica.propose_operation(Operation::Queue(Box::new(command)), None).await?);
+            let command = QueueCommand { session: None, name, request: QueueRequest::unbind(binding) };
+            last_commit = Some(broker.replica().propose_operation(Operation::Queue(Box::new(command)), None).await?);
         }
     }
     match last_commit {

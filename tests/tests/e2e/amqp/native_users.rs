@@ -1,6 +1,6 @@
 //! Native users: the ACL, revocation, throttling, and what an operator sees.
 
-use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Queue, Value, table};
+use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Queue, TOPIC, Table, Value, table};
 use ciqadamq_tests::mqtt::{self, id};
 use ciqadamq_tests::{Account, BrokerOptions, Version, eventually};
 use serde_json::json;
@@ -9,6 +9,7 @@ use super::native::Native;
 use super::queues::wait_deleted;
 use super::site::closes_channel;
 use crate::audit;
+use crate::reload::reload;
 
 #[test]
 fn a_native_user_publishes_under_the_acl() {
@@ -48,6 +49,30 @@ fn a_native_user_has_only_exclusive_queues_with_bindings_that_the_acl_allows() {
     assert_eq!(backend.publish(&Message::new("chat.u1.m", "own")), Ok(Confirm::Routed));
     assert_eq!(user.drain(&own), ["own"]);
     assert_eq!(backend.drain(&foreign), ["kept"]);
+}
+
+#[test]
+fn a_reload_ends_forbidden_bindings_with_and_without_arguments() {
+    let node = Native::start(BrokerOptions::new().set("acl.fanout_prefixes", ["removed", "kept"]));
+    let mut user = node.log_in(&node.broker.user("u1")).unwrap();
+    let queues = [Table::new(), table([("any", 1.into())])].map(|arguments| {
+        let queue = user.declare_bound(&Queue::exclusive(""), &[]);
+        for key in ["removed.#", "kept.#"] {
+            user.bind_with(TOPIC, &queue, key, &arguments).unwrap();
+        }
+        queue
+    });
+    let mut backend = node.backend();
+    // No Topic Filter has this key, and a superuser needs none.
+    backend.declare_bound(&Queue::exclusive(""), &["a+b"]);
+
+    reload(&node.broker, &[("removed", "added")], "configuration reloaded");
+    assert_eq!(backend.publish(&Message::new("removed.news", "forbidden")), Ok(Confirm::Returned));
+    assert_eq!(backend.publish(&Message::new("kept.news", "allowed")), Ok(Confirm::Routed));
+    for queue in queues {
+        assert_eq!(user.drain(&queue), ["allowed"]);
+    }
+    assert_eq!(backend.publish(&Message::new("a+b", "x")), Ok(Confirm::Routed));
 }
 
 #[test]
