@@ -44,6 +44,7 @@ pub struct Connection {
     aliases: Aliases,
     last_input: Millis,
     last_packet: Millis,
+    was_refusal: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,6 +94,7 @@ impl Connection {
             aliases: Aliases::default(),
             last_input: 0,
             last_packet: 0,
+            was_refusal: false,
         }
     }
 
@@ -159,6 +161,13 @@ impl Connection {
             Err(_) => self.stop_reading(Reading::Stopped),
         }
         result
+    }
+
+    /// Whether the latest event was an acknowledgement with a Reason Code of 0x80 or more.
+    ///
+    /// After [`Event::Acknowledged`], this means that the client has not accepted the message (MQTT 5.0 §3.4.2.1).
+    pub fn was_refusal(&self) -> bool {
+        self.was_refusal
     }
 
     /// Sends a successful CONNACK and starts the Keep Alive. Does nothing unless a CONNECT awaits its response.
@@ -326,10 +335,9 @@ impl Connection {
     }
 
     fn read_packet(&mut self, version: Version) -> Result<Option<Event>, Violation> {
-        let Some((mut event, len)) = decode::packet(self.input.pending(), version, &self.config, self.is_v311_lenient)?
-        else {
-            return Ok(None);
-        };
+        let packet = decode::packet(self.input.pending(), version, &self.config, self.is_v311_lenient)?;
+        let Some(decode::Packet { mut event, len, is_refusal }) = packet else { return Ok(None) };
+        self.was_refusal = is_refusal;
         self.input.consume(len);
         match event {
             Event::Publish(mut message) => {

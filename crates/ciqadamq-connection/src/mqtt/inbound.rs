@@ -63,7 +63,10 @@ impl Client {
                 };
                 self.respond(commit, Response::Complete(packet_id, known));
             }
-            Event::Acknowledged(packet_id) => self.on_settled(packet_id, QoS::AtLeastOnce, false).await,
+            Event::Acknowledged(packet_id) => {
+                let is_refusal = self.socket.mqtt.was_refusal();
+                self.on_settled(packet_id, QoS::AtLeastOnce, is_refusal).await;
+            }
             Event::Completed(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, false).await,
             Event::Rejected(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, true).await,
             Event::Received(packet_id) => self.on_received(packet_id),

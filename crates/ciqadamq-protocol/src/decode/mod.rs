@@ -24,7 +24,15 @@ use crate::{Config, Event, Publish, QoS, Violation, code, v5};
 
 const UNKNOWN_CODE: Violation = Violation::malformed("reason code is not defined for this packet");
 
-/// Decodes a packet that follows CONNECT, and returns it with its length. Returns `None` while it is incomplete.
+/// A packet that follows CONNECT.
+pub struct Packet {
+    pub event: Event,
+    pub len: usize,
+    /// It is an acknowledgement with a failure code.
+    pub is_refusal: bool,
+}
+
+/// Decodes a packet that follows CONNECT. Returns `None` while it is incomplete.
 ///
 /// The caller applies the connection's state: Topic Aliases, duplicates and whether a PUBREL is known.
 pub fn packet(
@@ -32,15 +40,19 @@ pub fn packet(
     version: Version,
     config: &Config,
     is_v311_lenient: bool,
-) -> Result<Option<(Event, usize)>, Violation> {
+) -> Result<Option<Packet>, Violation> {
     let Some(header) = Header::parse(input)? else { return Ok(None) };
     let Some(reader) = header.body(input, version, config)? else { return Ok(None) };
     let is_lenient = version.ignores_unused_flags(is_v311_lenient);
     let body = Body { reader, version, config, is_lenient };
     let first_byte = if is_lenient { with_standard_flags(header.first_byte) } else { header.first_byte };
+    let mut is_refusal = false;
     let event = match first_byte {
         _ if first_byte & TYPE_MASK == PUBLISH => body.publish(first_byte),
-        PUBACK | PUBREC | PUBREL | PUBCOMP => body.ack(first_byte),
+        PUBACK | PUBREC | PUBREL | PUBCOMP => body.ack(first_byte).map(|(event, code)| {
+            is_refusal = code::is_failure(code);
+            event
+        }),
         SUBSCRIBE => body.subscribe(),
         UNSUBSCRIBE => body.unsubscribe(),
         PINGREQ => reader.finish().map(|()| Event::Ping),
@@ -50,7 +62,7 @@ pub fn packet(
         AUTH if version == Version::V5 => Err(Violation::protocol("AUTH without an authentication method")),
         _ => Err(Violation::malformed("reserved packet type or flags")),
     }?;
-    Ok(Some((event, header.packet_len())))
+    Ok(Some(Packet { event, len: header.packet_len(), is_refusal }))
 }
 
 /// Gives the flags that carry no information the values that MQTT 3.1.1 requires.
@@ -110,7 +122,8 @@ impl<'a> Body<'a> {
         })))
     }
 
-    fn ack(mut self, first_byte: u8) -> Result<Event, Violation> {
+    /// Also returns the Reason Code.
+    fn ack(mut self, first_byte: u8) -> Result<(Event, u8), Violation> {
         let packet_id = self.reader.packet_id()?;
         let code = self.reason_code()?;
         if !self.reader.is_empty() {
@@ -124,13 +137,14 @@ impl<'a> Body<'a> {
         if !defined {
             return Err(UNKNOWN_CODE);
         }
-        Ok(match first_byte {
+        let event = match first_byte {
             PUBACK => Event::Acknowledged(packet_id),
             PUBREC if code::is_failure(code) => Event::Rejected(packet_id),
             PUBREC => Event::Received(packet_id),
             PUBREL => Event::Release { packet_id, known: false },
             _ => Event::Completed(packet_id),
-        })
+        };
+        Ok((event, code))
     }
 
     fn subscribe(mut self) -> Result<Event, Violation> {

@@ -1,6 +1,6 @@
 //! Push events and receipts follow what devices acknowledge.
 
-use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::mqtt::{Publish, Value, id, kind, packet};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Outcome, Version};
 use serde_json::json;
 
@@ -63,6 +63,26 @@ fn a_late_acknowledgement_has_a_push_event_and_then_a_receipt() {
     phone.expect("chat/ua/next", "next");
     let next = backend.message().text();
     assert!(next.contains("chat/ua/next"), "{next}");
+}
+
+#[test]
+fn a_message_that_a_device_refuses_has_a_push_event_and_no_receipt() {
+    let (broker, ua, mut backend) = start(BrokerOptions::new());
+    let mut phone = resume(&broker, &ua, "phone");
+    assert_eq!(phone.try_subscribe(&[("chat/ua/#", 2)]), [2]);
+    phone.auto_ack = false;
+    for (qos, ack, code, expected) in [
+        (1, kind::PUBACK, 0x80, "offline"),
+        (1, kind::PUBACK, 0x99, "offline"),
+        (2, kind::PUBREC, 0x80, "offline"),
+        (1, kind::PUBACK, 0x10, "delivered"),
+    ] {
+        let topic = format!("chat/ua/{qos}/{code}");
+        backend.publish_ok(&topic, "hello", qos);
+        let [high, low] = phone.expect(&topic, "hello").packet_id.unwrap().to_be_bytes();
+        phone.send(&packet(ack, 0, &[high, low, code]));
+        assert_eq!(event(expected, &backend.message())["topic"], topic);
+    }
 }
 
 #[test]
