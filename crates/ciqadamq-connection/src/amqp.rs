@@ -105,7 +105,13 @@ impl QueueConnection<Publish> for QueueClient {
         let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
         let flush = Flush::now_if(named_queues::is_change(&request));
         let commit = replica.submit(flush, |node| node.request_queue(self.session.connection, queue, request.clone()));
-        let reply = named_queues::complete(replica, queue, &request, commit.await.map_err(unavailable)?).await?;
+        let reply = match named_queues::complete(replica, queue, &request, commit.await.map_err(unavailable)?).await {
+            // The log has one refusal for both causes.
+            Err(QueueError::Locked) if request.declaration().is_some() && self.may_use(queue) => {
+                return Err(QueueError::ExclusiveDiffers);
+            }
+            result => result?,
+        };
         let is_bind = matches!(request, QueueRequest::Bind(_) | QueueRequest::BindTo(_));
         if let Some(binding) = request.binding().filter(|_| is_bind) {
             reload::recheck_binding(&self.broker, &self.session, queue, binding).await.map_err(unavailable)?;
@@ -200,6 +206,14 @@ impl QueueConnection<Publish> for QueueClient {
 }
 
 impl QueueClient {
+    /// Whether a queue exists, and is not exclusive to another connection.
+    fn may_use(&self, queue: &str) -> bool {
+        self.broker.replica().read(|state| {
+            let is_open = state.queue(queue).is_some_and(|queue| !queue.settings.is_exclusive);
+            is_open || state.exclusive_queues(self.session.handle.session).any(|own| own == queue)
+        })
+    }
+
     /// Why the broker ends the connection, if it does.
     fn close_reason(&self) -> Option<Box<Close>> {
         if self.session.is_revoked() {

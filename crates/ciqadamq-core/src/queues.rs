@@ -199,4 +199,6 @@ pub enum QueueError {
     ExchangeDiffers(&'static str),
     #[error("the exchange has bindings")]
     ExchangeInUse,
+    #[error("the queue exists with another value of 'exclusive'")]
+    ExclusiveDiffers,
 }

@@ -68,7 +68,7 @@ impl Exception {
             QueueError::Unavailable(reason) => return Code::ConnectionForced.with(reason),
             QueueError::NotFound => return Code::NotFound.with(format!("no {subject}")),
             QueueError::NoExchange(_) => return Code::NotFound.with(error.to_string()),
-            QueueError::Locked => Code::ResourceLocked,
+            QueueError::Locked | QueueError::ExclusiveDiffers => Code::ResourceLocked,
             QueueError::Denied(_) | QueueError::ExclusiveUse => Code::AccessRefused,
             QueueError::Unsupported(_) => Code::NotImplemented,
             _ => Code::PreconditionFailed,

@@ -169,3 +169,19 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
     assert_eq!(observer.get(&everything, true), Ok(None));
     assert_eq!(observer.publish(&Message::direct("refused", "x")), Ok(Confirm::Returned));
 }
+
+#[test]
+fn the_text_of_405_says_whether_another_connection_or_the_flag_is_the_cause() {
+    let (_broker, site) = Site::start(ciqadamq_tests::BrokerOptions::new());
+    let [mut owner, mut other] = [(); 2].map(|()| site.backend());
+    owner.declare(&Queue::exclusive("private")).unwrap();
+    owner.declare(&Queue::durable("open")).unwrap();
+    for queue in [Queue::durable("private"), Queue::exclusive("open")] {
+        closes_channel(&mut owner, 405, |owner| owner.declare(&queue));
+        assert!(owner.close_text.contains("another value of 'exclusive'"), "{}", owner.close_text);
+    }
+    for queue in [Queue::durable("private"), Queue::exclusive("private")] {
+        closes_channel(&mut other, 405, |other| other.declare(&queue));
+        assert!(other.close_text.contains("another connection"), "{}", other.close_text);
+    }
+}
