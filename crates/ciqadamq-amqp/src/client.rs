@@ -124,6 +124,7 @@ impl Client {
             self.deliver(deliveries).await;
         }
         self.send_flow();
+        self.report_channel_failures();
         if events == TURN {
             yield_now().await;
         }
@@ -367,6 +368,19 @@ impl Client {
         }
     }
 
+    /// Many clients reopen a channel silently, or publish without confirms, so only the operator may notice.
+    fn report_channel_failures(&mut self) {
+        for failure in self.amqp.take_channel_failures() {
+            self.server.metrics.count_error(failure.code);
+            if let Some(suppressed) = self.server.log.spend() {
+                let principal = self.session.as_ref().and_then(|session| session.principal());
+                let username = principal.map(|principal| principal.subject().username);
+                let reason = failure.to_string();
+                info!(peer = %self.peer, username, reason, suppressed, "AMQP channel closed with an error");
+            }
+        }
+    }
+
     fn fail(&mut self, error: &QueueError) {
         self.amqp.fail(Code::ConnectionForced.with(error.to_string()));
     }
@@ -378,9 +392,13 @@ impl Client {
             End::Failed => self.amqp.failure().map(ToString::to_string),
             End::Lost(reason) => Some(reason.clone()),
         };
-        let is_fault = self.amqp.failure().is_some_and(|failure| failure.code != Code::ConnectionForced);
+        self.report_channel_failures();
+        let fault = self.amqp.failure().map(|failure| failure.code).filter(|code| *code != Code::ConnectionForced);
+        if let Some(code) = fault {
+            self.server.metrics.count_error(code);
+        }
         let reason = error.as_deref().map(excerpt);
-        match is_fault.then(|| self.server.log.spend()).flatten() {
+        match fault.and_then(|_| self.server.log.spend()) {
             Some(suppressed) => info!(peer = %self.peer, reason, suppressed, "AMQP connection closed with an error"),
             None => debug!(peer = %self.peer, reason, "AMQP connection ended"),
         }

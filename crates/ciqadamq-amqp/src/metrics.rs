@@ -5,7 +5,9 @@ use std::sync::Arc;
 use ciqadamq_core::{QueueStatus, Queues};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+
+use crate::protocol::Code;
 
 /// Only so many queues get series of their own, which limits the cost of a scrape.
 const LISTED_MAX: usize = 1000;
@@ -14,6 +16,7 @@ pub(crate) struct Metrics {
     pub(crate) connections: IntGauge,
     pub(crate) published: IntCounter,
     pub(crate) delivered: IntCounter,
+    errors: IntCounterVec,
 }
 
 struct QueueGauges {
@@ -37,13 +40,22 @@ impl Metrics {
             connections: IntGauge::new("ciqadamq_amqp_connections", "AMQP connections that have logged in")?,
             published: IntCounter::new("ciqadamq_amqp_published_total", "Messages that AMQP clients have published")?,
             delivered: IntCounter::new("ciqadamq_amqp_delivered_total", "Messages sent to AMQP clients")?,
+            errors: IntCounterVec::new(
+                Opts::new("ciqadamq_amqp_errors_total", "AMQP channels and connections closed for a client's error"),
+                &["code"],
+            )?,
         };
+        registry.register(Box::new(metrics.errors.clone()))?;
         registry.register(Box::new(metrics.connections.clone()))?;
         registry.register(Box::new(metrics.published.clone()))?;
         registry.register(Box::new(metrics.delivered.clone()))?;
         let described = GAUGES.iter().map(by_queue).collect::<Result<_, _>>()?;
         registry.register(Box::new(QueueGauges { queues, described }))?;
         Ok(metrics)
+    }
+
+    pub(crate) fn count_error(&self, code: Code) {
+        self.errors.with_label_values(&[(code as u16).to_string()]).inc();
     }
 }
 

@@ -106,6 +106,7 @@ pub(crate) struct Connection {
     /// The memory of messages that have not arrived whole.
     partial_bytes: usize,
     failure: Option<Exception>,
+    channel_failures: Vec<Exception>,
 }
 
 impl Connection {
@@ -127,6 +128,7 @@ impl Connection {
             unconfirmed: Unconfirmed::default(),
             partial_bytes: 0,
             failure: None,
+            channel_failures: Vec::new(),
         }
     }
 
@@ -221,6 +223,11 @@ impl Connection {
         self.failure.as_ref()
     }
 
+    /// The errors with which the server has closed channels since the last call.
+    pub(crate) fn take_channel_failures(&mut self) -> Vec<Exception> {
+        std::mem::take(&mut self.channel_failures)
+    }
+
     fn handle(&mut self, frame: Frame) -> Result<Option<Event>, Exception> {
         use connection::AMQPMethod::{Close, CloseOk};
         match (self.phase, frame) {
@@ -241,7 +248,7 @@ impl Connection {
         if exception.code.closes_connection() || channel == 0 {
             self.close_with(method, exception);
         } else {
-            self.close_channel_with(channel, method, &exception);
+            self.close_channel_with(channel, method, exception);
         }
     }
 

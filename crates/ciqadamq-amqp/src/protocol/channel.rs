@@ -69,7 +69,7 @@ impl Connection {
         Ok(None)
     }
 
-    pub(super) fn close_channel_with(&mut self, id: u16, method: MethodId, exception: &Exception) {
+    pub(super) fn close_channel_with(&mut self, id: u16, method: MethodId, exception: Exception) {
         self.release_channel(id);
         let Some(channel) = self.channels.get_mut(&id).filter(|channel| !channel.is_closing) else { return };
         *channel = Channel { is_closing: true, ..Channel::default() };
@@ -80,6 +80,7 @@ impl Connection {
             method_id: method.method,
         };
         self.tasks.push_back(Task::Reply(id, AMQPClass::Channel(channel::AMQPMethod::Close(close))));
+        self.channel_failures.push(exception);
     }
 
     /// The frame's channel has been looked up before, so this does not fail.

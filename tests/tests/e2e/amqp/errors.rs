@@ -172,7 +172,7 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
 
 #[test]
 fn the_text_of_405_says_whether_another_connection_or_the_flag_is_the_cause() {
-    let (_broker, site) = Site::start(ciqadamq_tests::BrokerOptions::new());
+    let (_broker, site) = Site::start(BrokerOptions::new());
     let [mut owner, mut other] = [(); 2].map(|()| site.backend());
     owner.declare(&Queue::exclusive("private")).unwrap();
     owner.declare(&Queue::durable("open")).unwrap();
@@ -184,4 +184,26 @@ fn the_text_of_405_says_whether_another_connection_or_the_flag_is_the_cause() {
         closes_channel(&mut other, 405, |other| other.declare(&queue));
         assert!(other.close_text.contains("another connection"), "{}", other.close_text);
     }
+}
+
+#[test]
+fn every_closed_channel_is_counted_and_the_log_names_the_cause() {
+    const ROUNDS: usize = 50;
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let backend = &mut site.backend();
+    backend.declare(&Queue::durable("jobs")).unwrap();
+    for _ in 0..ROUNDS {
+        closes_channel(backend, 404, |backend| backend.publish(&Message::to("missing", "key", "private body")));
+        closes_channel(backend, 406, |backend| backend.declare(&Queue::quorum("jobs")));
+    }
+    for code in ["404", "406"] {
+        let count = broker.rest.metric("ciqadamq_amqp_errors_total", &[code]);
+        assert_eq!(count, ROUNDS as f64, "{code}");
+    }
+    let log = broker.log();
+    for cause in ["no exchange 'missing'", "another value of 'x-queue-type' (queue 'jobs')"] {
+        let line = log.lines().find(|line| line.contains(cause)).unwrap_or_else(|| panic!("{cause} is not logged"));
+        assert!(line.contains("username=\"provisioner\"") && line.contains("suppressed="), "{line}");
+    }
+    assert!(!log.contains("private body"));
 }
