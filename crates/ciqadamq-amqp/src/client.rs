@@ -260,7 +260,6 @@ impl Client {
         self.send_flow();
         let Some(session) = &mut self.session else { return };
         let mut asked = request.request.clone();
-        let is_get = asked == QueueRequest::Get;
         let verdict = if self.amqp.is_reply_queue(&request.queue) {
             self.access.check_reply_request(&**session, &request.queue, &mut asked).await
         } else {
@@ -270,7 +269,7 @@ impl Client {
             Ok(queue) => session.request(&queue, asked).await,
             Err(error) => Err(error),
         };
-        if is_get {
+        if request.needs_assignments() {
             self.progress().await;
         }
         let message = self.amqp.complete(request, result);

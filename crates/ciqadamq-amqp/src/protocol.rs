@@ -3,6 +3,7 @@
 //! The driver adds input, takes [`Event`]s and reports their results, and writes the output. It must report the result
 //! of one event before it takes the next.
 
+mod cancellation;
 mod channel;
 mod consumers;
 mod credit;
@@ -25,6 +26,7 @@ use amq_protocol::frame::AMQPFrame;
 use amq_protocol::protocol::{AMQPClass, connection};
 use ciqadamq_core::{QueueProgress, Secret};
 
+use self::cancellation::Cancellation;
 use self::channel::Channel;
 use self::consumers::Consumers;
 pub(crate) use self::consumers::{Content, Delivery, Ending};
@@ -84,6 +86,7 @@ enum Phase {
 enum Task {
     Request(Request),
     Reply(u16, AMQPClass),
+    Cancel(Cancellation),
 }
 
 pub(crate) struct Connection {
@@ -140,7 +143,9 @@ impl Connection {
 
     /// Whether [`Self::poll_event`] may be called.
     pub(crate) fn has_room(&self) -> bool {
-        self.output().len() < HELD_BYTES_MAX + self.config.body_bytes_max && self.unconfirmed.bytes() < HELD_BYTES_MAX
+        self.output().len() < HELD_BYTES_MAX + self.config.body_bytes_max
+            && self.unconfirmed.bytes() < HELD_BYTES_MAX
+            && !self.cancel_awaits_deliveries()
     }
 
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
@@ -148,6 +153,11 @@ impl Connection {
             match self.tasks.pop_front() {
                 Some(Task::Request(request)) => return Some(Event::Request(request)),
                 Some(Task::Reply(channel, method)) => self.output.method(channel, method),
+                Some(Task::Cancel(cancellation)) => {
+                    if let Some(event) = self.cancel(cancellation) {
+                        return Some(event);
+                    }
+                }
                 None => match self.input.next_frame(self.phase == Phase::Header) {
                     Ok(None) => break,
                     Ok(Some(frame)) => {

@@ -51,6 +51,7 @@ pub mod method {
     pub const BASIC_QOS: Method = (60, 10);
     pub const BASIC_CONSUME: Method = (60, 20);
     pub const BASIC_CANCEL: Method = (60, 30);
+    pub const BASIC_CANCEL_OK: Method = (60, 31);
     pub const BASIC_PUBLISH: Method = (60, 40);
     pub const BASIC_RETURN: Method = (60, 50);
     pub const BASIC_DELIVER: Method = (60, 60);

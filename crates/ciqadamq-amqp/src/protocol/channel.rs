@@ -26,6 +26,7 @@ pub(super) struct Channel {
     pub(super) unacknowledged: BTreeMap<u64, Unacknowledged>,
     /// The number of messages since `confirm.select`.
     pub(super) published: Option<u64>,
+    pub(super) has_published: bool,
     pub(super) partial: Option<Box<Partial>>,
     /// An empty queue name stands for this one.
     pub(super) last_queue: Option<String>,

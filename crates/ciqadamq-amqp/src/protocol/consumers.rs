@@ -157,6 +157,10 @@ impl Consumers {
         self.all.insert(serial, consumer);
     }
 
+    pub(super) fn by_tag(&self, channel: u16, tag: &ShortString) -> Option<&Consumer> {
+        self.all.get(&self.find(channel, tag)?)
+    }
+
     pub(super) fn remove_tag(&mut self, channel: u16, tag: &ShortString) -> Option<Consumer> {
         self.remove(self.find(channel, tag)?)
     }

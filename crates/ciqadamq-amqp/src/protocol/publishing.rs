@@ -222,6 +222,7 @@ impl Connection {
         };
         let returned = is_mandatory.then(copy).map(Box::new);
         let channel = self.channel(id)?;
+        channel.has_published = true;
         channel.published = channel.published.map(|count| count + 1);
         let waiting = Waiting { channel: id, channel_serial: channel.serial, tag: channel.published, returned };
         let is_confirmed = waiting.tag.is_some();

@@ -4,6 +4,7 @@ use amq_protocol::protocol::{AMQPClass, basic, queue};
 use amq_protocol::types::{FieldTable, ShortString};
 use ciqadamq_core::{Binding, QueueDeclaration, QueueError, QueueReply, QueueRequest};
 
+use super::cancellation::Cancellation;
 use super::consumers::Consumer;
 use super::frames::MethodId;
 use super::{Code, Connection, DIRECT_REPLY_TO, Delivery, Event, Exception, exchanges, tables};
@@ -38,6 +39,8 @@ pub(super) enum Response {
         consumer: Consumer,
         nowait: bool,
     },
+    /// Nothing yet, whatever the result. The request only waits for the channel's messages.
+    Cancelling(Cancellation),
     Cancelled(ShortString),
     Message {
         no_ack: bool,
@@ -46,8 +49,15 @@ pub(super) enum Response {
     Then(Box<Request>),
 }
 
+impl Request {
+    /// Whether [`Connection::complete`] must know the assignments that precede the request's result.
+    pub(crate) fn needs_assignments(&self) -> bool {
+        matches!(self.response, Response::Message { .. } | Response::Cancelling(_))
+    }
+}
+
 impl Response {
-    fn unless(self, nowait: bool) -> Self {
+    pub(super) fn unless(self, nowait: bool) -> Self {
         if nowait { Self::None } else { self }
     }
 }
@@ -63,6 +73,7 @@ impl Connection {
         let reply = match result {
             _ if !self.is_running() => return None,
             Ok(reply) => reply,
+            Err(_) if matches!(request.response, Response::Cancelling(_)) => QueueReply::default(),
             Err(QueueError::NotFound | QueueError::NoExchange(_)) if is_removal => QueueReply::default(),
             // The consumer's queue was deleted, and another connection has taken its name.
             Err(QueueError::Locked) if request.request == QueueRequest::Cancel => QueueReply::default(),
@@ -103,6 +114,10 @@ impl Connection {
                 let serial = self.next_serial();
                 self.consumers.add(serial, Consumer { queue: reply.id, is_quorum: reply.is_quorum, ..consumer });
                 (!nowait).then_some(AMQPClass::Basic(Basic::ConsumeOk(basic::ConsumeOk { consumer_tag })))?
+            }
+            Response::Cancelling(cancellation) => {
+                self.continue_cancel(cancellation);
+                return None;
             }
             Response::Cancelled(consumer_tag) => AMQPClass::Basic(Basic::CancelOk(basic::CancelOk { consumer_tag })),
             Response::Message { no_ack } => match self.consumers.take(reply.id) {
@@ -147,18 +162,7 @@ impl Connection {
             AMQPClass::Basic(Basic::Consume(consume)) => {
                 return self.consume(channel, id, &consume).map(|request| Some(Event::Request(request)));
             }
-            AMQPClass::Basic(Basic::Cancel(basic::Cancel { consumer_tag, nowait })) => {
-                let queue = self.consumers.remove_tag(channel, &consumer_tag).map(|consumer| consumer.queue_name);
-                let response = Response::Cancelled(consumer_tag).unless(nowait);
-                let is_known = queue.is_some();
-                let queue = queue.unwrap_or_default();
-                let request = Request { queue, request: QueueRequest::Cancel, channel, method: id, response };
-                if is_known {
-                    return Ok(Some(Event::Request(request)));
-                }
-                self.complete(request, Ok(QueueReply::default()));
-                return Ok(None);
-            }
+            AMQPClass::Basic(Basic::Cancel(cancel)) => return Ok(self.begin_cancel(channel, id, cancel)),
             AMQPClass::Basic(Basic::Get(get)) => {
                 self.consumers.check_room()?;
                 (self.queue_name(channel, &get.queue)?, QueueRequest::Get, Response::Message { no_ack: get.no_ack })

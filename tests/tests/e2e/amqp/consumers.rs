@@ -1,6 +1,6 @@
 //! How consumers share a queue, and what they learn of a message.
 
-use ciqadamq_tests::amqp::{Client, Fields, Queue, Value, frame, kind, method, table};
+use ciqadamq_tests::amqp::{Client, Fields, Message, Queue, Value, frame, kind, method, table};
 
 use super::site::{Site, closes_channel};
 
@@ -12,6 +12,7 @@ shared_story![
     strings_need_not_be_utf8,
     the_size_limit_counts_bodies,
     an_exclusive_queue_is_compared_by_its_flag,
+    a_cancel_does_not_overtake_the_channels_messages,
 ];
 
 /// Returns when the queue knows the consumer's room.
@@ -92,6 +93,20 @@ fn an_exclusive_queue_is_compared_by_its_flag(site: &Site) {
     backend.declare(&Queue::exclusive("flagged")).unwrap();
     assert!(backend.declare(&Queue { is_durable: true, ..Queue::exclusive("flagged") }).is_ok());
     closes_channel(backend, 405, |backend| backend.declare(&Queue::durable("flagged")));
+}
+
+fn a_cancel_does_not_overtake_the_channels_messages(site: &Site) {
+    let mut backend = site.backend();
+    // The large messages need several writes. The cancel deletes the queue.
+    for (count, bytes) in [(1, 1), (4, 200_000)] {
+        let queue = backend.declare_bound(&Queue { is_auto_delete: true, ..Queue::exclusive("") }, &[]);
+        let tag = backend.consume_with(&queue, "", [true, false]).unwrap();
+        let message = backend.publish_frames(&Message::direct(&queue, vec![0; bytes]), [false; 2]).concat();
+        let cancel = backend.method_frame(method::BASIC_CANCEL, &Fields::new().short_text(&tag).bits(&[false]));
+        backend.send(&[message.repeat(count), cancel].concat());
+        backend.wait_for(&[method::BASIC_CANCEL_OK]).unwrap();
+        assert_eq!(std::iter::from_fn(|| backend.arrived(&[method::BASIC_DELIVER])).count(), count);
+    }
 }
 
 #[test]
