@@ -41,7 +41,8 @@ struct Broker {
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let Some((mode, mut records)) = data.split_first() else { return };
     let reply_prefix = "amq.rabbitmq.reply-to.a".into();
-    let config = Config { body_bytes_max: 1000, name_prefix: "amq.gen-a".into(), reply_prefix, version: "0" };
+    let name_prefix = "amq.gen-a".into();
+    let config = Config { body_bytes_max: 1000, name_prefix, reply_prefix, product: "ciqadamq", version: "0" };
     let amqp = Connection::new(config);
     let mut broker = Broker { amqp, queues: BTreeMap::new(), unsettled: BTreeSet::new(), positions: 0 };
     if mode % 2 == 0 {

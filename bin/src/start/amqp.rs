@@ -26,6 +26,8 @@ impl Node<'_> {
         config.handshake_timeout = Duration::from_secs(mqtt.connect_timeout_secs.into());
         config.own_queue_messages_max = mqtt.max_mqueue_len as u64;
         config.publish_rate = settings::acl(self.config).limits.publish;
+        config.announces_rabbitmq = rabbitmq.amqp_product == "RabbitMQ";
+        config.has_quorum_default = rabbitmq.default_queue_type == "quorum";
         config.version = env!("CARGO_PKG_VERSION");
         let deps = AmqpDeps {
             connector: connections.queue_connector(),

@@ -61,6 +61,7 @@ impl Node<'_> {
         let mut facts = NodeFacts::default();
         facts.certificates = certificates.into_iter().flatten().cloned().collect();
         facts.connections_max = config.mqtt.max_connections;
+        facts.has_quorum_default = config.rabbitmq.default_queue_type == "quorum";
         facts.cluster_size = self.peers.others().len() + 1;
         #[cfg(unix)]
         if let Ok((soft, _)) = rlimit::Resource::NOFILE.get() {

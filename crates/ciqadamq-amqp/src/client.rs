@@ -10,7 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ciqadamq_core::{
-    ExchangeName, QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, QueueRequest, Secret, Settlement, excerpt,
+    ExchangeName, QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, RABBITMQ_VERSION, Secret, Settlement,
+    excerpt,
 };
 use ciqadamq_gate::{Accepted, Stream};
 use futures::FutureExt as _;
@@ -69,13 +70,16 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
     let config = &server.config;
     let name_prefix = format!("amq.gen-{:024x}", rand::random::<u128>() >> 32);
     let reply_prefix = format!("{DIRECT_REPLY_TO}.{:032x}-", rand::random::<u128>());
+    let (product, version) =
+        if config.announces_rabbitmq { ("RabbitMQ", RABBITMQ_VERSION) } else { ("ciqadamq", config.version) };
     let mut client = Client {
         access: Access::new(config.clone(), server.deps.queues.clone(), name_prefix.clone()),
         amqp: Connection::new(Config {
             body_bytes_max: config.body_bytes_max,
             name_prefix,
             reply_prefix,
-            version: config.version,
+            product,
+            version,
         }),
         timer: Some(Box::pin(sleep(config.handshake_timeout))),
         vhost: Ok(config.default_vhost.clone()),
@@ -259,7 +263,14 @@ impl Client {
     async fn request(&mut self, request: Request) {
         self.send_flow();
         let Some(session) = &mut self.session else { return };
-        let mut asked = request.request.clone();
+        let mut asked = match request.untyped_declaration().filter(|_| self.server.config.has_quorum_default) {
+            Some(mut declaration) => {
+                let existing = self.server.deps.queues.queue(&request.queue).map(|queue| queue.settings);
+                declaration.settings.default_to_quorum(existing.as_ref());
+                declaration.into_request()
+            }
+            None => request.request.clone(),
+        };
         let verdict = if self.amqp.is_reply_queue(&request.queue) {
             self.access.check_reply_request(&**session, &request.queue, &mut asked).await
         } else {

@@ -38,6 +38,10 @@ pub struct AmqpConfig {
     pub publish_rate: Rate,
     /// The broker's version.
     pub version: &'static str,
+    /// Clients are told RabbitMQ's name and version instead of the broker's.
+    pub announces_rabbitmq: bool,
+    /// `rabbitmq.default_queue_type` is `quorum`.
+    pub has_quorum_default: bool,
 }
 
 /// What the plugin works with.

@@ -51,6 +51,7 @@ pub(crate) struct Config {
     pub(crate) name_prefix: String,
     /// The same for the queues behind direct reply-to.
     pub(crate) reply_prefix: String,
+    pub(crate) product: &'static str,
     pub(crate) version: &'static str,
 }
 

@@ -130,7 +130,7 @@ pub use queues::{
     AMQP_PROTOCOL, Assignment, ConsumerRank, DeadLettering, Death, DeathReason, Provenance, Publication,
     PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError,
     QueueLogin, QueueLoginRefusal, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus, Queues,
-    Routing, Settlement, StoredMessage,
+    RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

@@ -21,6 +21,8 @@ use crate::{Binding, Exchanges, Page};
 
 /// [`SessionInfo::protocol`](crate::SessionInfo::protocol) of an AMQP 0-9-1 connection.
 pub const AMQP_PROTOCOL: u8 = 91;
+/// The RabbitMQ version that the broker stands in for. Clients choose their behaviour by it.
+pub const RABBITMQ_VERSION: &str = "4.2.5";
 /// The longest queue name, binding key and routing key, in bytes.
 pub const QUEUE_NAME_BYTES_MAX: usize = 255;
 

@@ -64,7 +64,7 @@ pub struct ManagementListener {
     pub node: NodeFacts,
 }
 
-/// The settings that `nodes` and the health checks report on.
+/// Settings of the node that the management API reports or follows.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -77,6 +77,8 @@ pub struct NodeFacts {
     pub cluster_size: usize,
     /// The process's limit on file descriptors.
     pub open_files_max: u32,
+    /// `rabbitmq.default_queue_type` is `quorum`.
+    pub has_quorum_default: bool,
 }
 
 impl Default for ManagementListener {

@@ -59,6 +59,7 @@ mod queue_limits;
 mod queues;
 mod replies;
 mod routing;
+mod settings;
 pub mod site;
 
 /// A case and its name.

@@ -52,7 +52,7 @@ impl Connection {
             capabilities.insert(name.into(), AMQPValue::Boolean(true));
         }
         let mut server_properties = FieldTable::default();
-        server_properties.insert("product".into(), AMQPValue::LongString("ciqadamq".into()));
+        server_properties.insert("product".into(), AMQPValue::LongString(self.config.product.into()));
         server_properties.insert("version".into(), AMQPValue::LongString(self.config.version.into()));
         server_properties.insert("capabilities".into(), AMQPValue::FieldTable(capabilities));
         self.send_connection(AMQPMethod::Start(Start {

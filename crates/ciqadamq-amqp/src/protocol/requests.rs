@@ -30,6 +30,8 @@ pub(super) enum Response {
     None,
     Declared {
         nowait: bool,
+        /// The declaration has `x-queue-type`.
+        has_type: bool,
     },
     Bound,
     Unbound,
@@ -50,6 +52,11 @@ pub(super) enum Response {
 }
 
 impl Request {
+    /// What it declares, if that is a queue of the default type.
+    pub(crate) fn untyped_declaration(&self) -> Option<QueueDeclaration> {
+        self.request.declaration().filter(|_| matches!(self.response, Response::Declared { has_type: false, .. }))
+    }
+
     /// Whether [`Connection::complete`] must know the assignments that precede the request's result.
     pub(crate) fn needs_assignments(&self) -> bool {
         matches!(self.response, Response::Message { .. } | Response::Cancelling(_))
@@ -99,7 +106,7 @@ impl Connection {
                 self.continue_with(*next);
                 return None;
             }
-            Response::Declared { nowait } => {
+            Response::Declared { nowait, .. } => {
                 let queue = ShortString::truncated(&request.queue);
                 self.channels.get_mut(&channel)?.last_queue = Some(request.queue);
                 let declared = queue::DeclareOk { queue, message_count, consumer_count: reply.consumers };
@@ -140,7 +147,8 @@ impl Connection {
             }
             AMQPClass::Queue(Queue::Declare(declare)) => {
                 let (queue, request) = self.declaration(channel, &declare)?;
-                (queue, request, Response::Declared { nowait: declare.nowait })
+                let has_type = declare.arguments.contains_key("x-queue-type");
+                (queue, request, Response::Declared { nowait: declare.nowait, has_type })
             }
             AMQPClass::Queue(Queue::Bind(bind)) => {
                 let (queue, binding) =

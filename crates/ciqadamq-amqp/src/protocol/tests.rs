@@ -16,6 +16,7 @@ impl Peer {
             body_bytes_max: 100,
             name_prefix: "amq.gen-a".into(),
             reply_prefix: format!("{DIRECT_REPLY_TO}.a"),
+            product: "ciqadamq",
             version: "0",
         }))
     }

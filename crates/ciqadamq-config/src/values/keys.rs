@@ -259,6 +259,8 @@ keys! {
     rabbitmq.compatible = Bool;
     rabbitmq.default_vhost = Checked(|name| if name.is_empty() { Err(ValueError::EmptyVhost) } else { Ok(()) });
     rabbitmq.mqtt_exchange = Checked(|name| ciqadamq_core::check_mqtt_exchange(name).map_err(ValueError::ExchangeName));
+    rabbitmq.amqp_product = Choice(&[("ciqadamq", "ciqadamq"), ("RabbitMQ", "RabbitMQ")]);
+    rabbitmq.default_queue_type = Choice(&[("classic", "classic"), ("quorum", "quorum")]);
     rabbitmq.amqp_addr = Opt(Addr);
     rabbitmq.amqp_tls_addr = Opt(Addr);
     rabbitmq.amqp_proxy_protocol_from = Networks;

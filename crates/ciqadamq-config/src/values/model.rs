@@ -288,6 +288,10 @@ pub struct Rabbitmq {
     pub default_vhost: String,
     /// The name of the exchange that MQTT clients use.
     pub mqtt_exchange: String,
+    /// The `product` that AMQP clients are told: `ciqadamq` or `RabbitMQ`.
+    pub amqp_product: &'static str,
+    /// The type of a queue whose declaration names none: `classic` or `quorum`.
+    pub default_queue_type: &'static str,
     /// The AMQP listener. `None` turns it off.
     pub amqp_addr: Option<SocketAddr>,
     /// The same with TLS, and the certificate of the MQTT listeners.
@@ -324,6 +328,8 @@ impl Default for Rabbitmq {
             compatible: false,
             default_vhost: "/".into(),
             mqtt_exchange: ciqadamq_core::MQTT_EXCHANGE.into(),
+            amqp_product: "ciqadamq",
+            default_queue_type: "classic",
             amqp_addr: None,
             amqp_tls_addr: None,
             amqp_proxy_protocol_from: Vec::new(),

@@ -78,6 +78,14 @@ impl QueueSettings {
         Ok(())
     }
 
+    /// Completes a declaration without `x-queue-type` where the default type is `quorum`.
+    ///
+    /// As in RabbitMQ, a queue that is temporary in any way is classic. An existing classic queue stays so too.
+    pub fn default_to_quorum(&mut self, existing: Option<&Self>) {
+        let is_lasting = self.is_durable && !self.is_exclusive && !self.is_auto_delete;
+        self.is_quorum = is_lasting && existing.is_none_or(|existing| existing.is_quorum);
+    }
+
     /// The arguments that declare these settings.
     pub fn arguments(&self) -> Vec<(&'static str, QueueArgument<'static>)> {
         let mut arguments = vec![("x-queue-type", QueueArgument::Text(self.kind()))];

@@ -45,8 +45,8 @@ pub(super) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
     };
     if top.rows("vhosts")?.iter().any(|row| row.value["name"] == vhost && has_quorum_default(row)) {
         notes.push(format!(
-            "The default queue type of vhost {vhost:?} is not imported. If a backend declares a queue without x-queue-type, \
-             make that queue classic in the file, or the declaration fails. Both types are replicated here."
+            "The default queue type of vhost {vhost:?} is not imported. Set rabbitmq.default_queue_type = \"quorum\" on all \
+             nodes, or a backend that declares a quorum queue without x-queue-type fails."
         ));
     }
 

@@ -11,7 +11,7 @@ use super::reply::{Reply, Response};
 use super::{Call, Role};
 
 /// The RabbitMQ version whose API this is. Clients choose their calls by it.
-pub(super) const API_VERSION: &str = "4.2.5";
+pub(super) const API_VERSION: &str = ciqadamq_core::RABBITMQ_VERSION;
 pub(super) const PRODUCT: &str = "ciqadamq";
 
 pub(super) fn name(node: u64) -> String {

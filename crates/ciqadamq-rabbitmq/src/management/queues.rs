@@ -62,13 +62,18 @@ impl Call {
         if let Some(prefix) = reserved_name(name) {
             return Err(Reply::bad_request(format!("queue names that start with '{prefix}' are reserved")));
         }
-        let declaration = read_declaration(Fields::new(&self.json()?))?.map_err(QueueError::Unsupported)?;
+        let body = self.json()?;
+        let mut declaration = read_declaration(Fields::new(&body))?.map_err(QueueError::Unsupported)?;
         if declaration.event_key().is_some() && !self.user.superuser {
             return Err(Reply::refused("Access refused: only superusers may use the keys of events"));
         }
-        let is_new = self.app.queue(name).is_none();
+        let existing = self.app.queue(name).map(|queue| queue.settings);
+        let has_type = !body["type"].is_null() || !body["arguments"]["x-queue-type"].is_null();
+        if self.app.listener.node.has_quorum_default && !has_type {
+            declaration.settings.default_to_quorum(existing.as_ref());
+        }
         self.change_queue(name, declaration.into_request()).await?;
-        Reply::stored(is_new)
+        Reply::stored(existing.is_none())
     }
 
     pub(super) async fn delete_queue(&self, name: &str) -> Response {

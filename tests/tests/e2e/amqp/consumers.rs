@@ -13,6 +13,7 @@ shared_story![
     the_size_limit_counts_bodies,
     an_exclusive_queue_is_compared_by_its_flag,
     a_cancel_does_not_overtake_the_channels_messages,
+    a_higher_global_prefetch_reaches_an_existing_consumer,
 ];
 
 /// Returns when the queue knows the consumer's room.
@@ -107,6 +108,21 @@ fn a_cancel_does_not_overtake_the_channels_messages(site: &Site) {
         backend.wait_for(&[method::BASIC_CANCEL_OK]).unwrap();
         assert_eq!(std::iter::from_fn(|| backend.arrived(&[method::BASIC_DELIVER])).count(), count);
     }
+}
+
+/// Celery raises it by one for each task that it holds for later.
+fn a_higher_global_prefetch_reaches_an_existing_consumer(site: &Site) {
+    let mut worker = site.backend();
+    let queue = worker.declare_bound(&Queue::exclusive(""), &[]);
+    worker.fill(&queue, &["1", "2", "3", "4"]);
+    for count in 1..=3 {
+        worker.call(method::BASIC_QOS, &Fields::new().long(0).short(count).bits(&[true])).unwrap();
+        if count == 1 {
+            worker.consume(&queue).unwrap();
+        }
+        assert_eq!(worker.delivery().message.text(), count.to_string());
+    }
+    assert_eq!(worker.drain(&queue), ["4"]);
 }
 
 #[test]
