@@ -82,6 +82,8 @@ pub struct LogOptions {
     pub policy: Policy,
     /// The same from version 4 on.
     pub delivery_policy: DeliveryPolicy,
+    /// The time after which the checksums of a payload file are verified again.
+    pub scrub_every: Duration,
 }
 
 /// The settings that a node writes into the log while it leads.
@@ -103,6 +105,7 @@ impl Default for LogOptions {
             wall_clock,
             policy: Policy::default(),
             delivery_policy: DeliveryPolicy::default(),
+            scrub_every: Duration::from_secs(6 * 3600),
         }
     }
 }

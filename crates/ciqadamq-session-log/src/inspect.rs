@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ciqadamq_session_state::Millis;
 
 use crate::error::damaged;
-use crate::store::{Remains, set_aside};
+use crate::store::{CORRUPT, DISCARDED, Remains, set_aside};
 use crate::{LogConfig, OpenError};
 
 /// What a store holds that can be trusted.
@@ -51,7 +51,7 @@ pub fn salvage(config: &LogConfig) -> Result<(Findings, PathBuf), OpenError> {
         let _lock = remains.copy_to(&new)?;
         #[cfg(unix)]
         give_to_owner(&new.path, &std::fs::metadata(&config.path)?)?;
-        let aside = set_aside(&config.path, "corrupt")?;
+        let aside = set_aside(&config.path, CORRUPT)?;
         std::fs::rename(&new.path, &config.path)?;
         Ok((findings, aside))
     })
@@ -59,7 +59,7 @@ pub fn salvage(config: &LogConfig) -> Result<(Findings, PathBuf), OpenError> {
 
 /// Moves the store aside, so that the node starts without sessions. Returns where the directory is now.
 pub fn discard(config: &LogConfig) -> Result<PathBuf, OpenError> {
-    let moved = Remains::lock(config).and_then(|_lock| set_aside(&config.path, "discarded"));
+    let moved = Remains::lock(config).and_then(|_lock| set_aside(&config.path, DISCARDED));
     moved.map_err(|error| OpenError::new(&config.path, error))
 }
 

@@ -168,7 +168,7 @@ impl SessionLog {
         self.group.clock.skew()
     }
 
-    /// Whether no other node has the payloads. The log then drops the messages whose payload cannot be read.
+    /// Whether no other node has the payloads, so that a message whose payload cannot be read is dropped.
     pub fn has_only_copy(&self) -> bool {
         self.group.has_only_copy()
     }

@@ -12,6 +12,8 @@ pub(crate) struct Counters {
     pub(crate) divergences: IntCounter,
     pub(crate) mismatches: IntCounter,
     pub(crate) damage: IntCounter,
+    pub(crate) damaged: IntCounter,
+    pub(crate) repaired: IntCounter,
     pub(crate) unreadable: IntCounter,
     step_downs: IntCounterVec,
 }
@@ -34,9 +36,17 @@ impl Counters {
                 "Commands refused because their number named another session on this replica",
             )?,
             damage: IntCounter::new("ciqadamq_sessions_store_damage_total", "Damage found in the session store")?,
+            damaged: IntCounter::new(
+                "ciqadamq_sessions_damaged_messages_total",
+                "Stored messages that this node found damaged or missing",
+            )?,
+            repaired: IntCounter::new(
+                "ciqadamq_sessions_repaired_messages_total",
+                "Damaged messages that this node replaced by another node's copy",
+            )?,
             unreadable: IntCounter::new(
                 "ciqadamq_sessions_unreadable_messages_total",
-                "Messages dropped because their only copy was damaged",
+                "Messages dropped because all their copies were damaged",
             )?,
             step_downs,
         })
@@ -68,6 +78,8 @@ pub(crate) fn register(group: &Arc<Group>, registry: &Registry) -> prometheus::R
         Box::new(counters.divergences.clone()),
         Box::new(counters.mismatches.clone()),
         Box::new(counters.damage.clone()),
+        Box::new(counters.damaged.clone()),
+        Box::new(counters.repaired.clone()),
         Box::new(counters.unreadable.clone()),
         Box::new(counters.step_downs.clone()),
         Box::new(gauge("ciqadamq_sessions_cluster_version", "Version of the session log in force", |group| {

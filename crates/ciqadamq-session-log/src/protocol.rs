@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::{Report, Summary};
 use crate::store::checkpoint::Coverage;
-use crate::types::{Data, Lineage, transfer_time};
+use crate::types::{Data, Lineage, Vote, transfer_time};
 
 /// A larger call is sent in parts.
 const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
@@ -47,6 +47,38 @@ pub(crate) enum MemberCall {
     Campaign,
     /// Asks a follower to try whether the leader commits.
     Canary,
+    /// Asks for copies of payloads. Since version 2.4.0.
+    Fetch(Fetch),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Fetch {
+    pub(crate) history: History,
+    /// The reply covers at least the first.
+    pub(crate) ids: Vec<PayloadId>,
+    /// The bytes that the caller already has of the first.
+    pub(crate) offset: u64,
+}
+
+/// The entries that a replica has applied. An identifier names the same payload only within one history.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) index: u64,
+    /// The leader that wrote the last entry.
+    pub(crate) leader: Vote,
+    /// `None` under cluster version 1.
+    pub(crate) digest: Option<u64>,
+}
+
+/// A node's copy of one payload.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Fetched {
+    /// It has no intact copy.
+    Absent,
+    /// The content from the offset on.
+    Rest(Blob),
+    /// A piece of that. The reply has nothing else.
+    Piece(Blob),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +90,10 @@ pub(crate) enum SnapshotStep {
     Finish(Coverage, Blob),
     /// An earlier piece of the encoded state. Needs cluster version 4.
     State(Blob),
+    /// Like `Begin`, for a snapshot with this many payloads, but the receiver keeps those that it has. Since version 2.4.0.
+    Resume(u64),
+    /// The checksums of the next payloads. The reply is the identifier after which the receiver lacks them.
+    Offer(Vec<(PayloadId, u32)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,6 +104,7 @@ pub(crate) enum Reply {
     Vote(wire::GiveVote),
     Index(Option<u64>),
     Report(Summary, Report),
+    Fetched(Vec<Fetched>),
 }
 
 impl Request for Call {
@@ -77,7 +114,7 @@ impl Request for Call {
 
     fn lane(&self) -> Lane {
         match self {
-            Self::Part { .. } | Self::Member(_, MemberCall::Snapshot(..)) => Lane::Common,
+            Self::Part { .. } | Self::Member(_, MemberCall::Snapshot(..) | MemberCall::Fetch(_)) => Lane::Common,
             _ => Lane::Vital,
         }
     }

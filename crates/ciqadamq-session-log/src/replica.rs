@@ -20,7 +20,7 @@ use crate::digests::{Digest, Digests};
 use crate::lease::Lease;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
-use crate::store::{Disk, Payloads, Step, Store};
+use crate::store::{Payloads, Store, payloads};
 use crate::types::{Applied, Entry, GROUP, LogId, weight};
 
 /// The approximate space that an ended session frees in the next checkpoint.
@@ -44,8 +44,10 @@ pub(crate) struct Replica {
     pub(crate) poll: Notify,
     /// Set while a replaced store catches up, because the driver has seen some of those entries before.
     pub(crate) is_muted: AtomicBool,
-    /// The bytes that a checkpoint would free.
+    /// The bytes that a checkpoint would free, with the compaction that follows it.
     pub(crate) garbage_bytes: AtomicU64,
+    /// The applied entries that no checkpoint covers.
+    pub(crate) uncovered_bytes: AtomicU64,
     /// The size of the state in the last checkpoint.
     pub(crate) state_bytes: AtomicU64,
     pub(crate) commits: AtomicU64,
@@ -83,6 +85,7 @@ impl Replica {
             poll: Notify::new(),
             is_muted: AtomicBool::new(false),
             garbage_bytes: AtomicU64::new(0),
+            uncovered_bytes: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
             commits: AtomicU64::new(0),
             checkpoints: AtomicU64::new(0),
@@ -112,6 +115,7 @@ impl Replica {
     pub(crate) fn apply(&self, position: &mut Applied, store: &Store, entries: Vec<Entry>) -> io::Result<()> {
         for entry in entries {
             self.garbage_bytes.fetch_add(weight(&entry) as u64, Relaxed);
+            self.uncovered_bytes.fetch_add(weight(&entry) as u64, Relaxed);
             let id = entry.log_id;
             match entry.payload {
                 EntryPayload::Blank => {}
@@ -200,11 +204,13 @@ impl Replica {
         *position = image.applied;
         self.state_bytes.store(image.state_bytes, Relaxed);
         self.garbage_bytes.store(0, Relaxed);
+        self.uncovered_bytes.store(0, Relaxed);
         let mut state = self.state.write();
         std::mem::swap(&mut *state, &mut image.state);
+        // Raised first, so that a reader who finds it unchanged afterwards has read the earlier payloads.
+        self.generation.fetch_add(1, SeqCst);
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
         *self.estimator.write() = state.estimator();
-        self.generation.fetch_add(1, SeqCst);
         *self.digests.lock() = Digests::default();
         self.term_starts.lock().clear();
         self.note_history(&state);
@@ -235,17 +241,20 @@ impl Replica {
     pub(crate) fn checkpoint(&self, store: &Store) -> io::Result<()> {
         let position = self.position.lock();
         let (applied, garbage) = (position.clone(), self.garbage_bytes.load(Relaxed));
+        let uncovered = self.uncovered_bytes.load(Relaxed);
         if let Some(disk) = &store.disk {
             let snapshot = self.snapshot();
-            let payloads = self.payloads.write().begin();
+            let view = self.payloads.write().begin();
             drop(position);
-            let numbers = self.write_segments(disk, payloads.plan())?;
-            let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &numbers)?;
+            let stored = payloads::write_out(&self.payloads, disk, view)?;
+            let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &stored.numbers())?;
             self.state_bytes.store(state_bytes, Relaxed);
-            self.garbage_bytes.fetch_add(self.payloads.read().garbage_bytes(), Relaxed);
+            let unused = self.payloads.write().cover(&stored);
+            drop(unused);
         }
         *store.checkpoint.lock() = applied;
         self.garbage_bytes.fetch_sub(garbage, Relaxed);
+        self.uncovered_bytes.fetch_sub(uncovered, Relaxed);
         self.checkpoints.fetch_add(1, Relaxed);
         Ok(())
     }
@@ -253,18 +262,8 @@ impl Replica {
     /// Moves the payloads from memory to segments. A restart ignores those until a checkpoint lists them.
     pub(crate) fn flush_payloads(&self, store: &Store) -> io::Result<()> {
         let Some(disk) = &store.disk else { return Ok(()) };
-        let payloads = self.payloads.write().begin();
-        self.write_segments(disk, payloads.plan_flush()).map(drop)
-    }
-
-    /// Returns the numbers of all segments. The new ones are used even if the checkpoint then fails, so that a retry
-    /// does not write them again.
-    fn write_segments(&self, disk: &Arc<Disk>, steps: Vec<Step>) -> io::Result<Vec<u64>> {
-        let (numbers, written) =
-            checkpoint::write_segments(disk, steps).inspect_err(|_| self.payloads.write().abort())?;
-        let replaced = self.payloads.write().commit(&numbers, written);
-        drop(replaced);
-        Ok(numbers)
+        let view = self.payloads.write().begin();
+        payloads::write_out(&self.payloads, disk, view).map(drop)
     }
 
     pub(crate) async fn reach(&self, index: u64) {

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use ciqadamq_tests::mqtt::{Publish, unsubscribe};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Connect, Outcome, Version, eventually};
+use ciqadamq_tests::{
+    Account, Broker, BrokerOptions, Cluster, Connect, Outcome, Version, WAIT, eventually, eventually_within,
+};
 
 /// The broker keeps 64 MiB free, and its log wants some 48.
 const SIZE: &str = "size=160m";
@@ -74,6 +76,35 @@ fn on_a_small_disk() -> (Broker, SmallDisk, [Account; 2]) {
     phone.subscribe(&["chat/ua/x"]);
     phone.disconnect();
     (broker, disk, [root, ua])
+}
+
+/// The free space is much less than the queue that stays.
+#[test]
+fn a_purge_frees_a_full_disk() {
+    const MESSAGE_BYTES: usize = 512 << 10;
+    const PAIRS: u8 = 40;
+    let (broker, disk, [root, ua]) = on_a_small_disk();
+    let tablet = ua.connect(Version::V5, "tablet").persistent(600);
+    let (mut client, _) = broker.connect(&tablet).accepted();
+    client.subscribe(&["chat/ua/purged"]);
+    client.disconnect();
+    let mut publisher = broker.client(&root, Version::V5, "publisher");
+    for number in 0..PAIRS {
+        let kept = Publish::new("chat/ua/x", vec![number; MESSAGE_BYTES], 1);
+        publisher.publish_burst([kept, Publish::new("chat/ua/purged", vec![0; MESSAGE_BYTES * 5 / 4], 1)]);
+    }
+    let kept_bytes = (usize::from(PAIRS) * MESSAGE_BYTES) as f64;
+    let disk_bytes = || broker.rest.metric("ciqadamq_session_store_disk_bytes", &[]);
+    let has_checkpoint = || broker.rest.metric("ciqadamq_session_store_checkpoints_total", &[]) > 0.0;
+    eventually_within(4 * WAIT, "the log is purged", || {
+        (has_checkpoint() && disk_bytes() < 2.4 * kept_bytes).then_some(())
+    });
+    disk.fill_but(10 << 20);
+
+    assert_eq!(broker.rest.delete("/api/v1/sessions/tablet/messages").json()["purged"], PAIRS);
+    eventually_within(4 * WAIT, "the space is freed", || (disk_bytes() < 1.2 * kept_bytes).then_some(()));
+    let (mut phone, _) = broker.connect(&phone_of(&ua)).accepted();
+    (0..PAIRS).for_each(|number| assert!(phone.message().payload == vec![number; MESSAGE_BYTES]));
 }
 
 #[test]

@@ -126,11 +126,19 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
     DECODER.with_borrow_mut(|decoder| decoder.message(bytes)).map(|(from, publish)| Message::new(from, publish))
 }
 
-/// Reads payloads off the network threads.
+/// Reads payloads off the network threads. It waits for another node's copy of a damaged one.
 pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Failure> {
-    let read = |payload: Option<Payload>| {
-        payload.ok_or_else(|| Failure::other("a stored message is missing"))?.read().map_err(Failure::other)
-    };
-    let reading = spawn_blocking(move || payloads.into_iter().map(read).collect());
-    timeout(COMMIT_WAIT, reading).await.map_err(|_| Failure::TimedOut)?.map_err(Failure::other)?
+    let payloads: Option<Vec<Payload>> = payloads.into_iter().collect();
+    let payloads = payloads.ok_or_else(|| Failure::other("a stored message is missing"))?;
+    let read = |payload: Payload| payload.read().map_err(|_| payload);
+    let reading = spawn_blocking(move || payloads.into_iter().map(read).collect::<Vec<_>>());
+    let results = timeout(COMMIT_WAIT, reading).await.map_err(|_| Failure::TimedOut)?.map_err(Failure::other)?;
+    let mut contents = Vec::with_capacity(results.len());
+    for result in results {
+        contents.push(match result {
+            Ok(content) => content,
+            Err(damaged) => Box::pin(damaged.repaired()).await.map_err(Failure::other)?,
+        });
+    }
+    Ok(contents)
 }

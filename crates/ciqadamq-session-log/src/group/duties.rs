@@ -2,10 +2,9 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use ciqadamq_core::Condition;
 use ciqadamq_session_state::{Change, PayloadId, Record};
 
-use super::{DAMAGE, Group};
+use super::Group;
 use crate::Changes;
 
 const DEADLINES_PER_ENTRY: u32 = 500;
@@ -48,28 +47,26 @@ impl Group {
         self.members().voter_ids().eq([me]) && self.directory_voters.lock().iter().all(|node| *node == me)
     }
 
-    /// Payloads that the state refers to, that cannot be read, and that no other node has.
+    /// Payloads that the state refers to, and of which no node has an intact copy.
     fn irreparable_payloads(&self) -> Vec<PayloadId> {
-        let faults = &self.store().faults;
-        if faults.unreadable.lock().is_empty() || self.replica.version() < 2 || !self.has_only_copy() {
+        let store = self.store();
+        let lost = store.faults.lost.lock();
+        if lost.is_empty() || self.replica.version() < 2 {
             return Vec::new();
         }
-        let state = self.replica.state.read();
-        let mut unreadable = faults.unreadable.lock();
-        *unreadable = state.payloads().filter(|id| unreadable.contains(id)).collect();
-        unreadable.iter().copied().take(UNREADABLE_PER_ENTRY).collect()
+        let payloads = self.replica.payloads.read();
+        lost.iter().copied().filter(|id| payloads.is_missing(*id)).take(UNREADABLE_PER_ENTRY).collect()
     }
 
     fn report_dropped(&self, dropped: &[PayloadId]) {
         if dropped.is_empty() {
             return;
         }
-        self.store().faults.unreadable.lock().retain(|id| dropped.binary_search(id).is_err());
         self.counters.unreadable.inc_by(dropped.len() as u64);
-        tracing::error!(messages = dropped.len(), "stored messages are damaged and were dropped; check the disk");
-        let total = self.counters.unreadable.get();
-        self.health.set(DAMAGE, Condition::Degraded(format!("{total} damaged messages were dropped")));
-        // The next start would otherwise find the damage again.
-        self.needs_checkpoint.store(true, SeqCst);
+        tracing::error!(
+            messages = dropped.len(),
+            "stored messages have no intact copy and were dropped; check the disk"
+        );
+        self.report_repairs();
     }
 }

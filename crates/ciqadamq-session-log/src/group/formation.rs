@@ -19,6 +19,8 @@ use crate::types::Lineage;
 /// The REST API's response to a call for an unknown service.
 const NO_SERVICE: &str = "no such service";
 const FOREIGN: &str = "this node has another cluster's session log, and waits for a leader to replace it";
+const NO_LOG: &str = "to keep its sessions, stop it, move that directory back and run `ciqadamq store salvage`; \
+                      to start without sessions, stop it and run `ciqadamq store discard`";
 
 /// Fresh responses of the user directory's voters and the group's members.
 struct Survey<'a> {
@@ -38,6 +40,12 @@ impl Group {
         let (own, is_volatile) = (&survey.own, self.config.durability == Durability::Memory);
         let Some(lineage) = survey.best_lineage() else {
             survey.require_responses(is_volatile)?;
+            if let Some(status) = survey.voters().find(|status| status.may_have_forgotten) {
+                return Err(format!(
+                    "no node has a session log, and node {} has set its store aside; {NO_LOG}",
+                    status.node
+                ));
+            }
             if survey.voters().any(|status| status.node < own.node && status.is_active) {
                 return Ok(false);
             }
@@ -46,10 +54,7 @@ impl Group {
         if own.lineage.is_none() {
             return survey.require_responses(false).map(|()| false);
         }
-        let mut leaders = survey.holders(lineage).filter_map(|status| status.details.leading.as_ref());
-        let established =
-            leaders.find(|leading| leading.is_established).map(|leading| Membership::from(leading.members.clone()));
-        let Some(members) = established else {
+        let Some(members) = survey.committed_members(lineage) else {
             return if own.lineage == Some(lineage) {
                 self.recover(&survey, lineage).await
             } else {
@@ -59,8 +64,8 @@ impl Group {
         let reason = if own.lineage != Some(lineage) {
             survey.require_responses(survey.holders(lineage).count() > wanted.len() / 2)?;
             Discard::Foreign
-        } else if members.get_node(&own.node).is_none_or(|me| me.incarnation != own.incarnation) {
-            Discard::Outdated
+        } else if members.get_node(&own.node).is_none() {
+            self.store().faults.damage().map_or(Discard::Outdated, Discard::Damaged)
         } else {
             return survey.require_responses(is_volatile || !own.details.is_suspect).map(|()| false);
         };
@@ -69,24 +74,22 @@ impl Group {
         Ok(true)
     }
 
-    /// Replaces a store that failed a read, but only while enough other nodes have the data.
-    pub(super) async fn discard_if_damaged(self: &Arc<Self>, wanted: &BTreeSet<NodeId>) -> bool {
-        let Some(damage) = self.store().faults.damage() else { return false };
+    /// Takes a store with a damaged log out of the group, and replaces it once the leader has committed that. Returns
+    /// whether it changed the store.
+    pub(super) async fn replace_if_damaged(self: &Arc<Self>, wanted: &BTreeSet<NodeId>) -> Result<bool, String> {
+        let Some(damage) = self.store().faults.damage() else { return Ok(false) };
         let survey = self.survey(wanted).await;
         let own = &survey.own;
-        let is_copy = |status: &&Status| {
-            status.node != own.node
-                && status.is_active
-                && status.lineage == own.lineage
-                && status.applied >= own.applied
-                && !status.may_have_forgotten
-        };
-        let needed = (wanted.len() / 2 + 1).min(wanted.len() - 1).max(1);
-        let is_replaceable = survey.voters().filter(is_copy).count() >= needed;
-        if is_replaceable {
+        let Some(members) = own.lineage.and_then(|lineage| survey.committed_members(lineage)) else { return Ok(false) };
+        if !members.voter_ids().any(|node| node == own.node) {
             self.discard(Discard::Damaged(damage)).await;
+            return Ok(true);
         }
-        is_replaceable
+        let may_leave = !self.store().faults.is_renounced.load(SeqCst) && survey.has_copies(&members);
+        if may_leave {
+            self.renounce().await.map_err(|error| error.to_string())?;
+        }
+        Ok(may_leave)
     }
 
     /// Continues the group from the longest surviving log, if its voters can never form a quorum again.
@@ -146,6 +149,31 @@ impl Survey<'_> {
 
     fn holders(&self, lineage: Lineage) -> impl Iterator<Item = &Status> {
         self.voters().filter(move |status| status.lineage == Some(lineage))
+    }
+
+    /// The members as a leader of this group has committed them.
+    fn committed_members(&self, lineage: Lineage) -> Option<Membership> {
+        let mut leaders = self.holders(lineage).filter_map(|status| status.details.leading.as_ref());
+        leaders.find(|leading| leading.is_established).map(|leading| Membership::from(leading.members.clone()))
+    }
+
+    /// Whether enough other voters have all that this node has applied, so that the group can do without it.
+    fn has_copies(&self, members: &Membership) -> bool {
+        let own = &self.own;
+        let is_copy = |status: &&Status| {
+            let is_member =
+                members.get_node(&status.node).is_some_and(|member| member.incarnation == status.incarnation);
+            // Of two damaged nodes, the lower one leaves first.
+            let may_leave_first = status.is_unable_to_lead && status.node < own.node;
+            status.node != own.node
+                && is_member
+                && status.is_active
+                && status.applied >= own.applied
+                && !status.may_have_forgotten
+                && !may_leave_first
+        };
+        let needed = (self.wanted.len() / 2 + 1).min(self.wanted.len() - 1).max(1);
+        self.voters().filter(is_copy).count() >= needed
     }
 
     /// The cluster's own group: one that no joining node brought along, then the largest, then the lowest node's.

@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::machine::Machine;
 use super::network::Network;
-use super::{DAMAGE, Group, TICK, report_damage};
+use super::{DAMAGE, Group, TICK, opening, report_damage};
 use crate::Fault;
-use crate::store::{Cause, Divergence, Store, set_aside};
+use crate::store::{CORRUPT, Cause, DIVERGED, Divergence, Store, set_aside};
 use crate::types::{Entry, Lineage, LogId, Raft};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -92,7 +92,10 @@ impl Group {
 
     /// Whether this node takes part in the group.
     pub(super) fn is_active(&self) -> bool {
-        let is_sound = || self.fault().is_none() && self.store().faults.divergence.get().is_none();
+        let is_sound = || {
+            let faults = &self.store().faults;
+            faults.first().is_none() && faults.divergence.get().is_none() && !faults.is_renounced.load(SeqCst)
+        };
         !self.is_closed.load(SeqCst) && (!self.config.is_clustered || is_sound())
     }
 
@@ -163,6 +166,18 @@ impl Group {
         .await
     }
 
+    /// Stops taking part, and gives the store a new incarnation, so that the leader removes the old one. The data stays.
+    pub(super) async fn renounce(&self) -> io::Result<()> {
+        let _stopped = self.stop_raft().await;
+        let store = self.store();
+        blocking(move || {
+            store.change_identity(|identity| identity.incarnation = Incarnation(random()))?;
+            store.faults.is_renounced.store(true, SeqCst);
+            Ok(())
+        })
+        .await
+    }
+
     /// Replaces the store by an empty one with a new incarnation, which the leader then adds as a learner.
     pub(super) async fn discard(self: &Arc<Self>, reason: Discard) {
         let (mut incoming, _checkpointing) = (self.incoming.lock().await, self.checkpointing.lock().await);
@@ -172,7 +187,7 @@ impl Group {
         self.replica.lease.exclude();
         self.repeat(move |group| group.move_store(&reason)).await;
         self.repeat(|group| {
-            let (store, image) = Store::open(&group.config)?;
+            let (store, image) = Store::open(&group.config, opening(&group.config, &group.options))?;
             *group.store.write() = store;
             group.replica.install(image);
             let mut contacts = group.contacts.lock();
@@ -186,8 +201,8 @@ impl Group {
     fn move_store(&self, reason: &Discard) -> io::Result<()> {
         let store = self.store();
         let label = match reason {
-            Discard::Damaged(_) => "corrupt",
-            Discard::Diverged(_) => "diverged",
+            Discard::Damaged(_) => CORRUPT,
+            Discard::Diverged(_) => DIVERGED,
             Discard::Foreign | Discard::Outdated => "replaced",
         };
         let moved = store.disk.as_ref().map(|disk| {

@@ -1,14 +1,15 @@
-//! Background work on the store: syncing, rotation, checkpoints, purging and verification.
+//! Background work on the store: syncing, rotation, checkpoints and compaction.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::{blocking, spawn_blocking};
-use ciqadamq_consensus::{Metrics, matched_index};
+use ciqadamq_consensus::runtime::blocking;
 use tokio::time::{Instant, sleep};
 
 use super::{Group, TICK};
+use crate::error::is_damage;
+use crate::store::payloads::{Space, compact};
 use crate::store::{Cause, SEGMENT_BYTES, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
@@ -18,9 +19,8 @@ const IDLE_BYTES: u64 = 128 << 10;
 /// Memory mode writes no checkpoint, so it can afford to purge early.
 const MEMORY_LOG_BYTES: u64 = 4 << 20;
 /// The log may always grow this far while a checkpoint or a follower is behind.
-const BACKLOG_BYTES_MIN: u64 = 64 << 20;
-/// A follower may be the next leader. It would have to send a snapshot to a node that is a few entries behind.
-const FOLLOWER_PURGE_DELAY: Duration = Duration::from_secs(3);
+pub(super) const BACKLOG_BYTES_MIN: u64 = 64 << 20;
+const COMPACTION_RETRY: Duration = Duration::from_secs(2);
 
 impl Group {
     pub(super) async fn maintain_log(self: Arc<Self>) {
@@ -55,6 +55,7 @@ impl Group {
 
     pub(super) async fn take_checkpoints(self: Arc<Self>) {
         let (mut sampled, mut sample, mut held) = (Instant::now(), 0, None);
+        let mut compaction_due = Instant::now();
         loop {
             sleep(if self.fault().is_some() { CHECK_EVERY } else { TICK }).await;
             let _checkpointing = self.checkpointing.lock().await;
@@ -70,14 +71,20 @@ impl Group {
                 store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);
             }
             self.purge(&store, &mut held).await;
-            self.verify_segment().await;
+            if Instant::now() >= compaction_due
+                && let Err(error) = self.compact(&store).await
+            {
+                tracing::warn!(%error, "a payload file could not be compacted; trying again");
+                compaction_due = Instant::now() + COMPACTION_RETRY;
+            }
         }
     }
 
     /// Whether the disk keeps up with the log. Proposals wait otherwise.
     pub(super) fn has_room(&self) -> bool {
         let store = self.store();
-        let is_behind = self.replica.garbage_bytes.load(Relaxed) > self.backlog_bytes_max(&store);
+        let backlog_bytes_max = self.threshold(&store).saturating_mul(4).max(BACKLOG_BYTES_MIN);
+        let is_behind = self.replica.uncovered_bytes.load(Relaxed) > backlog_bytes_max;
         store.has_room() && (!is_behind || store.faults.has(Cause::Checkpoint))
     }
 
@@ -87,12 +94,20 @@ impl Group {
         store.disk.is_some() && self.replica.payloads.read().bytes_in_memory() >= bytes_max
     }
 
-    /// Verifies one of the segments that were opened by their table of contents.
-    async fn verify_segment(&self) {
-        let Some(segment) = self.replica.payloads.write().take_unverified() else { return };
-        if let Err(error) = spawn_blocking(move || segment.verify()).await {
-            tracing::warn!(%error, "a payload file could not be verified");
+    /// Takes one step, if any is due. A step is small, so the next checkpoint does not wait long for it.
+    async fn compact(&self, store: &Store) -> std::io::Result<()> {
+        let free_bytes = store.free_bytes();
+        let is_short = free_bytes / 2 < self.config.reserve_bytes;
+        let space = Space { free_bytes, is_short, may_merge: !store.faults.has(Cause::Checkpoint) };
+        let next = self.replica.payloads.read().next_to_compact(space);
+        let Some((disk, positions)) = store.disk.clone().zip(next) else { return Ok(()) };
+        let replica = self.replica.clone();
+        let compacted = blocking(move || compact(&replica.payloads, &disk, positions)).await;
+        if compacted.as_ref().is_err_and(is_damage) {
+            // A step copies the damaged record for as long as the checkpoint refers to it.
+            self.needs_checkpoint.store(true, Relaxed);
         }
+        compacted
     }
 
     async fn checkpoint(&self, store: Arc<Store>) -> std::io::Result<()> {
@@ -109,51 +124,11 @@ impl Group {
     }
 
     /// Grows with the state, which keeps the total cost of checkpoints linear.
-    fn threshold(&self, store: &Store) -> u64 {
+    pub(super) fn threshold(&self, store: &Store) -> u64 {
         match store.disk {
             Some(_) => self.config.checkpoint_bytes.max(self.replica.state_bytes.load(Relaxed)),
             None => self.config.checkpoint_bytes.min(MEMORY_LOG_BYTES),
         }
-    }
-
-    fn backlog_bytes_max(&self, store: &Store) -> u64 {
-        self.threshold(store).saturating_mul(4).max(BACKLOG_BYTES_MIN)
-    }
-
-    /// Drops the entries that the checkpoint covers. `held` is the index that a follower purges next, and since when.
-    async fn purge(&self, store: &Store, held: &mut Option<(u64, Instant)>) {
-        let purged = store.entries.lock().purged;
-        let Some(covered) = store.checkpoint.lock().last_log_id.filter(|id| Some(*id) > purged) else { return };
-        let _control = self.control.lock().await;
-        let Some((raft, metrics)) = self.raft().zip(self.metrics()) else { return store.entries.lock().purge(covered) };
-        // The supervisor deals with a raft that has stopped.
-        if metrics.snapshot < Some(covered) {
-            let _ = raft.trigger().snapshot().await;
-        }
-        let index = if metrics.replication.is_some() {
-            *held = None;
-            self.replicated_index(store, &metrics)
-        } else {
-            held.get_or_insert((covered.index, Instant::now()));
-            held.take_if(|(_, since)| since.elapsed() > FOLLOWER_PURGE_DELAY).map(|(index, _)| index)
-        };
-        if let Some(index) = index {
-            let _ = raft.trigger().purge_log(index).await;
-        }
-    }
-
-    /// The last entry that no responsive follower needs. A backlog larger than a snapshot is not kept for one.
-    fn replicated_index(&self, store: &Store, metrics: &Metrics) -> Option<u64> {
-        let limit = self.backlog_bytes_max(store).max(self.replica.state.read().usage().bytes);
-        if store.entries.lock().bytes as u64 > limit {
-            return metrics.last_log_index;
-        }
-        let contacts = self.contacts.lock();
-        let followers = metrics
-            .membership_config
-            .nodes()
-            .filter(|(id, _)| contacts.leadership.recent(**id).is_some_and(|status| status.is_active));
-        followers.map(|(id, _)| matched_index(metrics, *id)).min().unwrap_or(metrics.last_log_index)
     }
 }
 

@@ -5,8 +5,10 @@ mod contacts;
 mod divergence;
 mod duties;
 mod early_commit;
+mod fetch;
 mod formation;
 mod host;
+mod install;
 mod lifecycle;
 mod machine;
 mod maintenance;
@@ -16,6 +18,8 @@ mod network;
 mod pacing;
 mod probes;
 mod proposer;
+mod repair;
+mod retention;
 mod service;
 #[cfg(test)]
 mod storage_suite;
@@ -47,7 +51,7 @@ use crate::metrics::Counters;
 use crate::protocol::{Call, Link};
 use crate::replica::Replica;
 use crate::stopwatch::Stopwatch;
-use crate::store::{Store, set_aside};
+use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
 use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
 
@@ -75,8 +79,8 @@ pub(crate) struct Group {
     raft: RwLock<Option<Raft>>,
 
     /// The snapshot being received. This and the next three locks are in lock order, and are held across awaits.
-    incoming: AsyncMutex<Option<transfer::Incoming>>,
-    /// Held to replace the checkpoint.
+    incoming: AsyncMutex<Option<install::Incoming>>,
+    /// Held to replace the checkpoint or segments.
     checkpointing: AsyncMutex<()>,
     /// Held to start the raft, or to stop it and keep it stopped.
     control: AsyncMutex<()>,
@@ -98,6 +102,11 @@ pub(crate) struct Group {
     pub(crate) problem: watch::Sender<Option<String>>,
     /// Why the group cannot be formed or joined.
     obstacle: Mutex<Option<String>>,
+    /// How far this node is with a snapshot.
+    progress: Mutex<Option<install::Progress>>,
+    /// The next snapshot must bring all payloads, because this node's differ from a sender's.
+    needs_all_payloads: AtomicBool,
+    transfers: retention::Transfers,
     signals: Signals,
     needs_checkpoint: AtomicBool,
     /// Makes the leader check for deadlines and silent nodes.
@@ -109,12 +118,12 @@ pub(crate) struct Group {
 impl Group {
     pub(crate) fn open(config: LogConfig, options: LogOptions, health: Arc<Health>) -> io::Result<Self> {
         let counters = Counters::new().map_err(io::Error::other)?;
-        let has_copies = config.is_clustered && !options.is_only_member;
-        let (store, image) = match Store::open(&config) {
-            Err(error) if is_damage(&error) && has_copies => {
+        let opening = opening(&config, &options);
+        let (store, image) = match Store::open(&config, opening) {
+            Err(error) if is_damage(&error) && opening == Opening::Replicated => {
                 counters.damage.inc();
-                report_damage(&health, &set_aside(&config.path, "corrupt")?, &error.to_string());
-                Store::open(&config)?
+                report_damage(&health, &set_aside(&config.path, CORRUPT)?, &error.to_string());
+                Store::open(&config, opening)?
             }
             opened => opened?,
         };
@@ -151,6 +160,9 @@ impl Group {
             leader_changed: Notify::new(),
             problem: watch::Sender::default(),
             obstacle: Mutex::default(),
+            progress: Mutex::default(),
+            needs_all_payloads: AtomicBool::new(false),
+            transfers: retention::Transfers::default(),
             signals: Signals::default(),
             needs_checkpoint: AtomicBool::new(false),
             duties: Notify::new(),
@@ -177,6 +189,8 @@ impl Group {
         tasks.spawn(inherit(self.clone().sequence(queued)));
         tasks.spawn(inherit(self.clone().maintain_log()));
         tasks.spawn(inherit(self.clone().take_checkpoints()));
+        tasks.spawn(inherit(self.clone().scrub()));
+        tasks.spawn(inherit(self.clone().repair_payloads()));
         tasks
     }
 
@@ -274,6 +288,11 @@ impl Group {
             self.problem.send_replace(problem);
         }
     }
+}
+
+fn opening(config: &LogConfig, options: &LogOptions) -> Opening {
+    let has_copies = config.is_clustered && !options.is_only_member;
+    if has_copies { Opening::Replicated } else { Opening::Quick }
 }
 
 fn report_damage(health: &Health, aside: &Path, reason: &str) {

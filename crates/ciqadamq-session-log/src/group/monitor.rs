@@ -231,9 +231,11 @@ impl Monitor {
             return is_blocked.then(|| BLOCKED.into());
         }
         let obstacle = group.obstacle.lock().clone();
-        if lease.has_no_quorum.load(SeqCst) && !lease.is_held() && group.leader.borrow().is_none() {
+        let progress = group.snapshot_progress();
+        let has_no_quorum = lease.has_no_quorum.load(SeqCst) && !lease.is_held() && group.leader.borrow().is_none();
+        if has_no_quorum && progress.is_none() {
             let mut reason = obstacle.unwrap_or_else(|| "a majority of its members must be up".into());
-            if own.status.may_have_forgotten {
+            if own.status.may_have_forgotten && own.status.lineage.is_some() {
                 reason += "; this node may have lost an entry, and votes only when all members respond";
             }
             return Some(format!("the session log has no quorum: {reason}"));
@@ -241,7 +243,8 @@ impl Monitor {
         let is_brief = group.problem.borrow().is_none()
             && !lease.is_excluded.load(SeqCst)
             && now - self.had_lease < NO_QUORUM_AFTER;
-        (!is_brief).then(|| obstacle.unwrap_or_else(|| "catching up with a quorum of the session log".into()))
+        (!is_brief)
+            .then(|| progress.or(obstacle).unwrap_or_else(|| "catching up with a quorum of the session log".into()))
     }
 
     fn exclusion(&self, group: &Group, own: &Own) -> Option<String> {
@@ -251,6 +254,9 @@ impl Monitor {
         }
         if group.store().faults.divergence.get().is_some() {
             return Some("this node's sessions have diverged from the majority's and are being replaced".into());
+        }
+        if group.store().faults.is_renounced.load(SeqCst) {
+            return Some("this node's session store is damaged, and is replaced once the leader has removed it".into());
         }
         if self.has_joined && (self.is_removed || !self.directory.contains(&own.status.node)) {
             return Some("this node is not a member of the session log".into());

@@ -101,10 +101,12 @@ impl RaftNetwork<Types> for Client {
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
         let group = self.group.upgrade().ok_or_else(|| Unreachable::new(&PeerError::Unavailable("closed".into())))?;
         let (replica, store) = (group.replica.clone(), group.store());
+        let needed = snapshot.meta.last_log_id.index();
+        let _retained = group.transfers.begin(self.link.to.0, needed);
         drop(group);
         let sent = tokio::select! {
             biased;
-            sent = transfer::send(&self.link, replica, &store, snapshot.meta.last_log_id.index()) => sent,
+            sent = transfer::send(&self.link, replica, &store, needed) => sent,
             closed = cancel => return Err(closed.into()),
         };
         // Committed state is valid in any term. The next append finds out if the receiver has a higher vote.

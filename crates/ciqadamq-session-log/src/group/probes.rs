@@ -1,5 +1,6 @@
 //! What this node tells the others in response to their probes, and which of them have stopped asking.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ciqadamq_consensus::Incarnation;
@@ -91,7 +92,8 @@ impl Group {
     /// The fields that need no knowledge of the raft or of other nodes.
     fn store_status(&self, store: &Store) -> Status {
         let identity = store.identity();
-        let last = store.entries.lock().last();
+        // The group must not continue from a damaged log.
+        let last = store.entries.lock().last().filter(|_| !store.faults.is_renounced.load(SeqCst));
         let digest = self.replica.digests.lock().last();
         let term_starts = self.replica.term_starts.lock().iter().map(|id| (*id).into()).collect();
         let figures = Figures {
@@ -101,6 +103,8 @@ impl Group {
             digest,
             term_starts,
         };
+        // An older node needs a snapshot with all payloads.
+        let is_damaged = store.faults.damage().is_some() || store.faults.needs_older_node.load(SeqCst);
         Status {
             node: self.config.node,
             incarnation: identity.incarnation,
@@ -108,8 +112,8 @@ impl Group {
             vote: store.vote(),
             last: last.map(Into::into),
             is_active: self.is_active(),
-            may_have_forgotten: identity.may_have_forgotten,
-            is_unable_to_lead: store.faults.damage().is_some() || !self.has_room(),
+            may_have_forgotten: store.may_have_forgotten(),
+            is_unable_to_lead: is_damaged || !self.has_room(),
             delay: self.delay(),
             details: Details { is_suspect: identity.is_suspect, leading: None, figures: Some(figures) },
             ..Status::default()

@@ -15,8 +15,8 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::Group;
+use super::install::ABANDONED_AFTER;
 use super::proposer::{Queue, SizedChanges};
-use super::transfer::ABANDONED_AFTER;
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
 use crate::store::Store;
@@ -129,11 +129,12 @@ impl Service {
                 group.replica.poll.notify_one();
                 Ok(Reply::Done)
             }
+            MemberCall::Fetch(fetch) => group.serve_fetch(fetch).await.map(Reply::Fetched).map_err(unavailable),
             // These run as tasks, because a caller that gives up cancels this future.
             MemberCall::Resign => {
                 spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
             }
-            MemberCall::Snapshot(_, SnapshotStep::Begin) if !group.may_take_snapshot() => {
+            MemberCall::Snapshot(_, SnapshotStep::Begin | SnapshotStep::Resume(_)) if !group.may_take_snapshot() => {
                 Err(unavailable("this node has not yet compared its sessions with the leader's"))
             }
             MemberCall::Snapshot(transfer, step) => {

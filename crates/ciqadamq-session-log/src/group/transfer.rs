@@ -1,38 +1,34 @@
-//! Sends, receives and installs snapshots.
-//!
-//! openraft's own install purges the log before the snapshot is durable. The receiver therefore stops its raft,
-//! replaces the checkpoint and starts the raft again.
+//! Sends snapshots.
 
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ciqadamq_consensus::runtime::{blocking, random};
 use ciqadamq_core::PeerError;
 use ciqadamq_session_state::{Blob, PayloadId};
-use openraft::LogIdOptionExt;
-use tokio::time::Instant;
+use openraft::LogIdOptionExt as _;
+use tokio::time::{Instant, sleep};
 
-use super::Group;
+use super::install::ABANDONED_AFTER;
 use crate::Payload;
-use crate::protocol::{Link, MemberCall, Reply, SnapshotStep};
+use crate::protocol::{Link, MemberCall, Reply, SnapshotStep, unexpected_reply};
 use crate::replica::Replica;
-use crate::store::checkpoint::{self, Image};
-use crate::store::{Cause, INCOMING, Payloads, Spool, Store};
-use crate::types::{Applied, GROUP, transfer_time};
+use crate::store::{Payloads, Spool, Store};
+use crate::types::{GROUP, transfer_time};
 
 const BATCH_BYTES: usize = 4 << 20;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
-/// A transfer without progress for this long is deleted.
-pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(120);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
-pub(super) struct Incoming {
-    transfer: u64,
-    state: Spool,
-    payloads: Payloads,
-    touched: Instant,
+struct Transfer<'a> {
+    link: &'a Link,
+    number: u64,
+    /// The receiver's checkpoint must reach this index.
+    needed: Option<u64>,
+    /// The approximate number of payloads. `None` if the receiver is older than version 2.4.0, and needs them all.
+    count: Option<u64>,
 }
 
 /// Sends the current state, unless the receiver's checkpoint already has the index `needed`.
@@ -42,9 +38,16 @@ pub(super) async fn send(
     store: &Store,
     needed: Option<u64>,
 ) -> Result<(), PeerError> {
-    let transfer = random();
-    let call = |step, timeout| link.call(MemberCall::Snapshot(transfer, step), timeout);
-    if matches!(call(SnapshotStep::Begin, BEGIN_TIMEOUT).await?, Reply::Index(index) if index >= needed) {
+    let count = Some(replica.state.read().usage().messages);
+    let mut transfer = Transfer { link, number: random(), needed, count };
+    let is_installed = match transfer.begin().await {
+        Err(PeerError::Refused(_)) => {
+            transfer.count = None;
+            transfer.begin().await
+        }
+        begun => begun,
+    };
+    if is_installed? {
         return Ok(());
     }
     // Read before the copy, whose version is then no lower.
@@ -57,36 +60,99 @@ pub(super) async fn send(
         Ok((applied, state.reader(), state.len(), payloads))
     });
     let (applied, mut state, state_bytes, payloads) = encode.await.map_err(unreadable)?;
+    let node = link.to.0;
+    tracing::info!(node, index = applied.last_log_id.index(), "sending a snapshot of the sessions");
 
-    let mut payloads = payloads.into_live();
-    loop {
-        let batch;
-        (batch, payloads) = blocking(move || Ok((read_batch(&mut payloads)?, payloads))).await.map_err(unreadable)?;
-        if batch.is_empty() {
-            break;
-        }
-        call(SnapshotStep::Payloads(batch), STEP_TIMEOUT).await?;
-    }
-    loop {
+    let payload_bytes = transfer.send_payloads(payloads).await?;
+    let last_piece = loop {
         let piece;
         (piece, state) =
             blocking(move || Ok((read_piece(&mut state, piece_bytes)?, state))).await.map_err(unreadable)?;
         if (piece.0.len() as u64) < piece_bytes {
-            let timeout = STEP_TIMEOUT + transfer_time(state_bytes as usize - piece.0.len());
-            return call(SnapshotStep::Finish((&applied).into(), piece), timeout).await.map(drop);
+            break piece;
         }
-        call(SnapshotStep::State(piece), STEP_TIMEOUT).await?;
+        transfer.call(SnapshotStep::State(piece), STEP_TIMEOUT).await?;
+    };
+    let timeout = STEP_TIMEOUT + transfer_time(state_bytes as usize - last_piece.0.len());
+    match transfer.call(SnapshotStep::Finish((&applied).into(), last_piece), timeout).await {
+        Err(PeerError::NoAnswer(_)) => transfer.wait_for_install().await?,
+        finished => drop(finished?),
+    }
+    tracing::info!(node, state_bytes, payload_bytes, "sent a snapshot of the sessions");
+    Ok(())
+}
+
+impl Transfer<'_> {
+    async fn call(&self, step: SnapshotStep, timeout: Duration) -> Result<Reply, PeerError> {
+        self.link.call(MemberCall::Snapshot(self.number, step), timeout).await
+    }
+
+    /// Returns whether the receiver needs no snapshot.
+    async fn begin(&self) -> Result<bool, PeerError> {
+        let reply = self.call(self.count.map_or(SnapshotStep::Begin, SnapshotStep::Resume), BEGIN_TIMEOUT).await?;
+        Ok(matches!(reply, Reply::Index(index) if index >= self.needed))
+    }
+
+    /// Sends the payloads that the receiver lacks, and returns their size.
+    async fn send_payloads(&self, payloads: Payloads) -> Result<usize, PeerError> {
+        let is_resumable = self.count.is_some();
+        let mut payloads = payloads.into_live();
+        let mut sent_bytes = 0;
+        loop {
+            let read = move || {
+                let batch = read_batch(&mut payloads, is_resumable)?;
+                let checksums = batch.iter().map(|(id, content)| (*id, crc32fast::hash(&content.0))).collect();
+                Ok((batch, checksums, payloads))
+            };
+            let (mut batch, checksums, rest) = blocking(read).await.map_err(unreadable)?;
+            payloads = rest;
+            if batch.is_empty() {
+                return Ok(sent_bytes);
+            }
+            if is_resumable {
+                let Reply::Index(last) = self.call(SnapshotStep::Offer(checksums), STEP_TIMEOUT).await? else {
+                    return Err(unexpected_reply());
+                };
+                batch.retain(|(id, _)| Some(id.0) > last);
+            }
+            if !batch.is_empty() {
+                sent_bytes += batch.iter().map(|(_, content)| content.0.len()).sum::<usize>();
+                self.call(SnapshotStep::Payloads(batch), STEP_TIMEOUT).await?;
+            }
+        }
+    }
+
+    /// Waits for an install that takes longer than a call may. A new transfer would need a later index, and repeat it.
+    async fn wait_for_install(&self) -> Result<(), PeerError> {
+        let mut responded = Instant::now();
+        loop {
+            sleep(POLL_EVERY).await;
+            match self.begin().await {
+                Ok(true) => return Ok(()),
+                Ok(false) => return Err(PeerError::Unavailable("it has not installed the snapshot".into())),
+                // Its raft is stopped during the install.
+                Err(PeerError::Unavailable(_)) => responded = Instant::now(),
+                Err(PeerError::NoAnswer(_)) if responded.elapsed() < ABANDONED_AFTER => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 }
 
-/// Empty at the end.
-fn read_batch(payloads: &mut impl Iterator<Item = (PayloadId, Payload)>) -> io::Result<Vec<(PayloadId, Blob)>> {
+/// Empty at the end. A damaged payload is left out if the receiver `can_repair` it.
+fn read_batch(
+    payloads: &mut impl Iterator<Item = (PayloadId, Payload)>,
+    can_repair: bool,
+) -> io::Result<Vec<(PayloadId, Blob)>> {
     let mut batch = Vec::new();
     let mut bytes = 0;
     while bytes < BATCH_BYTES
         && let Some((id, payload)) = payloads.next()
     {
-        let content = payload.read()?;
+        let content = match payload.read() {
+            Err(_) if can_repair => continue,
+            read => read?,
+        };
         bytes += size_of_val(&id) + content.0.len();
         batch.push((id, content));
     }
@@ -101,114 +167,4 @@ fn read_piece(state: &mut impl Read, bytes_max: u64) -> io::Result<Blob> {
 
 fn unreadable(error: io::Error) -> PeerError {
     PeerError::Unavailable(error.to_string())
-}
-
-impl Group {
-    /// Must not be cancelled.
-    pub(super) async fn receive(
-        self: Arc<Self>,
-        store: Arc<Store>,
-        transfer: u64,
-        step: SnapshotStep,
-    ) -> io::Result<Reply> {
-        let mut incoming = self.incoming.try_lock().map_err(|_| io::Error::other("a snapshot is being written"))?;
-        if !Arc::ptr_eq(&store, &self.store()) {
-            return Err(io::Error::other("the store was replaced"));
-        }
-        let (disk, current) = (store.disk.clone(), incoming.take_if(|incoming| incoming.transfer == transfer));
-        let next = match (step, current) {
-            (SnapshotStep::Begin, _) => {
-                *incoming = None;
-                let state = Spool::new(disk.clone());
-                let begin =
-                    move || disk.map_or(Ok(()), |disk| disk.remove(INCOMING).and_then(|()| disk.create_dir(INCOMING)));
-                write(&store, begin).await?;
-                Incoming { transfer, state, payloads: Payloads::default(), touched: Instant::now() }
-            }
-            (SnapshotStep::Payloads(batch), Some(mut current)) => {
-                write(&store, move || {
-                    checkpoint::receive(disk.as_ref(), &mut current.payloads, batch).map(|()| current)
-                })
-                .await?
-            }
-            (SnapshotStep::State(piece), Some(mut current)) => {
-                write(&store, move || current.state.write_all(&piece.0).map(|()| current)).await?
-            }
-            (SnapshotStep::Finish(coverage, piece), Some(mut current)) => {
-                let whole = write(&store, move || current.state.write_all(&piece.0).map(|()| current)).await?;
-                return self.install(store, coverage.into(), whole).await.map(|()| Reply::Done);
-            }
-            (_, None) => return Err(io::Error::other("unknown snapshot transfer")),
-        };
-        *incoming = Some(Incoming { touched: Instant::now(), ..next });
-        Ok(Reply::Index(store.checkpoint.lock().last_log_id.index()))
-    }
-
-    /// Frees the space of a transfer that has failed or stalled. Blocks for the disk.
-    pub(super) fn drop_abandoned_transfer(&self, store: &Store) -> io::Result<()> {
-        let Ok(mut incoming) = self.incoming.try_lock() else { return Ok(()) };
-        incoming.take_if(|incoming| incoming.touched.elapsed() > ABANDONED_AFTER || self.fault().is_some());
-        let disk = store.disk.as_ref().filter(|disk| incoming.is_none() && disk.path.join(INCOMING).exists());
-        disk.map_or(Ok(()), |disk| disk.remove(INCOMING))
-    }
-
-    async fn install(self: &Arc<Self>, store: Arc<Store>, applied: Applied, snapshot: Incoming) -> io::Result<()> {
-        let _checkpointing = self.checkpointing.lock().await;
-        let stopped = self.stop_raft().await;
-        if applied.last_log_id > self.replica.lease.applied() {
-            let is_unloaded = self.unload_if_large(&store).await?;
-            let installed = self.replace_checkpoint(store, applied, snapshot).await;
-            if is_unloaded && self.replica.lease.applied().is_none() {
-                self.repeat(|group| group.store().reload().map(|image| group.replica.install(image))).await;
-            }
-            installed?;
-        }
-        self.start_raft(&stopped).await
-    }
-
-    /// Frees a large replica, so that the node never holds two. It then serves nobody, and closes its connections.
-    async fn unload_if_large(&self, store: &Store) -> io::Result<bool> {
-        if store.disk.is_none() || self.replica.state_bytes.load(Relaxed) <= self.config.checkpoint_bytes / 4 {
-            return Ok(false);
-        }
-        self.replica.is_muted.store(true, SeqCst);
-        self.replica.lease.exclude();
-        let replica = self.replica.clone();
-        let unload = move || {
-            replica.install(Image::default());
-            Ok(true)
-        };
-        blocking(unload).await
-    }
-
-    async fn replace_checkpoint(&self, store: Arc<Store>, applied: Applied, snapshot: Incoming) -> io::Result<()> {
-        let Incoming { state, payloads, .. } = snapshot;
-        let (image, state) = blocking(move || Ok((Image::decode(applied, &state, payloads)?, state))).await?;
-        let replica = self.replica.clone();
-        write(&store.clone(), move || {
-            let Some(last) = image.applied.last_log_id else { return Ok(()) };
-            store.require_version(image.state.version())?;
-            // Entries after a matching one may have been acknowledged, and must stay.
-            if store.entries.lock().id_at(last.index).is_some_and(|id| id != last) {
-                store.cut(last.index)?;
-            }
-            store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::install(disk, &image, &state))?;
-            *store.checkpoint.lock() = image.applied.clone();
-            store.entries.lock().purge(last);
-            replica.install(image);
-            tracing::info!(index = last.index, "installed a snapshot of the sessions");
-            store.rotate();
-            store.trim()?;
-            store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::clean(disk, &replica.payloads.read()))
-        })
-        .await
-    }
-}
-
-/// A failure is a fault until a checkpoint succeeds.
-async fn write<T: Send + 'static>(
-    store: &Store,
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    blocking(work).await.inspect_err(|error| store.faults.set(Cause::Checkpoint, Some(error.into())))
 }

@@ -13,12 +13,18 @@ use ciqadamq_core::NodeId;
 use ciqadamq_session_state::PayloadId;
 use parking_lot::{Mutex, RwLock};
 
+use super::payloads::{COMPACTING, Reports};
 use crate::error::damaged;
 use crate::{DiskHook, Fault, LogConfig};
 
 pub(crate) const LOG: &str = "log";
 pub(crate) const PAYLOADS: &str = "payloads";
 pub(crate) const INCOMING: &str = "incoming";
+
+/// Labels for [`set_aside`].
+pub(crate) const CORRUPT: &str = "corrupt";
+pub(crate) const DIVERGED: &str = "diverged";
+pub(crate) const DISCARDED: &str = "discarded";
 
 /// The activity that failed. Each one clears its own fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,8 +43,13 @@ pub(crate) struct Faults {
     all: Mutex<BTreeMap<Cause, Fault>>,
     /// The first failed read of the log or the checkpoint.
     damage: OnceLock<String>,
-    /// The payloads that could not be read.
-    pub(crate) unreadable: Mutex<BTreeSet<PayloadId>>,
+    /// The store has left the group because of that damage, and waits to be replaced.
+    pub(crate) is_renounced: AtomicBool,
+    pub(crate) unreadable: Reports,
+    /// The missing payloads that no other node has either, in ascending order.
+    pub(crate) lost: Mutex<Vec<PayloadId>>,
+    /// A payload is missing, and a node that may have it is too old to send it.
+    pub(crate) needs_older_node: AtomicBool,
     pub(crate) divergence: OnceLock<Divergence>,
 }
 
@@ -55,8 +66,7 @@ pub(crate) struct Divergence {
 impl Faults {
     /// Why the store cannot be trusted.
     pub(crate) fn damage(&self) -> Option<String> {
-        let lacks_payloads = || (!self.unreadable.lock().is_empty()).then(|| "a payload file is damaged".to_owned());
-        self.damage.get().cloned().or_else(lacks_payloads)
+        self.damage.get().cloned()
     }
 
     pub(crate) fn note_damage(&self, description: String) {
@@ -171,6 +181,29 @@ impl Disk {
     pub(crate) fn bytes(&self) -> u64 {
         let dirs = ["", LOG, PAYLOADS, INCOMING].into_iter().flat_map(|dir| fs::read_dir(self.path.join(dir)));
         dirs.flatten().flat_map(|entry| entry?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
+    }
+
+    /// The free space, with the file of a running compaction, which frees more than that. `None` if it is unknown.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let borrowed = || fs::metadata(self.path.join(COMPACTING)).map_or(0, |file| file.len());
+        let before = borrowed();
+        Some(fs2::available_space(&self.path).ok()? + before.max(borrowed()))
+    }
+
+    /// Whether the node has set the previous store aside, and no operator has discarded a store since.
+    pub(crate) fn replaces_lost_store(&self) -> io::Result<bool> {
+        let Some((parent, name)) = self.path.parent().zip(self.path.file_name()) else { return Ok(false) };
+        let prefix = format!("{}.", name.display());
+        let describe = |name: &str| {
+            let (label, time) = name.strip_prefix(&prefix)?.split_once('-')?;
+            let is_discarded = label == DISCARDED;
+            (is_discarded || label == CORRUPT || label == DIVERGED).then_some((time.parse::<u64>().ok()?, is_discarded))
+        };
+        let mut newest = None;
+        for entry in fs::read_dir(parent)? {
+            newest = newest.max(describe(&entry?.file_name().to_string_lossy()));
+        }
+        Ok(newest.is_some_and(|(_, is_discarded)| !is_discarded))
     }
 
     fn change<T>(&self, operation: &str, name: &str, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {

@@ -5,11 +5,9 @@ mod disk;
 mod entries;
 mod format;
 mod frames;
-mod fresh;
-mod payloads;
+pub(crate) mod payloads;
 mod raft;
 mod remains;
-mod segment;
 mod spool;
 mod wal;
 
@@ -24,14 +22,12 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::checkpoint::Image;
 use self::disk::Faults;
-pub(crate) use self::disk::{Cause, Disk, Divergence, INCOMING, set_aside};
+pub(crate) use self::disk::{CORRUPT, Cause, DISCARDED, DIVERGED, Disk, Divergence, INCOMING, set_aside};
 use self::entries::Entries;
 use self::frames::Frame;
-pub(crate) use self::payloads::{Payloads, Step};
+pub use self::payloads::Payload;
+pub(crate) use self::payloads::{Opening, Payloads, SEGMENT_BYTES};
 pub(crate) use self::remains::Remains;
-use self::segment::Opening;
-pub use self::segment::Payload;
-pub(crate) use self::segment::SEGMENT_BYTES;
 pub(crate) use self::spool::Spool;
 use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
@@ -49,6 +45,9 @@ const WITHHELD: &str = "this node may have lost an entry of the session log that
 
 pub(crate) struct Store {
     config: LogConfig,
+    opening: Opening,
+    /// It was empty when it was opened, because the node had set the previous store aside.
+    replaces_lost_store: bool,
     /// `None` in memory mode, like `wal`.
     pub(crate) disk: Option<Arc<Disk>>,
     wal: Option<Wal>,
@@ -57,6 +56,8 @@ pub(crate) struct Store {
     /// The position of the durable checkpoint.
     pub(crate) checkpoint: Mutex<Applied>,
     pub(crate) disk_bytes: AtomicU64,
+    /// `u64::MAX` if it is unknown, or in memory mode.
+    free_bytes: AtomicU64,
     /// Times the writes that openraft waits for.
     pub(crate) appends: Stopwatch,
     identity: Mutex<Identity>,
@@ -67,17 +68,20 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn open(config: &LogConfig) -> io::Result<(Arc<Self>, Image)> {
+    pub(crate) fn open(config: &LogConfig, opening: Opening) -> io::Result<(Arc<Self>, Image)> {
         let (disk, wal, faults, entries, checkpoint, disk_bytes, changing_identity, vote, written) = Default::default();
         let (config, identity) = (config.clone(), Identity::random().into());
         let mut store = Self {
             config,
+            opening,
+            replaces_lost_store: false,
             disk,
             wal,
             faults,
             entries,
             checkpoint,
             disk_bytes,
+            free_bytes: AtomicU64::new(u64::MAX),
             appends: Stopwatch::default(),
             identity,
             changing_identity,
@@ -100,7 +104,7 @@ impl Store {
             entries.evict();
             entries.last().index().unwrap_or(0)
         })?;
-        let image = checkpoint::load(&disk, Opening::Quick)?;
+        let image = checkpoint::load(&disk, self.opening)?;
         let covered = image.applied.last_log_id;
         check_continuity(replayed.meta.purged, entries, covered)?;
         let (wal, meta) = Wal::open(disk.clone(), replayed, self.config.is_clustered)?;
@@ -110,7 +114,9 @@ impl Store {
         if let Some(covered) = covered {
             entries.purge(covered);
         }
-        checkpoint::clean(&disk, &image.payloads)?;
+        checkpoint::clean(&disk, &image.listed)?;
+        self.replaces_lost_store =
+            self.config.is_clustered && meta.identity.lineage.is_none() && disk.replaces_lost_store()?;
         self.written = entries.last().index().unwrap_or(0).into();
         (self.identity, self.vote) = (meta.identity.into(), meta.vote.into());
         (self.disk, self.wal, self.checkpoint) = (Some(disk), Some(wal), image.applied.clone().into());
@@ -120,7 +126,7 @@ impl Store {
     /// Reads the stored checkpoint again. The raft must be stopped, and applies the later entries when it starts.
     pub(crate) fn reload(&self) -> io::Result<Image> {
         let Some(disk) = &self.disk else { return Err(io::ErrorKind::Unsupported.into()) };
-        let image = checkpoint::load(disk, Opening::Quick)?;
+        let image = checkpoint::load(disk, self.opening)?;
         *self.checkpoint.lock() = image.applied.clone();
         image.applied.last_log_id.inspect(|covered| self.entries.lock().purge(*covered));
         Ok(image)
@@ -136,6 +142,12 @@ impl Store {
         self.with_wal(|wal| wal.save_identity(identity))?;
         *self.identity.lock() = identity;
         Ok(())
+    }
+
+    /// Whether it may lack something that this node has acknowledged.
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        let identity = self.identity();
+        identity.may_have_forgotten || (self.replaces_lost_store && identity.lineage.is_none())
     }
 
     /// Records that the log may lack something that this node has acknowledged.
@@ -247,9 +259,16 @@ impl Store {
         self.disk_bytes.store(disk.bytes(), Ordering::Relaxed);
         let reserve = self.config.reserve_bytes;
         // If the free space is unknown, a failed write still reports a full disk.
-        let is_low = fs2::available_space(&disk.path).is_ok_and(|free| free < reserve);
+        let free = disk.free_bytes().unwrap_or(u64::MAX);
+        self.free_bytes.store(free, Ordering::Relaxed);
+        let is_low = free < reserve;
         self.faults
             .set(Cause::Space, is_low.then(|| Fault::DiskFull(format!("less than {} MiB is free", reserve >> 20))));
+    }
+
+    /// The free space at the last measurement.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn check_stall(&self) {

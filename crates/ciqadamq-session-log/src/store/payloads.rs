@@ -1,27 +1,45 @@
-//! Finds the live payloads, and chooses the ones that a checkpoint writes.
+//! The content of messages: where each payload is, and all work on the files that hold them.
+//!
+//! [`write_out`], [`compact`] and [`Received::join`] replace segments. The caller runs one of them at a time.
+
+mod compaction;
+mod files;
+mod fresh;
+mod handle;
+mod received;
+mod segment;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use ciqadamq_session_state::{Blob, PayloadId};
+use ciqadamq_session_state::{Blob, PayloadId, State};
 
-use super::fresh::Fresh;
-use super::segment::{Payload, Segment};
+pub(super) use self::compaction::COMPACTING;
+pub(crate) use self::compaction::{Space, compact};
+pub(crate) use self::files::write_out;
+pub(super) use self::files::{copy, open, sweep};
+use self::fresh::Fresh;
+pub use self::handle::Payload;
+pub(crate) use self::handle::{Readers, Reports};
+pub(crate) use self::received::Received;
+use self::segment::Segment;
+pub(crate) use self::segment::{Opening, SEGMENT_BYTES};
+use super::disk::Faults;
 
-/// A copy shares the indexes and the content.
+/// Each live payload is in one of the first four fields. A copy shares the indexes and the content.
 #[derive(Clone, Default)]
 pub(crate) struct Payloads {
     /// In ascending, disjoint ranges of identifiers.
-    pub(super) segments: Vec<Segment>,
-    /// Newer than all segments.
+    segments: Vec<Segment>,
+    /// Newer than all others.
     fresh: Fresh,
-    /// Released while a checkpoint is being written.
+    /// This node has no intact copy of these.
+    missing: BTreeMap<PayloadId, Payload>,
+    /// Other nodes' copies of missing payloads, until they are written to segments.
+    repaired: Fresh,
+    /// Released while segments are being written.
     released: Option<Vec<PayloadId>>,
-}
-
-/// A part of the next checkpoint.
-pub(crate) enum Step {
-    Keep(u64),
-    Write(Payloads),
 }
 
 impl Payloads {
@@ -29,14 +47,12 @@ impl Payloads {
         stored.iter().for_each(|(id, content)| self.fresh.insert(*id, content.clone()));
     }
 
-    /// Adds a segment of the stored checkpoint. One without live payloads goes first, which keeps the order.
-    pub(super) fn push(&mut self, segment: Segment) {
-        let at = if segment.last_id().is_some() { self.segments.len() } else { 0 };
-        self.segments.insert(at, segment);
-    }
-
     pub(crate) fn get(&self, id: PayloadId) -> Option<Payload> {
-        self.fresh.get(id).cloned().map(Payload::in_memory).or_else(|| self.segments.get(self.position(id))?.get(id))
+        let in_memory = |payloads: &Fresh| payloads.get(id).cloned().map(Payload::in_memory);
+        in_memory(&self.fresh)
+            .or_else(|| self.in_segment(id))
+            .or_else(|| in_memory(&self.repaired))
+            .or_else(|| self.missing.get(&id).cloned())
     }
 
     /// Returns the bytes that became garbage in a segment.
@@ -44,92 +60,138 @@ impl Payloads {
         if let Some(released) = &mut self.released {
             released.push(id);
         }
-        if self.fresh.remove(id) {
+        if self.fresh.remove(id) || self.repaired.remove(id) || self.missing.remove(&id).is_some() {
             return 0;
         }
-        let position = self.position(id);
-        self.segments.get_mut(position).map_or(0, |segment| segment.release(id))
+        self.release_in_segment(id)
     }
 
     /// All live payloads, in ascending order.
-    pub(crate) fn into_live(self) -> impl Iterator<Item = (PayloadId, Payload)> {
-        let in_memory = self.fresh.into_entries().map(|(id, content)| (id, Payload::in_memory(content)));
-        self.segments.into_iter().flat_map(Segment::into_live).chain(in_memory)
+    pub(crate) fn into_live(mut self) -> impl Iterator<Item = (PayloadId, Payload)> {
+        let missing = std::mem::take(&mut self.missing);
+        merge(self.into_present(), missing.into_iter())
     }
 
-    /// Their identifiers.
-    pub(crate) fn live_ids(&self) -> impl Iterator<Item = PayloadId> {
-        self.segments.iter().flat_map(Segment::live_ids).chain(self.fresh.ids())
-    }
-
-    /// The size of the content that is in no segment.
+    /// The size of the new content that is in no segment.
     pub(crate) fn bytes_in_memory(&self) -> u64 {
         self.fresh.bytes()
     }
 
-    /// A segment that the caller must verify.
-    pub(crate) fn take_unverified(&mut self) -> Option<Segment> {
-        let segment = self.segments.iter_mut().find(|segment| !segment.is_verified)?;
-        segment.is_verified = true;
-        Some(segment.clone())
+    /// The same for repaired content.
+    pub(crate) fn repaired_bytes(&self) -> u64 {
+        self.repaired.bytes()
     }
 
-    /// Begins a checkpoint or a flush, and returns the payloads that it covers.
-    pub(crate) fn begin(&mut self) -> Self {
-        self.released = Some(Vec::new());
-        self.clone()
+    /// The payloads that need another node's copy, in ascending order.
+    pub(crate) fn missing(&self) -> impl ExactSizeIterator<Item = PayloadId> {
+        self.missing.keys().copied()
     }
 
-    /// A segment is rewritten once half of it is garbage, so the total work is linear.
-    pub(crate) fn plan(self) -> Vec<Step> {
-        let is_written = |at: usize| match self.segments.get(at) {
-            Some(segment) => segment.live_bytes * 2 < segment.bytes,
-            None => !self.fresh.is_empty(),
-        };
-        let is_merged_with = |at: usize| is_written(at) || self.segments.get(at).is_some_and(Segment::is_small);
-        let mut steps = Vec::new();
-        let mut run = Self::default();
-        for (at, segment) in self.segments.iter().enumerate() {
-            if is_written(at) || (segment.is_small() && (run.live_ids().next().is_some() || is_merged_with(at + 1))) {
-                run.segments.push(segment.clone());
-            } else {
-                steps.extend([Step::Write(std::mem::take(&mut run)), Step::Keep(segment.number)]);
-            }
-        }
-        steps.push(Step::Write(Self { fresh: self.fresh, ..run }));
-        steps
+    pub(crate) fn is_missing(&self, id: PayloadId) -> bool {
+        self.missing.contains_key(&id)
     }
 
-    /// Only moves the payloads out of memory. The stored checkpoint still needs all its segments.
-    pub(crate) fn plan_flush(self) -> Vec<Step> {
-        let kept = self.segments.iter().map(|segment| Step::Keep(segment.number));
-        kept.chain([Step::Write(Self { fresh: self.fresh, ..Self::default() })]).collect()
-    }
-
-    /// Ends a checkpoint that consists of the segments `numbers`. Returns the replaced data, to be dropped unlocked.
-    pub(crate) fn commit(&mut self, numbers: &[u64], written: Vec<Segment>) -> Self {
-        let all = self.segments.drain(..).chain(written);
-        let mut all: BTreeMap<_, _> = all.map(|segment| (segment.number, segment)).collect();
-        self.segments = numbers.iter().filter_map(|number| all.remove(number)).collect();
-        let next = self.segments.last().and_then(Segment::last_id).map_or(0, |id| id.0 + 1);
-        let newer = self.fresh.copy_from(PayloadId(next));
-        let fresh = std::mem::replace(&mut self.fresh, newer);
-        for id in self.released.take().unwrap_or_default() {
+    /// Gives up the record of a payload that cannot be read.
+    pub(crate) fn mark_missing(&mut self, id: PayloadId, faults: &Arc<Faults>) {
+        if self.in_segment(id).is_some() {
             self.release(id);
+            self.missing.insert(id, Payload::missing(id, faults));
         }
-        Self { segments: all.into_values().collect(), fresh, released: None }
     }
 
-    /// Ends a checkpoint that failed.
-    pub(crate) fn abort(&mut self) {
+    /// Takes another node's copy. Returns whether the payload was still missing.
+    pub(crate) fn repair(&mut self, id: PayloadId, content: Blob) -> bool {
+        let was_missing = self.missing.remove(&id).is_some();
+        if was_missing {
+            self.repaired.insert(id, content);
+        }
+        was_missing
+    }
+
+    /// The segment whose checksums were compared longest ago, unless that was within `period`.
+    pub(crate) fn next_to_scrub(&self, period: Duration) -> Option<Segment> {
+        let oldest = self.segments.iter().min_by_key(|segment| segment.verified_at())?;
+        oldest.verified_at().is_none_or(|at| at.elapsed() >= period).then(|| oldest.clone())
+    }
+
+    /// Begins to replace segments, and returns the payloads that the new ones must hold.
+    pub(crate) fn begin(&mut self) -> Self {
+        self.released = None;
+        let view = self.clone();
+        self.released = Some(Vec::new());
+        view
+    }
+
+    /// The highest identifier that is in use, or was.
+    pub(crate) fn last_id(&self) -> Option<PayloadId> {
+        let in_segments = self.segments.last().and_then(Segment::last_id);
+        in_segments.max(self.fresh.last_id()).max(self.repaired.last_id()).max(self.missing.keys().last().copied())
+    }
+
+    /// The numbers of the segments, as a checkpoint lists them.
+    pub(crate) fn numbers(&self) -> Vec<u64> {
+        self.segments.iter().map(|segment| segment.number).collect()
+    }
+
+    /// Records that the stored checkpoint now consists of the segments of `stored`. Returns the others, to be dropped
+    /// unlocked.
+    pub(crate) fn cover(&mut self, stored: &Self) -> Self {
+        let listed: BTreeMap<_, _> = stored.segments.iter().map(|segment| (segment.number, segment)).collect();
+        let unlisted = self.segments.extract_if(.., |segment| !listed.contains_key(&segment.number)).collect();
+        self.segments.iter_mut().for_each(|segment| segment.cover(listed[&segment.number]));
+        Self { segments: unlisted, ..Self::default() }
+    }
+
+    /// Ends what [`Self::begin`] began. Returns the earlier segments, to be dropped unlocked.
+    fn replace_segments(&mut self, segments: Vec<Segment>) -> Vec<Segment> {
+        let replaced = std::mem::replace(&mut self.segments, segments);
+        for id in self.released.take().unwrap_or_default() {
+            self.release_in_segment(id);
+        }
+        replaced
+    }
+
+    /// The same after a failure.
+    fn abort(&mut self) {
         self.released = None;
     }
 
-    pub(crate) fn garbage_bytes(&self) -> u64 {
-        self.segments.iter().filter(|s| s.live_bytes * 2 < s.bytes).map(|s| s.bytes - s.live_bytes).sum()
+    /// Marks the payloads as missing that `state` refers to and that are not here.
+    fn find_missing(&mut self, state: &State, faults: &Arc<Faults>) {
+        let mut found = self.segments.iter().flat_map(Segment::live_ids).chain(self.fresh.ids()).peekable();
+        let absent = state.payloads().filter(|id| found.next_if_eq(id).is_none() && self.repaired.get(*id).is_none());
+        self.missing = absent.map(|id| (id, Payload::missing(id, faults))).collect();
+    }
+
+    /// The live payloads that are not missing, in ascending order.
+    fn into_present(self) -> impl Iterator<Item = (PayloadId, Payload)> {
+        let in_segments = self.segments.into_iter().flat_map(Segment::into_live);
+        merge(in_segments.chain(self.fresh.into_payloads()), self.repaired.into_payloads())
+    }
+
+    fn in_segment(&self, id: PayloadId) -> Option<Payload> {
+        self.segments.get(self.position(id))?.get(id)
+    }
+
+    fn release_in_segment(&mut self, id: PayloadId) -> u64 {
+        let position = self.position(id);
+        self.segments.get_mut(position).map_or(0, |segment| segment.release(id))
     }
 
     fn position(&self, id: PayloadId) -> usize {
         self.segments.partition_point(|segment| segment.last_id() < Some(id))
     }
+}
+
+/// Merges two ascending sequences.
+fn merge(
+    first: impl Iterator<Item = (PayloadId, Payload)>,
+    second: impl Iterator<Item = (PayloadId, Payload)>,
+) -> impl Iterator<Item = (PayloadId, Payload)> {
+    let mut first = first.peekable();
+    let mut second = second.peekable();
+    std::iter::from_fn(move || match first.peek() {
+        Some((next, _)) => second.next_if(|(id, _)| id < next).or_else(|| first.next()),
+        None => second.next(),
+    })
 }

@@ -11,8 +11,7 @@ use super::checkpoint::{self, Image};
 use super::disk::Disk;
 use super::entries::Entries;
 use super::frames::{Frame, LogFile};
-use super::payloads::Step;
-use super::segment::Opening;
+use super::payloads::{self, Opening};
 use super::wal::Meta;
 use super::{Store, check_continuity};
 use crate::error::is_damage;
@@ -83,19 +82,19 @@ impl Remains {
         covered.inspect(|covered| entries.purge(*covered));
 
         let needs_salvage = !damage.is_empty();
-        let unreadable = disk.faults.unreadable.lock().clone();
-        if !unreadable.is_empty() {
-            damage.push(format!("unreadable messages in the payload files: {}", unreadable.len()));
+        let unreadable = image.payloads.missing().len();
+        if unreadable > 0 {
+            damage.push(format!("unreadable messages in the payload files: {unreadable}"));
         }
         let state = replay(&image, &entries)?;
-        let still_needed = state.payloads().filter(|id| unreadable.contains(id)).count();
+        let still_needed = image.payloads.missing().filter(|id| state.has_payload(*id)).count();
         let findings = Findings {
             damage,
             needs_salvage,
             is_salvageable: entries.last().is_some(),
             sessions: state.session_count(),
             messages: state.usage().messages.saturating_sub(still_needed as u64),
-            unreadable_messages: unreadable.len(),
+            unreadable_messages: unreadable,
             time: state.time(),
         };
         Ok(Self { findings, disk, lineage: meta.and_then(|meta| meta.identity.lineage), image, entries })
@@ -104,14 +103,13 @@ impl Remains {
     /// Writes a new store, with a new incarnation. Returns the old one's lock.
     pub(crate) fn copy_to(mut self, config: &LogConfig) -> io::Result<Arc<Disk>> {
         // A cluster's store reports every failed write.
-        let (store, _) =
-            Store::open(&LogConfig { is_clustered: true, durability: Durability::Fsync, ..config.clone() })?;
+        let config = LogConfig { is_clustered: true, durability: Durability::Fsync, ..config.clone() };
+        let (store, _) = Store::open(&config, Opening::Quick)?;
         store.change_identity(|identity| identity.lineage = self.lineage.or(Some(Lineage(random()))))?;
         store.require_version(self.image.state.version())?;
         let mut next = self.image.applied.last_log_id.next_index();
         if let Some(disk) = store.disk.as_ref().filter(|_| next > 0) {
-            let payloads = std::mem::take(&mut self.image.payloads);
-            let (numbers, _) = checkpoint::write_segments(disk, vec![Step::Write(payloads)])?;
+            let numbers = payloads::copy(disk, std::mem::take(&mut self.image.payloads))?;
             checkpoint::commit(disk, &self.image.applied, &self.image.state.snapshot(), &numbers)?;
         }
         while let slots = self.entries.slots(next..u64::MAX, COPY_BYTES)

@@ -7,13 +7,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::*;
-use ciqadamq_session_log::{Availability, ClusterDeps, Durability, LogConfig};
+use ciqadamq_session_log::{Availability, ClusterDeps, Durability, LogConfig, LogOptions};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 use crate::directory::Directory;
-use crate::node::{Node, config, eventually};
+use crate::node::{Node, config, eventually, files};
+
+/// The variant numbers of calls between members, and of the steps of a snapshot. They are part of the format.
+const APPEND: u32 = 0;
+const PROPOSE: u32 = 2;
+const SNAPSHOT: u32 = 4;
+pub const FETCH: u32 = 8;
+pub const FINISH: u32 = 2;
+pub const RESUME: u32 = 4;
+
+/// Sees each call, and may change it, shorten its time limit or fail it.
+pub type Filter = Box<dyn FnMut(&mut Vec<u8>, &mut Duration) -> Result<(), PeerError> + Send>;
 
 #[derive(Default)]
 pub struct World {
@@ -25,11 +36,15 @@ pub struct World {
     /// The outdated voters that some nodes see instead.
     pub stale: BTreeMap<NodeId, Vec<NodeId>>,
     pub calls: usize,
+    /// The size of the entries and snapshots that each node has accepted.
+    pub received: BTreeMap<NodeId, usize>,
+    pub filter: Option<Filter>,
 }
 
 pub struct Cluster {
     pub nodes: BTreeMap<NodeId, Node>,
     pub world: Arc<Mutex<World>>,
+    pub options: LogOptions,
     durability: Durability,
     root: TempDir,
 }
@@ -37,7 +52,13 @@ pub struct Cluster {
 impl Cluster {
     pub fn stopped(size: u64, durability: Durability) -> Self {
         let world = Arc::new(Mutex::new(World { voters: (1..=size).collect(), ..World::default() }));
-        Self { nodes: BTreeMap::new(), world, durability, root: TempDir::new().unwrap() }
+        Self {
+            nodes: BTreeMap::new(),
+            world,
+            options: LogOptions::default(),
+            durability,
+            root: TempDir::new().unwrap(),
+        }
     }
 
     /// A running cluster in which every node has the message `first`.
@@ -63,7 +84,8 @@ impl Cluster {
         let services = Arc::new(InternalServices::new());
         let peers = Arc::new(View(id, self.world.clone()));
         let deps = ClusterDeps { peers, services: services.clone(), users: directory.clone(), directory };
-        let node = Node::start(LogConfig { durability: self.durability, ..config(id, &self.dir(id)) }, Some(deps));
+        let config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
+        let node = Node::start_with(config, self.options.clone(), Some(deps));
         self.world.lock().services.insert(id, (services, node.runtime.handle().clone()));
         self.nodes.insert(id, node);
     }
@@ -71,6 +93,32 @@ impl Cluster {
     pub fn kill(&mut self, id: NodeId) {
         self.world.lock().services.remove(&id);
         self.nodes.remove(&id);
+    }
+
+    pub fn payload_dir(&self, id: NodeId) -> PathBuf {
+        self.dir(id).join("raft/payloads")
+    }
+
+    /// Stores these messages as their own topics, and returns when every running node has them in a checkpoint.
+    pub fn store(&self, topics: &[&str]) {
+        let writer = self.nodes.values().next().unwrap();
+        topics.iter().for_each(|topic| assert!(writer.put(topic, topic.as_bytes())));
+        for (id, node) in &self.nodes {
+            let is_stored = |file: &[u8], topic: &str| file.windows(topic.len()).any(|text| text == topic.as_bytes());
+            let checkpoint = || std::fs::read(self.dir(*id).join("raft/checkpoint")).unwrap_or_default();
+            while !topics.iter().all(|topic| is_stored(&checkpoint(), topic)) {
+                node.checkpoint();
+            }
+        }
+    }
+
+    /// Writes until this node has purged its present log, so that an absent node needs a snapshot.
+    pub fn purge_log(&self, id: NodeId) {
+        let log_files = files(&self.dir(id).join("raft/log"));
+        eventually(|| {
+            self[id].checkpoint();
+            log_files.iter().all(|file| !file.exists())
+        });
     }
 
     /// The running nodes, the leader first.
@@ -131,15 +179,17 @@ impl Peers for View {
         node: NodeId,
         name: &str,
         _: Lane,
-        body: Vec<u8>,
-        limit: Duration,
+        mut body: Vec<u8>,
+        mut limit: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         assert!(body.len() <= INTERNAL_BODY_BYTES_MAX);
         let (target, is_cut) = {
             let mut world = self.1.lock();
             world.calls += 1;
+            world.filter.as_mut().map_or(Ok(()), |filter| filter(&mut body, &mut limit))?;
             let is_partitioned = world.partitioned.contains(&node) != world.partitioned.contains(&self.0);
-            let is_lost = world.loses_proposals == Some(node) && is_proposal(&body);
+            let is_lost =
+                world.loses_proposals == Some(node) && member_call(&body).is_some_and(|(call, _)| call == PROPOSE);
             (world.services.get(&node).cloned(), is_partitioned || is_lost)
         };
         if is_cut {
@@ -148,13 +198,17 @@ impl Peers for View {
         }
         let (services, runtime) = target.ok_or(PeerError::Unreachable("connection refused".into()))?;
         let service = services.get(name).ok_or(PeerError::Refused("this node has no such service".into()))?;
+        let is_data = member_call(&body).is_some_and(|(call, _)| call == APPEND || call == SNAPSHOT);
+        let data_bytes = if is_data { body.len() } else { 0 };
         let mut task = tokio::task::JoinSet::new();
         task.spawn_on(async move { service.call(body).await }, &runtime);
         match tokio::time::timeout(limit, task.join_next()).await {
-            Ok(Some(Ok(result))) => result.map_err(|error| match error {
-                ServiceError::BadRequest(text) => PeerError::Refused(text),
-                ServiceError::Unavailable(text) => PeerError::Unavailable(text),
-            }),
+            Ok(Some(Ok(Ok(response)))) => {
+                *self.1.lock().received.entry(node).or_default() += data_bytes;
+                Ok(response)
+            }
+            Ok(Some(Ok(Err(ServiceError::BadRequest(text))))) => Err(PeerError::Refused(text)),
+            Ok(Some(Ok(Err(ServiceError::Unavailable(text))))) => Err(PeerError::Unavailable(text)),
             _ => Err(PeerError::NoAnswer("timeout".into())),
         }
     }
@@ -164,10 +218,17 @@ impl Peers for View {
     }
 }
 
-/// Reads the variant numbers at the start of a call, which are part of the format.
-fn is_proposal(body: &[u8]) -> bool {
+/// The variant number of a call between members, and its fields.
+pub fn member_call(body: &[u8]) -> Option<(u32, &[u8])> {
     const MEMBER: u32 = 3;
-    const PROPOSE: u32 = 2;
-    let head = postcard::take_from_bytes::<ciqadamq_consensus::Envelope<(u32, u64, u32)>>(&body[1..]);
-    head.is_ok_and(|(envelope, _)| matches!(envelope.call, (MEMBER, _, PROPOSE)))
+    let (envelope, fields) =
+        postcard::take_from_bytes::<ciqadamq_consensus::Envelope<(u32, u64, u32)>>(&body[1..]).ok()?;
+    let (kind, _lineage, call) = envelope.call;
+    (kind == MEMBER).then_some((call, fields))
+}
+
+/// The variant number of a snapshot's step.
+pub fn snapshot_step(body: &[u8]) -> Option<u32> {
+    let (_, fields) = member_call(body).filter(|(call, _)| *call == SNAPSHOT)?;
+    postcard::take_from_bytes::<(u64, u32)>(fields).ok().map(|((_transfer, step), _)| step)
 }

@@ -35,9 +35,7 @@ fn store() -> (TempDir, LogConfig) {
 
 /// The topics that have their message. All others must be gone from the state.
 fn kept(node: &Node) -> String {
-    let is_readable = |topic| {
-        node.log.state().retained_at(topic).is_none_or(|kept| node.log.payload(kept.delivery.payload).is_some())
-    };
+    let is_readable = |topic| node.payload(topic).is_none_or(|payload| payload.read().is_ok());
     eventually(|| MESSAGES.iter().all(|(topic, _)| is_readable(topic)));
     MESSAGES.iter().filter(|(topic, content)| node.has(topic, content)).map(|(topic, _)| *topic).collect()
 }
@@ -94,7 +92,7 @@ fn a_payload_that_is_damaged_while_the_node_runs_is_dropped_after_its_first_read
     let node = Node::single(config.clone());
     corrupt(&config.path.join("payloads"), b"second stored");
     assert!(node.payload("b").unwrap().read().is_err());
-    eventually(|| node.reports("session-store-damage", "1 damaged"));
+    eventually(|| node.reports("session-store-damage", "1 dropped"));
     assert_eq!(kept(&node), "acde");
 }
 

@@ -1,13 +1,16 @@
 //! The log with a real state machine, real files and in-process peers.
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod catch_up;
 mod cluster;
+mod compaction;
 mod damage;
 #[path = "../support/directory.rs"]
 mod directory;
 mod failover;
 mod members;
 mod node;
+mod repair;
 mod replication;
 mod single;
 mod storage;

@@ -75,7 +75,7 @@ fn a_founder_that_lost_its_disk_rejoins_the_same_group() {
 }
 
 #[test]
-fn a_follower_restored_from_a_backup_is_replaced() {
+fn a_follower_restored_from_a_backup_is_replaced_once_the_leader_has_removed_it() {
     let mut cluster = Cluster::new(3, Fsync);
     let [leader, follower, _] = cluster.roles();
     let (term, file) = (cluster[leader].log.raft().term, files(&cluster.dir(follower).join("raft/log")).remove(0));
@@ -83,19 +83,60 @@ fn a_follower_restored_from_a_backup_is_replaced() {
     cluster.check();
     cluster.kill(follower);
     std::fs::write(file, backup).unwrap();
+    // A leader that cannot confirm the voters changes no members.
+    cluster.world.lock().stale.insert(leader, vec![1, 2, 3]);
     cluster.start(follower);
+    eventually(|| cluster[follower].reports("sessions", "once the leader has removed it"));
+    eventually(|| !cluster[leader].live().contains(&follower));
+    assert_eq!(files(&cluster.dir(follower)).len(), 1, "the store was set aside");
+    cluster.world.lock().stale.clear();
     cluster.check();
     assert!(cluster[follower].reports("session-store-damage", "acknowledged"));
+    assert_eq!(files(&cluster.dir(follower)).len(), 2);
     assert_eq!(cluster[leader].log.raft().term, term);
 }
 
 #[test]
-fn a_running_node_replaces_a_store_with_an_unreadable_payload() {
-    let cluster = Cluster::new(3, Fsync);
-    cluster[1].checkpoint();
-    corrupt(&cluster.dir(1).join("raft/payloads"), b"first content");
-    assert!(cluster[1].payload("first").unwrap().read().is_err());
-    eventually(|| cluster[1].reports("session-store-damage", "raft.corrupt-"));
+fn of_two_nodes_the_intact_one_continues_the_group() {
+    let mut cluster = Cluster::new(2, Fsync);
+    let [_, follower] = cluster.roles();
+    let file = files(&cluster.dir(follower).join("raft/log")).remove(0);
+    let backup = std::fs::read(&file).unwrap();
+    cluster.check();
+    cluster.kill(follower);
+    std::fs::write(file, backup).unwrap();
+    cluster.start(follower);
+    eventually(|| cluster[follower].reports("session-store-damage", "raft.corrupt-"));
+    cluster.check();
+}
+
+#[test]
+fn nodes_that_have_set_their_stores_aside_found_no_empty_log_until_an_operator_discards_them() {
+    let mut cluster = Cluster::new(3, Fsync);
+    (1..=3).for_each(|id| cluster.kill(id));
+    std::fs::remove_dir_all(cluster.dir(1)).unwrap();
+    (2..=3).for_each(|id| std::fs::write(cluster.dir(id).join("raft/meta"), "").unwrap());
+    (1..=3).for_each(|id| cluster.start(id));
+    for id in 2..=3 {
+        let obstacle = format!("node {id} has set its store aside");
+        eventually(|| cluster.nodes.values().all(|node| node.reports("sessions", &obstacle)));
+        assert!(cluster.nodes.values().all(|node| node.log.raft().last_log_index.is_none()));
+        (2..=3).for_each(|id| cluster.kill(id));
+        ciqadamq_session_log::inspect::discard(&config(id, &cluster.dir(id))).unwrap();
+        (2..=3).for_each(|id| cluster.start(id));
+    }
+    cluster[1].put("first", b"first content");
+    cluster.check();
+}
+
+#[test]
+fn a_cluster_without_stores_continues_from_a_salvaged_one() {
+    let mut cluster = Cluster::new(3, Fsync);
+    cluster.store(&["message"]);
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).for_each(|id| std::fs::write(cluster.dir(id).join("raft/meta"), "").unwrap());
+    ciqadamq_session_log::inspect::salvage(&config(2, &cluster.dir(2))).unwrap();
+    (1..=3).for_each(|id| cluster.start(id));
     cluster.check();
 }
 

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub fn config(node: u64, dir: &Path) -> LogConfig {
     let limits = Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
@@ -35,6 +35,11 @@ pub fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files
+}
+
+/// The size of the files in a directory that is in use.
+pub fn size(dir: &Path) -> u64 {
+    files(dir).iter().flat_map(|file| file.metadata()).map(|file| file.len()).sum()
 }
 
 /// Flips a bit of `text` wherever a file of the directory has it.
@@ -61,6 +66,20 @@ impl Hook {
 
     pub fn clear(&self) {
         *self.0.write() = None;
+    }
+
+    /// Holds up the creation of a file with this name until the sender is dropped. The receiver tells when it does.
+    pub fn hold(&self, name: &'static str) -> (mpsc::Sender<()>, mpsc::Receiver<()>) {
+        let (release, released) = mpsc::channel();
+        let (held, is_held) = mpsc::channel();
+        let released = Mutex::new(released);
+        self.set(move |operation, path| {
+            if operation == "create" && path.ends_with(name) && held.send(()).is_ok() {
+                released.lock().recv().unwrap_err();
+            }
+            Ok(())
+        });
+        (release, is_held)
     }
 
     /// Before each disk operation, copies `dir` as a kill would leave it, and notes the value of `label`.
@@ -263,6 +282,22 @@ impl Node {
 
     pub fn has(&self, topic: &str, content: &[u8]) -> bool {
         self.payload(topic).is_some_and(|payload| *payload.read().unwrap().0 == *content)
+    }
+
+    /// Whether it has this message, which may be damaged.
+    pub fn can_read(&self, topic: &str, content: &[u8]) -> bool {
+        self.payload(topic).is_some_and(|payload| payload.read().is_ok_and(|read| *read.0 == *content))
+    }
+
+    /// The messages that it has found damaged, has repaired and has dropped.
+    pub fn damage_counts(&self) -> [u64; 3] {
+        let registry = prometheus::Registry::new();
+        self.log.register_metrics(&registry).unwrap();
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
+        ["damaged", "repaired", "unreadable"].map(|kind| {
+            let name = format!("ciqadamq_sessions_{kind}_messages_total ");
+            text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
+        })
     }
 
     pub fn live(&self) -> Vec<u64> {

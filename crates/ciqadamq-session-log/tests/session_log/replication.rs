@@ -56,8 +56,7 @@ fn a_kill_at_any_step_of_a_snapshot_install_leaves_a_valid_store() {
     let mut cluster = Cluster::new(3, Fsync);
     let [leader, _, late] = cluster.roles();
     cluster.kill(late);
-    cluster[leader].checkpoint();
-    eventually(|| files(&cluster.dir(leader).join("raft/log")).len() == 1);
+    cluster.purge_log(leader);
     let pause = cluster[leader].pause();
     cluster.start(late);
     let kills = cluster[late].hook.record_kills(&cluster.dir(late), || 0);

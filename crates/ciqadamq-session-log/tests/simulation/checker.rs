@@ -36,6 +36,10 @@ pub enum Violation {
     },
     /// Replicas have differed, although no majority has forgotten anything.
     Divergence,
+    /// A node has lost this Retained Message, or has other content for it.
+    Damaged(String),
+    /// A store was set aside, although only payloads were damaged.
+    SetAside,
     NoRecovery(String),
     Panic,
 }
@@ -54,6 +58,8 @@ pub struct Ledger {
     pub subscribed: BTreeMap<User, Instant>,
     pub acknowledged: Vec<Acknowledged>,
     pub leaks: Vec<Violation>,
+    /// The topics of Retained Messages that every node must have at the end.
+    pub lasting: Vec<String>,
     received: BTreeSet<(User, u64)>,
 }
 

@@ -60,10 +60,22 @@ pub fn files(dir: &Path) -> Vec<PathBuf> {
 /// Flips one bit. `choose` gets the length of the file without its final zeros, and returns the offset.
 pub fn flip(path: &Path, choose: impl FnOnce(usize) -> usize) {
     let bytes = fs::read(path).unwrap();
-    let at = choose(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
+    // Compaction leaves empty files.
+    let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else { return };
+    let at = choose(last + 1);
     let mut file = fs::File::options().write(true).open(path).unwrap();
     file.seek(SeekFrom::Start(at as u64)).unwrap();
     file.write_all(&[bytes[at] ^ 0x10]).unwrap();
+}
+
+/// Damages the record with this content: its identifier, its checksum or the content itself.
+pub fn damage_payload(store: &Path, content: &[u8]) {
+    let distance = [16, 4, 0][simulation::number(0..3) as usize];
+    for file in files(&store.join("payloads")) {
+        if let Some(at) = fs::read(&file).unwrap().windows(content.len()).position(|text| text == content) {
+            flip(&file, |_| at - distance);
+        }
+    }
 }
 
 /// Damages the last frame of the log.

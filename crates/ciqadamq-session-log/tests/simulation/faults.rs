@@ -52,6 +52,10 @@ pub enum Fault {
     SlowVoter,
     /// A follower needs a snapshot from a leader with a damaged payload file.
     DamagedSnapshot,
+    /// Each node has damaged payloads, which another node has intact. All restart while their links come and go.
+    DamagedPayloads,
+    /// The same while they run, and one of them needs a snapshot.
+    DamagedPayloadsAndAbsence,
     RollingUpgrade,
     /// The calls of a handover arrive again after it, as from a leader that was paused.
     LateCalls,
@@ -68,7 +72,7 @@ pub struct Survivors {
 }
 
 impl Fault {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 29] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -92,6 +96,8 @@ impl Fault {
         Self::PowerCutEverywhere,
         Self::SlowVoter,
         Self::DamagedSnapshot,
+        Self::DamagedPayloads,
+        Self::DamagedPayloadsAndAbsence,
         Self::RollingUpgrade,
         Self::LateCalls,
         Self::LostUsers,
@@ -101,6 +107,10 @@ impl Fault {
     /// Whether it affects only a minority, so that the others must go on.
     pub fn is_single(self) -> bool {
         (self as u8) < Self::ForgottenEntry as u8
+    }
+
+    pub fn damages_only_payloads(self) -> bool {
+        matches!(self, Self::DamagedSnapshot | Self::DamagedPayloads | Self::DamagedPayloadsAndAbsence)
     }
 
     pub fn loses_entries(self) -> bool {
@@ -221,6 +231,22 @@ impl Fault {
                 }
                 world.start(c);
             }
+            Self::DamagedPayloads => {
+                let topics = store_in_segments(world, a).await;
+                join_all([a, b, c].map(|node| world.kill(node))).await;
+                damage_all_but_one_copy(world, &topics);
+                world.ids().for_each(|node| world.start(node));
+                disturb_links(world).await;
+            }
+            Self::DamagedPayloadsAndAbsence => {
+                let topics = store_in_segments(world, a).await;
+                world.kill(c).await;
+                sleep(duration(0..12_000)).await;
+                damage_all_but_one_copy(world, &topics);
+                sleep(duration(0..3000)).await;
+                world.start(c);
+                disturb_links(world).await;
+            }
             Self::RollingUpgrade => {
                 for node in world.roles() {
                     let version = world.broker(node).unwrap().log.cluster_version().unwrap();
@@ -248,6 +274,41 @@ impl Fault {
             }
             _ => unreachable!(),
         }
+    }
+}
+
+/// Stores Retained Messages that contain their topics, and waits until every node has them in a checkpoint.
+async fn store_in_segments(world: &World, leader: NodeId) -> Vec<String> {
+    let topics: Vec<_> = (0..6).map(|number| format!("lasting/{number}")).collect();
+    for topic in &topics {
+        world.broker(leader).unwrap().store(workload::lasting(topic)).await.unwrap();
+    }
+    world.ledger.lock().lasting.clone_from(&topics);
+    for broker in world.ids().map(|node| world.broker(node).unwrap()) {
+        until(|| topics.iter().all(|topic| broker.log.state().retained_at(topic).is_some())).await;
+        let checkpoints = broker.log.status().checkpoints;
+        world.broker(leader).unwrap().store(workload::filler()).await.unwrap();
+        until(|| broker.log.status().checkpoints > checkpoints).await;
+    }
+    topics
+}
+
+fn damage_all_but_one_copy(world: &World, topics: &[String]) {
+    for topic in topics {
+        let roles = world.roles();
+        let spared = number(0..3) as usize;
+        let others = (1..number(2..4) as usize).map(|distance| roles[(spared + distance) % 3]);
+        others.for_each(|node| disk::damage_payload(&world.machines[&node].store, topic.as_bytes()));
+    }
+}
+
+/// Cuts each direction of each link for a fifth of ten seconds.
+async fn disturb_links(world: &World) {
+    for _ in 0..50 {
+        world.network.heal();
+        let links = world.ids().flat_map(|from| world.ids().map(move |to| (from, to)));
+        links.filter(|_| number(0..5) == 0).for_each(|(from, to)| world.network.block(from, to));
+        sleep(Duration::from_millis(200)).await;
     }
 }
 

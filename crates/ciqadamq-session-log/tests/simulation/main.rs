@@ -49,6 +49,16 @@ fn a_seed_replays_exactly() {
 }
 
 #[test]
+fn payloads_that_are_damaged_on_several_nodes_are_repaired() {
+    for fault in [Fault::DamagedPayloads, Fault::DamagedPayloadsAndAbsence] {
+        for outcome in outcomes(fault, 3, |_| ()) {
+            assert_eq!(outcome.violations, []);
+            assert!(outcome.repairs >= 6, "{fault:?}: {} repairs", outcome.repairs);
+        }
+    }
+}
+
+#[test]
 fn the_leak_is_found_without_its_fixes_and_identities_alone_prevent_it() {
     for checks_identities in [false, true] {
         let mut outcomes = outcomes(Fault::ForgottenEntry, 20, |plan| {

@@ -33,6 +33,7 @@ pub struct Outcome {
     pub violations: Vec<Violation>,
     pub divergences: u64,
     pub mismatches: u64,
+    pub repairs: u64,
     /// The longest time that a healthy node took for an acknowledgement.
     pub longest_wait: Duration,
     /// A hash of all acknowledgements and their times.
@@ -58,6 +59,7 @@ impl Plan {
             outcome.violations.append(&mut world.ledger.lock().leaks);
             outcome.divergences = world.count("ciqadamq_sessions_divergences_total");
             outcome.mismatches = world.count("ciqadamq_sessions_identity_mismatches_total");
+            outcome.repairs = world.count("ciqadamq_sessions_repaired_messages_total");
             world.shut_down().await;
             outcome
         });
@@ -104,6 +106,11 @@ impl Plan {
         let ledger = world.ledger.lock();
         if !is_loss_reported {
             outcome.violations.extend(ledger.losses());
+        }
+        let is_damaged = |topic: &&String| world.ids().any(|node| !world.has_lasting(node, topic));
+        outcome.violations.extend(ledger.lasting.iter().filter(is_damaged).cloned().map(Violation::Damaged));
+        if self.fault.damages_only_payloads() && world.has_set_a_store_aside() {
+            outcome.violations.push(Violation::SetAside);
         }
         let mut hasher = DefaultHasher::new();
         ledger.acknowledged.iter().for_each(|ack| (ack.number, ack.at - before.min(ack.at)).hash(&mut hasher));

@@ -162,3 +162,13 @@ pub fn retained() -> Message {
         ..message(0, u64::MAX)
     }
 }
+
+/// A Retained Message whose content is its topic.
+pub fn lasting(topic: &str) -> Message {
+    Message { topic: topic.into(), content: topic.as_bytes().into(), ..retained() }
+}
+
+/// A message that makes a checkpoint due.
+pub fn filler() -> Message {
+    Message { topic: "filler".into(), content: [0; 65_536][..].into(), ..retained() }
+}

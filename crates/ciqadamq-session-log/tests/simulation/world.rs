@@ -106,6 +106,7 @@ impl World {
         options.version_max = machine.version_max.load(SeqCst);
         options.wall_clock =
             Arc::new(move || START_OF_TIME + started.elapsed().as_millis() as i64 + offset.load(SeqCst));
+        options.scrub_every = Duration::from_secs(5);
         let voters: Vec<_> = self.ids().collect();
         let has_users = machine.has_users.clone();
         let view = move || if has_users.load(SeqCst) { (voters.clone(), true) } else { (Vec::new(), false) };
@@ -180,6 +181,19 @@ impl World {
             }
             sleep(POLL).await;
         }
+    }
+
+    /// Whether a node has the Retained Message whose content is its topic.
+    pub fn has_lasting(&self, id: NodeId, topic: &str) -> bool {
+        let content = self.broker(id).and_then(|broker| {
+            let payload = broker.log.state().retained_at(topic)?.delivery.payload;
+            broker.log.payload(payload)?.read().ok()
+        });
+        content.is_some_and(|content| *content.0 == *topic.as_bytes())
+    }
+
+    pub fn has_set_a_store_aside(&self) -> bool {
+        self.machines.values().any(|machine| std::fs::read_dir(machine.store.parent().unwrap()).unwrap().count() > 1)
     }
 
     /// The sum of a counter over all processes.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use ciqadamq_tests::damage::{self, Place};
-use ciqadamq_tests::{Broker, Version, WAIT, eventually, happens_within};
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Broker, WAIT, eventually, happens_within};
 
-use super::site::{PATIENCE, Site};
+use super::site::{Site, has_line};
 use super::store::{self, Queue};
 
 /// The messages below this number are in a payload file, and the others in the log.
@@ -55,29 +56,30 @@ fn single_node_with_a_damaged_checkpoint_refuses_to_start_until_it_is_discarded(
     assert!(!connack.session_present);
 }
 
-/// C needs a snapshot, which the leader A cannot read. Only B has a good copy.
 #[test]
-fn leader_with_a_damaged_payload_is_repaired_from_a_peer() {
-    let (mut site, nodes @ [first, second, c]) = Site::start(store::options());
+fn each_node_repairs_a_damaged_payload_while_its_client_waits() {
+    let (mut site, nodes @ [first, ..]) = Site::start(store::options().set("mqtt.max_packet_size", "2MB"));
     let queue = Queue::create(&site.cluster[first]);
-    site.cluster.kill(c);
-    Queue::publish(&mut queue.backend(&site.cluster[first]), 0..MESSAGES);
-    queue.checkpoint(&site.cluster[first], 7);
-    queue.checkpoint(&site.cluster[second], 7);
-    let a = eventually("there is a leader", || site.leader(first));
-    let session = queue.root.connect(Version::V5, "bystander").persistent(600).keep_alive(600);
-    let (mut bystander, _) = site.cluster[a].connect_when_available(&session);
-    store::find(&site.cluster[a], "payloads", 7).unwrap().flip_bit();
-
-    site.cluster[c].spawn();
-    assert!(happens_within(PATIENCE, || site.cluster[c].is_ready()), "C does not catch up");
-    bystander.expect_closed();
-    site.assert_one_state();
-    assert!(site.cluster[a].log().contains("stepping down"));
-    assert!(site.cluster[a].connect_when_available(&session).1.session_present);
-    for node in nodes {
-        assert_eq!(queue.read(&site.cluster[node]), Vec::from_iter(0..MESSAGES), "node {node}");
+    let mut backend = queue.backend(&site.cluster[first]);
+    Queue::publish(&mut backend, 0..MESSAGES);
+    // The messages then share a large file without garbage, which no compaction replaces.
+    backend.publish_burst([Publish::new("large", vec![0; 1 << 20], 1).retained()]);
+    for id in nodes {
+        let node = &site.cluster[id];
+        eventually("the message is in a payload file", || store::find(node, "payloads", id.into()));
+        eventually("the log is purged", || store::find(node, "log", id.into()).is_none().then_some(()));
+        store::find(node, "payloads", id.into()).unwrap().flip_bit();
     }
+
+    for node in site.cluster.nodes() {
+        assert_eq!(queue.read(node), Vec::from_iter(0..MESSAGES));
+        let counts =
+            ["damaged", "repaired", "unreadable"].map(|kind| format!("ciqadamq_sessions_{kind}_messages_total"));
+        assert_eq!(counts.map(|name| node.rest.metric(&name, &[])), [1.0, 1.0, 0.0]);
+        assert!(has_line(&node.log(), "WARN", "repaired from another node"));
+        assert!(store::set_aside(node, "raft.").is_empty());
+    }
+    site.assert_recovered();
 }
 
 fn stopped_node() -> (Broker, Queue) {

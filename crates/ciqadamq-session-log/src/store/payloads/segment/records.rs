@@ -6,7 +6,7 @@ use super::index::Slot;
 use crate::store::disk::DiskFile;
 use crate::store::format::{HEADER_BYTES, checksum, u32_at, u64_at};
 
-const HEAD_BYTES: usize = 16;
+pub(super) const HEAD_BYTES: usize = 16;
 /// The table of contents is a record with this identifier. No payload has it, so earlier builds skip the record.
 const CONTENTS: PayloadId = PayloadId(0);
 /// The table has a row for each record, an identifier and a length, and then the segment's number and the row count.

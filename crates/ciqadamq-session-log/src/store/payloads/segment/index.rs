@@ -21,6 +21,7 @@ pub(super) struct Index {
     highs: Arc<[(u32, usize)]>,
     /// One bit for each entry.
     live: Arc<[u64]>,
+    live_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -48,7 +49,12 @@ impl Index {
             live.resize(entries.len().div_ceil(64), 0);
             live[at / 64] |= 1 << (at % 64);
         }
-        Self { entries: entries.into(), highs: highs.into(), live: live.into() }
+        let live_bytes = slots.iter().map(|slot| u64::from(slot.len)).sum();
+        Self { entries: entries.into(), highs: highs.into(), live: live.into(), live_bytes }
+    }
+
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.live_bytes
     }
 
     /// Includes the released payloads.
@@ -65,6 +71,7 @@ impl Index {
         let at = self.position(id)?;
         let slot = self.slot(at)?;
         Arc::make_mut(&mut self.live)[at / 64] &= !(1 << (at % 64));
+        self.live_bytes -= u64::from(slot.len);
         Some(slot)
     }
 

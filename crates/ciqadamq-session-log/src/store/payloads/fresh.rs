@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use ciqadamq_session_state::{Blob, PayloadId};
 
+use super::Payload;
+
 const BLOCK_IDS: u64 = 128;
 
 type Block = VecDeque<(PayloadId, Blob)>;
@@ -19,8 +21,8 @@ pub(super) struct Fresh {
 }
 
 impl Fresh {
-    pub(super) fn is_empty(&self) -> bool {
-        self.blocks.is_empty()
+    pub(super) fn last_id(&self) -> Option<PayloadId> {
+        Some(self.blocks.last_key_value()?.1.back()?.0)
     }
 
     /// The size of their content.
@@ -61,10 +63,8 @@ impl Fresh {
 
     /// A copy of the payloads from this one on.
     pub(super) fn copy_from(&self, first: PayloadId) -> Self {
-        let mut newer = Self::default();
         let candidates = self.blocks.range(first.0 / BLOCK_IDS..).flat_map(|(_, block)| block.iter());
-        candidates.filter(|(id, _)| *id >= first).for_each(|(id, content)| newer.insert(*id, content.clone()));
-        newer
+        candidates.filter(|(id, _)| *id >= first).cloned().collect()
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = PayloadId> {
@@ -73,6 +73,18 @@ impl Fresh {
 
     pub(super) fn into_entries(self) -> impl Iterator<Item = (PayloadId, Blob)> {
         self.blocks.into_values().flat_map(Arc::unwrap_or_clone)
+    }
+
+    pub(super) fn into_payloads(self) -> impl Iterator<Item = (PayloadId, Payload)> {
+        self.into_entries().map(|(id, content)| (id, Payload::in_memory(content)))
+    }
+}
+
+impl FromIterator<(PayloadId, Blob)> for Fresh {
+    fn from_iter<I: IntoIterator<Item = (PayloadId, Blob)>>(entries: I) -> Self {
+        let mut fresh = Self::default();
+        entries.into_iter().for_each(|(id, content)| fresh.insert(id, content));
+        fresh
     }
 }
 

@@ -1,0 +1,97 @@
+//! Opens the segments of a checkpoint, and moves payloads from memory to new ones.
+
+use std::io;
+use std::sync::Arc;
+
+use ciqadamq_session_state::{PayloadId, State};
+use parking_lot::RwLock;
+
+use super::segment::{self, Opening, Segment};
+use super::{Payload, Payloads, merge};
+use crate::store::disk::{Disk, PAYLOADS};
+
+/// Indexes the segments that the checkpoint with this state lists. The first segment that has a payload supplies it.
+pub(in crate::store) fn open(
+    disk: &Arc<Disk>,
+    numbers: &[u64],
+    state: &State,
+    opening: Opening,
+) -> io::Result<Payloads> {
+    let mut payloads = Payloads::default();
+    for number in numbers {
+        let last_id = payloads.last_id();
+        let is_live = |id| Some(id) > last_id && state.has_payload(id);
+        payloads.segments.extend(Segment::open(disk, *number, is_live, opening)?.filter(Segment::is_in_use));
+    }
+    payloads.segments.iter_mut().for_each(Segment::cover_live);
+    payloads.find_missing(state, &disk.faults);
+    Ok(payloads)
+}
+
+/// Moves the payloads that `view` has in memory to segments. `view` is the result of [`Payloads::begin`].
+///
+/// Returns the segments that a checkpoint of `view` must list. A restart ignores the new ones until then. They are in
+/// use even if that checkpoint fails, so that a retry does not write them again.
+pub(crate) fn write_out(shared: &RwLock<Payloads>, disk: &Arc<Disk>, view: Payloads) -> io::Result<Payloads> {
+    let last_fresh = view.fresh.last_id();
+    let repaired: Vec<_> = view.repaired.ids().collect();
+    let mut unreadable = Vec::new();
+    let written = disk.list(PAYLOADS).and_then(|before| {
+        write_segments(disk, view, &mut unreadable)
+            .or_else(|error| disk.sweep(PAYLOADS, before.into_iter()).and(Err(error)))
+    });
+    let mut segments = written.inspect_err(|_| shared.write().abort())?;
+
+    let mut payloads = shared.write();
+    unreadable.into_iter().for_each(|id| payloads.mark_missing(id, &disk.faults));
+    for id in repaired {
+        payloads.repaired.remove(id);
+    }
+    let newer = payloads.fresh.copy_from(PayloadId(last_fresh.map_or(0, |id| id.0 + 1)));
+    let replaced = (std::mem::replace(&mut payloads.fresh, newer), payloads.replace_segments(segments.clone()));
+    drop(payloads);
+    drop(replaced);
+
+    segments.retain(Segment::is_in_use);
+    Ok(Payloads { segments, ..Payloads::default() })
+}
+
+/// Writes the payloads of another store to this one. Returns the numbers of the segments.
+pub(in crate::store) fn copy(disk: &Arc<Disk>, payloads: Payloads) -> io::Result<Vec<u64>> {
+    let segments = Segment::write_all(disk, PAYLOADS, payloads.into_present())?;
+    Ok(Payloads { segments, ..Payloads::default() }.numbers())
+}
+
+/// Removes all files but these segments.
+pub(in crate::store) fn sweep(disk: &Disk, numbers: &[u64]) -> io::Result<()> {
+    disk.sweep(PAYLOADS, numbers.iter().map(|number| segment::name(PAYLOADS, *number)))
+}
+
+/// Reads payloads into memory one by one, and leaves out those that it adds to `unreadable`.
+pub(super) fn readable(
+    payloads: impl Iterator<Item = (PayloadId, Payload)>,
+    unreadable: &mut Vec<PayloadId>,
+) -> impl Iterator<Item = (PayloadId, Payload)> {
+    payloads.filter_map(|(id, payload)| {
+        let content = payload.read().inspect_err(|_| unreadable.push(id)).ok()?;
+        Some((id, Payload::in_memory(content)))
+    })
+}
+
+/// Returns all segments. One in whose range a payload was repaired is written again, which keeps the ranges disjoint.
+fn write_segments(disk: &Arc<Disk>, view: Payloads, unreadable: &mut Vec<PayloadId>) -> io::Result<Vec<Segment>> {
+    let mut segments = Vec::with_capacity(view.segments.len() + 1);
+    let mut repaired = view.repaired.into_payloads().peekable();
+    for segment in view.segments {
+        let last_id = segment.last_id();
+        let copies: Vec<_> = std::iter::from_fn(|| repaired.next_if(|(id, _)| Some(*id) <= last_id)).collect();
+        if copies.is_empty() {
+            segments.push(segment);
+        } else {
+            let whole = merge(readable(segment.into_live(), unreadable), copies.into_iter());
+            segments.extend(Segment::write_all(disk, PAYLOADS, whole)?);
+        }
+    }
+    segments.extend(Segment::write_all(disk, PAYLOADS, repaired.chain(view.fresh.into_payloads()))?);
+    Ok(segments)
+}

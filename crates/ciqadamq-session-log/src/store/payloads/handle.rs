@@ -1,0 +1,95 @@
+//! A handle to one payload, and the reports of handles that could not be read.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_session_state::{Blob, PayloadId};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::segment::Record;
+use crate::error::damaged;
+use crate::store::disk::Faults;
+
+const REPAIR_WAIT: Duration = Duration::from_secs(10);
+
+/// A handle to stored content. It stays valid after the content is released or its segment is compacted.
+#[derive(Clone)]
+pub struct Payload(pub(super) Place);
+
+#[derive(Clone)]
+pub(super) enum Place {
+    Memory(Blob),
+    File(Record),
+    Missing(PayloadId, Arc<Faults>),
+}
+
+impl Payload {
+    /// The content, if it is in memory.
+    pub fn cached(&self) -> Option<Blob> {
+        match &self.0 {
+            Place::Memory(blob) => Some(blob.clone()),
+            Place::File(..) | Place::Missing(..) => None,
+        }
+    }
+
+    /// The content. May block for the disk. A failed read or a wrong checksum also tells the log of the damage.
+    pub fn read(&self) -> io::Result<Blob> {
+        match &self.0 {
+            Place::Memory(blob) => Ok(blob.clone()),
+            Place::File(record) => record.content(),
+            Place::Missing(..) => Err(unrepaired()),
+        }
+    }
+
+    /// The content after [`Self::read`] has failed. Waits up to 10 s for one attempt to fetch it from another node.
+    pub async fn repaired(&self) -> io::Result<Blob> {
+        let copy = match &self.0 {
+            Place::Memory(blob) => return Ok(blob.clone()),
+            Place::File(record) => record.faults().unreadable.ask_for(record.id()),
+            Place::Missing(id, faults) => faults.unreadable.ask_for(*id),
+        };
+        timeout(REPAIR_WAIT, copy).await.ok().and_then(Result::ok).ok_or_else(unrepaired)
+    }
+
+    pub(super) fn in_memory(blob: Blob) -> Self {
+        Self(Place::Memory(blob))
+    }
+
+    pub(super) fn missing(id: PayloadId, faults: &Arc<Faults>) -> Self {
+        Self(Place::Missing(id, faults.clone()))
+    }
+}
+
+/// Payloads, each with the readers that wait for its content.
+pub(crate) type Readers = BTreeMap<PayloadId, Vec<oneshot::Sender<Blob>>>;
+
+/// The payloads that could not be read. A handle may be old, so a report does not prove that the store is damaged.
+#[derive(Default)]
+pub(crate) struct Reports(Mutex<Readers>);
+
+impl Reports {
+    pub(crate) fn take(&self) -> Readers {
+        std::mem::take(&mut self.0.lock())
+    }
+
+    pub(super) fn add(&self, id: PayloadId) {
+        self.0.lock().entry(id).or_default();
+    }
+
+    fn ask_for(&self, id: PayloadId) -> oneshot::Receiver<Blob> {
+        let (sender, receiver) = oneshot::channel();
+        let mut reports = self.0.lock();
+        let readers = reports.entry(id).or_default();
+        readers.retain(|reader| !reader.is_closed());
+        readers.push(sender);
+        receiver
+    }
+}
+
+fn unrepaired() -> io::Error {
+    damaged("a stored message is damaged, and no other node has supplied a copy")
+}

@@ -1,0 +1,120 @@
+//! A node that was absent gets what it has missed, once.
+
+use std::fs;
+use std::time::Duration;
+
+use ciqadamq_core::{ClusterPart as _, NodeId, PeerError};
+use ciqadamq_session_log::Durability::Fsync;
+
+use crate::cluster::{Cluster, FINISH, RESUME, snapshot_step};
+use crate::node::*;
+
+const STORED_BYTES: usize = 1 << 20;
+/// The size of the filler of [`Node::checkpoint`].
+const FILLER_BYTES: usize = 70_000;
+
+/// A cluster with a large message, its leader, and a follower that has the message and is stopped.
+fn with_absent_node() -> (Cluster, NodeId, NodeId) {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [leader, _, late] = cluster.roles();
+    cluster[leader].put("stored", &[1; STORED_BYTES]);
+    cluster.store(&["last message"]);
+    cluster.kill(late);
+    (cluster, leader, late)
+}
+
+/// Returns the bytes that the node has received, and the snapshots that it has installed.
+fn catch_up(cluster: &mut Cluster, late: NodeId) -> (usize, usize) {
+    cluster.world.lock().received.clear();
+    cluster.start(late);
+    cluster.check();
+    assert!(cluster[late].has("stored", &[1; STORED_BYTES]) && cluster[late].has("filler", &[7; FILLER_BYTES]));
+    assert_eq!(cluster[late].damage_counts(), [0; 3]);
+    let received = cluster.world.lock().received[&late];
+    (received, cluster[late].driver.0.lock().installs)
+}
+
+#[test]
+fn the_log_is_kept_for_a_short_absence() {
+    let (mut cluster, leader, late) = with_absent_node();
+    (0..2).for_each(|_| cluster[leader].checkpoint());
+    let (received, installs) = catch_up(&mut cluster, late);
+    assert!(received < 2 * 2 * FILLER_BYTES && installs == 0, "{received} bytes and {installs} snapshots");
+}
+
+#[test]
+fn a_snapshot_brings_only_the_payloads_that_the_node_lacks() {
+    let (mut cluster, leader, late) = with_absent_node();
+    cluster.purge_log(leader);
+    let (received, installs) = catch_up(&mut cluster, late);
+    assert!(received < STORED_BYTES / 2 && installs == 1, "{received} bytes and {installs} snapshots");
+    cluster.kill(late);
+    catch_up(&mut cluster, late);
+}
+
+#[test]
+fn a_node_keeps_none_of_its_payloads_if_one_names_another_message() {
+    let (mut cluster, leader, late) = with_absent_node();
+    // An intact record with other content, as in a store that has diverged.
+    let (own, other) = (b"last message", b"other secret");
+    for path in files(&cluster.payload_dir(late)) {
+        let mut bytes = fs::read(&path).unwrap();
+        let Some(at) = bytes.windows(own.len()).position(|text| text == own) else { continue };
+        let checksum = crc32fast::hash(&[&bytes[at - 16..at - 8], other].concat());
+        bytes.splice(at - 4..at + own.len(), checksum.to_le_bytes().into_iter().chain(*other));
+        fs::write(path, bytes).unwrap();
+    }
+    cluster.purge_log(leader);
+    let (received, _) = catch_up(&mut cluster, late);
+    assert!(cluster[late].has("last message", own) && received > STORED_BYTES);
+}
+
+#[test]
+fn an_older_node_gets_all_payloads() {
+    let (mut cluster, leader, late) = with_absent_node();
+    cluster.world.lock().filter = Some(Box::new(|body, _| match snapshot_step(body) {
+        Some(RESUME..) => Err(PeerError::Refused("unknown variant".into())),
+        _ => Ok(()),
+    }));
+    cluster.purge_log(leader);
+    let (received, installs) = catch_up(&mut cluster, late);
+    assert!(received > STORED_BYTES && installs == 1, "{received} bytes and {installs} snapshots");
+}
+
+#[test]
+fn an_interrupted_transfer_goes_on_with_the_payloads_that_have_arrived() {
+    let (mut cluster, leader, late) = with_absent_node();
+    fs::remove_dir_all(cluster.dir(late)).unwrap();
+    cluster.purge_log(leader);
+    let mut failures = 2;
+    cluster.world.lock().filter = Some(Box::new(move |body, _| {
+        let fails = snapshot_step(body) == Some(FINISH) && failures > 0;
+        failures -= usize::from(fails);
+        if fails { Err(PeerError::Unreachable("connection reset".into())) } else { Ok(()) }
+    }));
+    let (received, _) = catch_up(&mut cluster, late);
+    assert!((STORED_BYTES..2 * STORED_BYTES).contains(&received), "{received} bytes");
+}
+
+#[test]
+fn an_install_that_outlasts_its_call_is_reported_and_not_repeated() {
+    let (mut cluster, leader, late) = with_absent_node();
+    cluster.purge_log(leader);
+    cluster.world.lock().filter = Some(Box::new(|body, limit| {
+        if snapshot_step(body) == Some(FINISH) {
+            *limit = Duration::from_millis(200);
+        }
+        Ok(())
+    }));
+    cluster.world.lock().partitioned.insert(late);
+    cluster.start(late);
+    let (release, is_held) = cluster[late].hook.hold("checkpoint.new");
+    cluster.world.lock().partitioned.clear();
+    is_held.recv_timeout(PATIENCE).unwrap();
+    eventually(|| cluster[late].log.raft().problem.is_some_and(|problem| problem == "installing a snapshot"));
+    // This is more than is kept for an absent node.
+    (0..6).for_each(|_| cluster[leader].checkpoint());
+    drop((release, is_held));
+    cluster.check();
+    assert_eq!(cluster[late].driver.0.lock().installs, 1);
+}
