@@ -8,6 +8,7 @@ mod forgotten_entry;
 mod leadership;
 mod lost_users;
 mod measurement;
+mod mixed_versions;
 mod site;
 mod stale_node;
 mod store;
