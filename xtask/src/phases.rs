@@ -182,7 +182,7 @@ fn table(phases: &[Phase], wall: Duration) -> String {
     table
 }
 
-#[cfg(all(test, unix))]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
     use crate::cargo::{execute, output};
@@ -229,7 +229,7 @@ mod tests {
         let dir = tempfile::tempdir()?;
         let priority = phases(&dir).run_in_background("some check", || {
             execute(&mut shell("echo out; echo error >&2"))?;
-            output(&mut shell("ps -o nice= -p $$"))
+            output(&mut Command::new("nice"))
         });
         assert_eq!(priority.as_deref(), Some("19"));
         assert!(fs::read_to_string(dir.path().join("some-check.log"))?.contains("\nout\nerror\n"));
