@@ -212,10 +212,14 @@ impl OutboxGuard<'_> {
     pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
         let delivery = self.settled(packet_id, qos)?;
         let position = self.session.window.find(packet_id)?.position;
-        // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
-        if self.state.data.rules.proposes_reports && position < self.progress.unsent {
+        if self.state.data.rules.proposes_reports {
+            let is_sent = position < self.progress.unsent;
             let unproposed = self.unproposed(Urgency::Soon);
-            unproposed.acks.remove(&position);
+            // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
+            // The refusal is proposed first, so that entry then has no effect.
+            if is_sent {
+                unproposed.acks.remove(&position);
+            }
             unproposed.declined.push((position, decline));
         }
         Some(delivery)
