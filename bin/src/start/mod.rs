@@ -18,6 +18,7 @@ use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
+use ciqadamq_config::settings::has_acl;
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -118,10 +119,4 @@ impl Node<'_> {
     fn starts(&self, name: &str) -> bool {
         self.config.plugins.starts(name, true)
     }
-}
-
-/// Whether the access rule is in force.
-fn has_acl(config: &Config) -> bool {
-    let starts = |name: &str| config.plugins.starts(name, true);
-    config.acl.enabled && !config.auth.disabled && starts("ciqadamq-auth") && starts("ciqadamq-topic-acl")
 }

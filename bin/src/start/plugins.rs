@@ -42,6 +42,7 @@ impl Node<'_> {
             ciqadamq_connection::register(&self.scx, settings::connection(self.config), deps, &self.metrics).await?;
         connections.set_ack_without_quorum(self.config.cluster.ack_without_quorum);
         connections.set_options(settings::connection_options(self.config));
+        connections.set_account_options(settings::account_options(self.config));
         connections.set_lenient_v311(self.config.rabbitmq.compatible);
         Ok(connections)
     }

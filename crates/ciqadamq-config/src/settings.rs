@@ -16,15 +16,15 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
-use ciqadamq_connection::ConnectionConfig;
 use ciqadamq_connection::ConnectionOptions;
+use ciqadamq_connection::{AccountOptions, ConnectionConfig};
 use ciqadamq_core::{AccessRules, Rate, Secret, SecretSource as _, file_text};
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
 use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
-use ciqadamq_session_state::{DeliveryPolicy, Policy};
+use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, Policy};
 use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
@@ -60,6 +60,39 @@ pub fn delivery_policy(config: &Config) -> DeliveryPolicy {
     policy.push_per_device = config.events.push_per_device;
     policy.event_bytes = if config.events.max_bytes == 0 { fitting } else { config.events.max_bytes.min(fitting) };
     policy
+}
+
+/// The same from cluster version 5 on.
+pub fn account_policy(config: &Config) -> AccountPolicy {
+    let mut policy = AccountPolicy::default();
+    policy.account_bytes = config.limits.account_bytes.unwrap_or_else(|| default_account_bytes(config));
+    policy.input_messages = config.limits.input_messages_per_user;
+    policy.input_bytes = config.limits.input_bytes_per_user;
+    policy
+}
+
+/// A site that has raised or removed the limits of sessions and subscriptions needs accounts to match.
+fn default_account_bytes(config: &Config) -> u64 {
+    const BYTES_MIN: u64 = 32 << 20;
+    /// Few sessions have more than a tenth of the subscriptions that they may have.
+    const BYTES_PER_ALLOWED_SUBSCRIPTION: u64 = 32;
+    let allowed = config.limits.sessions_per_user as u64 * config.limits.subscriptions_per_session as u64;
+    if allowed == 0 || !has_acl(config) { 0 } else { BYTES_MIN.max(allowed * BYTES_PER_ALLOWED_SUBSCRIPTION) }
+}
+
+/// Whether the topic ACL runs. It also applies the limits of subscriptions and the publish rate.
+pub fn has_acl(config: &Config) -> bool {
+    let starts = |name: &str| config.plugins.starts(name, true);
+    config.acl.enabled && !config.auth.disabled && starts("ciqadamq-auth") && starts("ciqadamq-topic-acl")
+}
+
+/// Which users the connection plugin trusts, and how fast the others may cause work.
+pub fn account_options(config: &Config) -> AccountOptions {
+    let mut options = AccountOptions::default();
+    options.trusted_users = config.limits.trusted_users.iter().cloned().collect();
+    options.has_acl = has_acl(config);
+    options.messages_per_sec = if options.has_acl { config.limits.publish_messages_per_sec } else { 0 };
+    options
 }
 
 /// The further settings of the connection plugin.

@@ -114,6 +114,11 @@ impl Connections {
         self.env.set_options(options);
     }
 
+    /// Says which users are trusted, and what the work of the others may be. Only the first call counts.
+    pub fn set_account_options(&self, options: crate::AccountOptions) {
+        self.env.accounts().set_options(options);
+    }
+
     /// Saves the calls of hooks that have no handler, now or later. Without this, every hook fires. Only the first call counts.
     pub fn skip_hooks(&self, unused: crate::UnusedHooks) {
         self.env.set_unused_hooks(unused);

@@ -12,6 +12,7 @@ use rmqtt::context::ServerContext;
 use rmqtt::types::{Id, ListenerId, NodeId, Publish};
 use tracing::warn;
 
+use crate::accounts::Accounts;
 use crate::config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 use crate::delivery::message::Message;
 use crate::metrics::Metrics;
@@ -32,6 +33,7 @@ pub(crate) struct Env {
     scx: ServerContext,
     config: ConnectionConfig,
     metrics: Arc<Metrics>,
+    accounts: Arc<Accounts>,
     recorder: Recorder,
     log_budget: LogBudget,
     /// Anybody can cause these lines, so they must not use up those of the other events.
@@ -46,7 +48,7 @@ pub(crate) struct Env {
 }
 
 impl_send_sync! {
-    Env: scx, config, metrics, recorder, log_budget, connect_log_budget, is_v311_lenient, options,
+    Env: scx, config, metrics, accounts, recorder, log_budget, connect_log_budget, is_v311_lenient, options,
     unused_hooks, publish_check, filter_cache, node_names
 }
 
@@ -57,6 +59,7 @@ impl Env {
             scx,
             config,
             metrics,
+            accounts: Arc::default(),
             recorder,
             log_budget: LogBudget::default(),
             connect_log_budget: LogBudget::default(),
@@ -88,6 +91,10 @@ impl Env {
 
     pub(crate) fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
+    }
+
+    pub(crate) fn accounts(&self) -> &Arc<Accounts> {
+        &self.accounts
     }
 
     pub(crate) fn recorder(&self) -> &Recorder {

@@ -17,6 +17,7 @@
 //! No part has a field that is set later.
 
 mod access;
+mod accounts;
 mod amqp;
 mod broker;
 mod cluster;
@@ -37,6 +38,7 @@ mod send_sync;
 mod sessions;
 mod store;
 
+pub use accounts::AccountOptions;
 pub use config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 pub use connections::{ConnectionDeps, Connections};
 pub use plugin::register;

@@ -4,6 +4,8 @@ use std::sync::OnceLock;
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
+use crate::replica::discards::Discards;
+
 pub(crate) struct Metrics {
     pub(crate) received: IntCounter,
     pub(crate) delivered: IntCounter,
@@ -28,6 +30,7 @@ pub(crate) struct Metrics {
     pub(crate) refused: IntCounter,
     pub(crate) expired_in_store: IntCounter,
     pub(crate) retained_cleared: IntCounter,
+    pub(crate) discards: Discards,
     /// The metrics plugin's counters of dropped messages, if it runs.
     pub(crate) dropped: OnceLock<IntCounterVec>,
 }
@@ -82,6 +85,7 @@ impl Metrics {
                 "Messages that expired in a queue",
             )?,
             retained_cleared: IntCounter::new("ciqadamq_retain_cleared_total", "Retained messages of deleted users")?,
+            discards: Discards::new()?,
             dropped: OnceLock::new(),
         })
     }

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{
     ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
     OperationError, Operations, Page, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery,
-    SharedGroup, Statistics, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
+    SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
 };
 use ciqadamq_session_log::Availability;
 
@@ -99,6 +99,10 @@ impl Operations for Connections {
 
     async fn store_status(&self, limit: usize) -> Result<StoreStatus, OperationError> {
         store::status(self, limit).await
+    }
+
+    async fn store_account(&self, userid: &str) -> Result<StoreAccount, OperationError> {
+        store::account(self, userid)
     }
 
     async fn list_delayed(&self, query: &DelayedQuery) -> Result<Page<DelayedMessage>, OperationError> {

@@ -4,6 +4,7 @@
 
 mod commit;
 pub(crate) mod content;
+pub(crate) mod discards;
 mod driver;
 pub(crate) mod failure;
 pub(crate) mod notices;
@@ -59,8 +60,9 @@ pub(crate) struct Replica {
     acks_without_quorum: AtomicBool,
     progress: Notify,
     deferred: Notify,
-    /// [`State::has_work`], [`State::applied`] and [`State::last_id`], readable without the lock.
+    /// [`State::has_work`], [`State::wants_stubs`], [`State::applied`] and [`State::last_id`], readable without the lock.
     has_work: AtomicBool,
+    wants_stubs: AtomicBool,
     applied: AtomicU64,
     last_id: AtomicU64,
     started: Instant,
@@ -68,8 +70,8 @@ pub(crate) struct Replica {
 
 impl_send_sync! {
     Replica: log, reports, broadcasts, published, will_due, inner, schedule, metrics,
-    fires_offline_message, acks_without_quorum, progress, deferred, has_work, applied, last_id,
-    started
+    fires_offline_message, acks_without_quorum, progress, deferred, has_work, wants_stubs, applied,
+    last_id, started
 }
 
 struct Inner {
@@ -125,6 +127,7 @@ impl Replica {
             reports,
             broadcasts: Inbox::default(),
             has_work: AtomicBool::new(false),
+            wants_stubs: AtomicBool::new(false),
             published,
             will_due,
             inner,
@@ -223,6 +226,10 @@ impl Replica {
     /// Whether a stream may hold messages for a connection that has not been signalled yet.
     pub(crate) fn has_work(&self) -> bool {
         self.has_work.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn wants_stubs(&self) -> bool {
+        self.wants_stubs.load(Ordering::Relaxed)
     }
 
     /// Whether the log takes an [`Operation`].

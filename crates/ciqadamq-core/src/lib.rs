@@ -136,7 +136,7 @@ pub use retained::RetainedQuota;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
-pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreStatus, StoredQueue};
+pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
 pub use text::file_text;
 pub use topic::{
     FilterFault, FilterPrefix, TopicNameFault, USER_PROPERTIES_MAX, covering_filter, expand_queue_prefix,

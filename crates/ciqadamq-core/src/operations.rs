@@ -109,9 +109,14 @@ pub trait Operations: Send + Sync {
         Err(unsupported("shared groups"))
     }
 
-    /// The use of the store, with up to `limit` of the largest and of the oldest queues.
+    /// The use of the store, with up to `limit` of the largest queues, the oldest queues and the largest accounts.
     async fn store_status(&self, _limit: usize) -> Result<crate::StoreStatus, OperationError> {
         Err(unsupported("its store"))
+    }
+
+    /// What one userid holds in the store.
+    async fn store_account(&self, _userid: &str) -> Result<crate::StoreAccount, OperationError> {
+        Err(unsupported("accounts"))
     }
 
     /// A page of delayed messages.

@@ -183,7 +183,7 @@ pub enum QueueError {
     NotEmpty,
     #[error("the queue is in exclusive use")]
     ExclusiveUse,
-    #[error("the broker has reached its limit of queues, exchanges or bindings")]
+    #[error("the user or the broker has reached its limit of queues, exchanges or bindings")]
     TooMany,
     /// Names a feature, in the plural.
     #[error("{0} are not supported")]

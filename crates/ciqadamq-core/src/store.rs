@@ -22,6 +22,32 @@ pub struct StoreStatus {
     pub largest: Vec<StoredQueue>,
     /// The queues that have waited longest, oldest first.
     pub oldest: Vec<StoredQueue>,
+    /// The users who hold most, the one that is nearest to a limit first.
+    pub accounts: Vec<StoreAccount>,
+    /// The limit on [`StoreAccount::memory_bytes`]. 0 means none, as in the next two fields.
+    pub account_bytes_max: u64,
+    /// The limit on [`StoreAccount::input_messages`].
+    pub input_messages_max: u64,
+    /// The limit on [`StoreAccount::input_bytes`].
+    pub input_bytes_max: u64,
+}
+
+/// What one userid holds.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StoreAccount {
+    /// The user.
+    pub userid: String,
+    /// The memory of its subscriptions, queues, exchanges, bindings and dead letters, without clean sessions' own filters.
+    pub memory_bytes: u64,
+    /// Its messages that wait in the backend's queues.
+    pub input_messages: u64,
+    /// Their bytes.
+    pub input_bytes: u64,
+    /// The messages that wait in its own sessions, groups and queues.
+    pub queued_messages: u64,
+    /// Their bytes.
+    pub queued_bytes: u64,
 }
 
 /// A queue that holds messages.
@@ -42,7 +68,7 @@ pub struct StoredQueue {
     pub oldest_at: Option<i64>,
     /// Whether a client reads it now.
     pub is_online: bool,
-    /// Whether it holds the backend's input, which a full store drops last.
+    /// Whether it holds the backend's input, which a full store never drops.
     pub is_backend: bool,
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use ciqadamq_core::{ClusterPart, InternalServices, NodeId, Peers, UserDirectory};
-use ciqadamq_session_state::{DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
+use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
 
 use crate::clock::millis;
 
@@ -84,6 +84,8 @@ pub struct LogOptions {
     pub delivery_policy: DeliveryPolicy,
     /// The time after which the checksums of a payload file are verified again.
     pub scrub_every: Duration,
+    /// The same from version 5 on.
+    pub account_policy: AccountPolicy,
 }
 
 /// The settings that a node writes into the log while it leads.
@@ -94,6 +96,8 @@ pub struct Policies {
     pub policy: Policy,
     /// See [`LogOptions::delivery_policy`].
     pub delivery: DeliveryPolicy,
+    /// See [`LogOptions::account_policy`].
+    pub accounts: AccountPolicy,
 }
 
 impl Default for LogOptions {
@@ -106,6 +110,7 @@ impl Default for LogOptions {
             policy: Policy::default(),
             delivery_policy: DeliveryPolicy::default(),
             scrub_every: Duration::from_secs(6 * 3600),
+            account_policy: AccountPolicy::default(),
         }
     }
 }

@@ -1,10 +1,14 @@
 //! Applies an entry: orders proposals, checks epochs and dispatches commands.
 
+mod accounts;
 mod admission;
 mod attach;
 mod dead_letters;
 mod delayed;
 mod delivery;
+mod devices;
+mod discards;
+mod event_eviction;
 mod events;
 mod eviction;
 mod exchanges;
@@ -15,6 +19,7 @@ mod legacy;
 mod lifecycle;
 mod losses;
 mod node_loss;
+mod obstacles;
 mod operations;
 mod presence;
 mod publish;
@@ -28,9 +33,10 @@ mod unreadable;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use self::accounts::Sender;
 use self::admission::Quota;
-use self::dead_letters::DeadLetters;
 use self::events::PendingEvent;
+use self::legacy::LegacyDeadLetters;
 pub(crate) use self::legacy::LegacyRoom;
 use self::losses::Losses;
 use crate::event::EventTopic;
@@ -38,12 +44,16 @@ use crate::session::Role;
 use crate::state::{Data, Index, Member};
 use crate::totals::Counts;
 use crate::{
-    Applied, Blob, Change, Command, ConnectionId, Delivery, DropReason, Effect, Effects, EncodingError, EndReason,
-    Entry, Handle, Identities, Leave, Limits, LossReason, Millis, Notice, OfflineNotices, PayloadId, PreparedEntry,
-    Process, RaftGroupId, Record, Refusal, Reply, Request, Session, SessionId, ShareId, State, StreamNotice,
+    Applied, Blob, Change, Command, ConnectionId, Delivery, DiscardCause, DropReason, Effect, Effects, EncodingError,
+    EndReason, Entry, Handle, HolderKind, Identities, Leave, Limits, LossReason, Millis, Notice, OfflineNotices,
+    PayloadId, PreparedEntry, Process, RaftGroupId, Record, Refusal, Reply, Request, Session, SessionId, ShareId,
+    State, StreamNotice,
 };
 
 type Outcome = Result<Reply, Refusal>;
+
+/// Freeing a message is so much cheaper than other work.
+const RELEASES_PER_WORK: usize = 16;
 
 impl State {
     /// Applies the committed entry at a log index. Indexes start at 1 and may have gaps; an old one is ignored.
@@ -100,6 +110,7 @@ impl State {
                 }
                 Change::Configure(policy) => apply.data.policy.clone_from(policy),
                 Change::ConfigureDelivery(policy) => apply.data.delivery_policy = *policy,
+                Change::ConfigureAccounts(policy) => apply.data.account_policy = *policy,
             });
         }
         let applied = apply.finish();
@@ -134,6 +145,8 @@ impl State {
             stream_notices: Vec::new(),
             losses: None,
             offline_notices: OfflineNotices::Report,
+            traces_discards: self.data.rules.traces_discards,
+            dropped: Vec::new(),
         };
         Apply {
             data: &mut self.data,
@@ -142,11 +155,18 @@ impl State {
             now,
             limits,
             budget,
+            budgets: Budgets {
+                dead_letters: [budget; 2],
+                releases: budget * RELEASES_PER_WORK,
+                event_searches: budget,
+            },
+            requester: None,
+            sender: None,
             changed_shares: BTreeSet::new(),
             departed_users: Vec::new(),
             departed_sessions: Vec::new(),
             pending_events: VecDeque::new(),
-            dead_letters: DeadLetters::default(),
+            legacy_dead_letters: LegacyDeadLetters::default(),
             out,
         }
     }
@@ -160,17 +180,29 @@ struct Apply<'a> {
     limits: Limits,
     /// What is left of [`crate::Policy::work_per_entry`]. Earlier versions ignore it.
     budget: usize,
+    budgets: Budgets,
+    /// The session whose request the current change is.
+    requester: Option<SessionId>,
+    sender: Option<Sender>,
     /// Their events are published after the record, so that a takeover causes none.
     departed_users: Vec<Box<str>>,
     /// The same for the push events of their unacknowledged messages.
     departed_sessions: Vec<SessionId>,
     /// From version 4 on an event may make room in the store, so it waits until its cause is complete.
     pending_events: VecDeque<PendingEvent>,
-    /// The same for dead letters.
-    dead_letters: DeadLetters,
+    legacy_dead_letters: LegacyDeadLetters,
     /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
     changed_shares: BTreeSet<ShareId>,
     out: Output,
+}
+
+/// What is left for the kinds of work that do not share [`Apply::budget`].
+struct Budgets {
+    /// For the backend's queues, and for those of users.
+    dead_letters: [usize; 2],
+    /// For purged messages, and for those that no longer count against their senders.
+    releases: usize,
+    event_searches: usize,
 }
 
 struct Output {
@@ -185,6 +217,9 @@ struct Output {
     /// `None` while nobody subscribes to their events.
     losses: Option<Losses>,
     offline_notices: OfflineNotices,
+    traces_discards: bool,
+    /// The messages that a full queue or a full store has dropped in the current change.
+    dropped: Vec<PayloadId>,
 }
 
 impl Apply<'_> {
@@ -193,6 +228,7 @@ impl Apply<'_> {
         self.out.origin = self.leader;
         self.out.losses = self.reports_losses().then(Losses::default);
         change(self);
+        self.requester = None;
         loop {
             for userid in std::mem::take(&mut self.departed_users) {
                 self.check_absence(&userid);
@@ -203,15 +239,15 @@ impl Apply<'_> {
             while let Some(share) = self.changed_shares.pop_first() {
                 self.dispatch(share);
             }
-            if self.dead_letters.are_waiting() {
-                self.publish_dead_letters();
+            if self.publish_legacy_dead_letters() || self.route_dead_letters() {
                 continue;
             }
             // Making room for an event can end a connection, which causes further events.
             let Some(event) = self.pending_events.pop_front() else { break };
             self.publish_pending(event);
         }
-        self.dead_letters.end_change();
+        self.sender = None;
+        self.legacy_dead_letters.end_change();
         self.note_losses();
         self.settle();
     }
@@ -222,15 +258,36 @@ impl Apply<'_> {
 
     /// Brings the use of the store and the counts up to date.
     fn settle(&mut self) {
+        self.release_unused();
+        while !self.out.dropped.is_empty() {
+            self.drop_events_of_dropped();
+            self.release_unused();
+        }
+        let Data { input, shares, .. } = &mut *self.data;
+        if input.has_work() {
+            let first_in = |id| Some(shares.get(&id)?.backlog.items().front()?.place().0);
+            input.forget_taken(&mut self.budgets.releases, first_in);
+        }
+    }
+
+    fn release_unused(&mut self) {
         self.index.counts.update(self.data);
-        let known = self.out.effects.released.len();
-        let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));
-        self.out.effects.released.extend(released);
-        if self.awaits_acknowledgements() {
-            for at in known..self.out.effects.released.len() {
-                self.forget_acknowledgements(self.out.effects.released[at]);
+        // Forgetting a message frees its stub.
+        while !self.out.unused.is_empty() {
+            let known = self.out.effects.released.len();
+            let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));
+            self.out.effects.released.extend(released);
+            if self.awaits_acknowledgements() || !self.data.routing_headers.is_empty() {
+                for at in known..self.out.effects.released.len() {
+                    self.forget_acknowledgements(self.out.effects.released[at]);
+                    self.forget_routing_headers(self.out.effects.released[at]);
+                }
             }
         }
+    }
+
+    fn work_per_entry(&self) -> usize {
+        self.data.policy.work_per_entry.max(1) as usize
     }
 
     fn spend(&mut self, work: usize) {
@@ -246,8 +303,9 @@ impl Apply<'_> {
 
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
     fn finish(mut self) -> Applied {
+        self.release_purged();
         for work in [Self::continue_departures, Self::serve_streams, Self::audit_streams, Self::publish_losses] {
-            self.budget = self.data.policy.work_per_entry.max(1) as usize;
+            self.budget = self.work_per_entry();
             self.change(work);
         }
         self.index.announce_bindings();
@@ -269,6 +327,9 @@ impl Apply<'_> {
                         process.node,
                         Member { boot: process.boot, sequence: 0, is_down: false, seen: self.now },
                     );
+                    if process == self.leader {
+                        self.renew_queues_after_start();
+                    }
                 }
             }
             Record::Proposal { process, sequence, ref command } => self.proposal(process, sequence, |apply| {
@@ -315,6 +376,7 @@ impl Apply<'_> {
     fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
         let id = handle.session;
         self.current(handle).ok_or(Refusal::Stale)?;
+        self.requester = Some(id);
         match request {
             Request::Publish(message, None) => return self.publish(message, Quota::Client),
             Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
@@ -386,6 +448,20 @@ impl Output {
         if let (Some(losses), Some(client_id), Some(loss)) = (&mut self.losses, client_id, loss) {
             losses.of_session(client_id, delivery.qos, loss);
         }
+        if self.traces_discards {
+            self.dropped.extend((reason == DropReason::QueueFull).then_some(delivery.payload));
+            client_id.inspect(|client_id| self.trace(HolderKind::Session, client_id, cause_of(loss), 1));
+        }
         self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+    }
+}
+
+/// `None` stands for the end of a session.
+fn cause_of(loss: Option<LossReason>) -> DiscardCause {
+    match loss {
+        Some(LossReason::StoreFull) => DiscardCause::StoreFull,
+        Some(LossReason::Expired) => DiscardCause::Expired,
+        Some(LossReason::QueueFull | LossReason::TooLarge) => DiscardCause::QueueFull,
+        Some(LossReason::SessionExpired) | None => DiscardCause::Ended,
     }
 }

@@ -13,8 +13,8 @@ use crate::session::{Role, Share};
 use crate::state::Data;
 use crate::stream::next_in;
 use crate::{
-    Blob, Broadcast, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained, Session,
-    State, Subscription, SubscriptionKey,
+    Blob, Broadcast, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained,
+    RoutingHeaders, SavedCreation, Session, State, Subscription, SubscriptionKey,
 };
 
 /// The checksum of a backup file.
@@ -74,6 +74,12 @@ pub enum SavedExtra {
     Declaration(Box<str>, QueueDeclaration),
     /// Some of the other bindings that lead to a queue or an exchange.
     Bindings(Destination, Vec<Binding>),
+    /// The creators of queues, exchanges and bindings. This and the following variants need version 5.
+    Creations(Vec<SavedCreation>),
+    /// The routing headers of a message in a named queue.
+    RoutingHeaders(PayloadId, RoutingHeaders),
+    /// Messages that may cause a receipt, each with its stub.
+    Stubs(Vec<(PayloadId, Delivery)>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -170,6 +176,8 @@ impl State {
             }
         }));
         extras.extend(save_topology(data));
+        let headers = data.routing_headers.iter();
+        extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
         extras.extend(self.data.shares.values().flat_map(save_queue));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
@@ -177,11 +185,13 @@ impl State {
         extras.extend(members.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::OrdinaryMembers(part.to_vec())));
         let receipts: Vec<_> = data.reports.receipts.0.iter().copied().collect();
         extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
+        extras.extend(save_stubs(data));
+        extras.extend(save_creations(data));
         (SavedItems(self.data), extras)
     }
 
     fn fail_all_nodes(&mut self, now: Millis) {
-        // Events have content that the caller's copy of the payloads lacks.
+        // A push event has the content of its message. Other events have content that the caller's payloads lack.
         self.index.are_events_muted = true;
         let limits = Limits {
             queue_messages: self.data.queue_messages,
@@ -195,7 +205,7 @@ impl State {
         // This state is a copy, so nobody acts on its effects.
         drop(self.apply(self.applied() + 1, &entry));
         entry.records.clear();
-        while !self.data.departures.is_empty() || !self.data.streams.rounds.is_empty() {
+        while !self.data.departures.is_empty() || !self.data.streams.rounds.is_empty() || self.data.has_dead_letters() {
             drop(self.apply(self.applied() + 1, &entry));
         }
     }
@@ -258,6 +268,8 @@ impl SavedExtra {
             Self::Stream(_, broadcasts) => broadcasts.iter_mut().map(|broadcast| &mut broadcast.delivery).collect(),
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
+            Self::Creations(_) | Self::RoutingHeaders(..) => Vec::new(),
+            Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
             Self::Queue(.., messages) => messages.iter_mut().collect(),
         }
@@ -276,6 +288,7 @@ impl SavedExtra {
             Self::Cursors(_) | Self::Delayed(..) => None,
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
+            Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) => return 5,
         };
         of_messages.unwrap_or(0).max(3)
     }
@@ -307,6 +320,18 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
         );
     }
     items
+}
+
+fn save_stubs(data: &Data) -> Vec<SavedExtra> {
+    let save =
+        |(message, &(payload, size)): (&PayloadId, &_)| (*message, Delivery { payload, size, ..Delivery::default() });
+    let all: Vec<_> = data.stubs.iter().map(save).collect();
+    all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stubs(part.to_vec())).collect()
+}
+
+fn save_creations(data: &Data) -> Vec<SavedExtra> {
+    let all = data.creations.iter().map(|(resource, creation)| SavedCreation(resource.clone(), creation.clone()));
+    all.collect::<Vec<_>>().chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Creations(part.to_vec())).collect()
 }
 
 fn save_queue(share: &Share) -> Vec<SavedExtra> {

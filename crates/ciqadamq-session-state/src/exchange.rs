@@ -148,6 +148,11 @@ impl State {
             || self.index.exchanges.has_links_to_mqtt() && self.index.reach(address, true).has_entered_mqtt
     }
 
+    /// The queues, exchanges and header bindings that a message would visit.
+    pub fn routing_work(&self, routing: &Routing) -> usize {
+        self.index.reach(&routing.address, routing.may_enter_mqtt).work()
+    }
+
     /// Whether a message would arrive at a queue.
     pub fn leads_to_queue(&self, routing: &Routing) -> bool {
         if !self.data.rules.routes_through_exchanges && routing.address.exchange == ExchangeName::Mqtt {

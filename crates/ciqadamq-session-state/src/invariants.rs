@@ -1,6 +1,7 @@
 //! Checks what must hold after every entry. Tests call it, and applying an entry does not.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 
 use ciqadamq_core::Destination;
 use thiserror::Error;
@@ -9,7 +10,7 @@ use crate::payloads::{COPY_BYTES, WHOLE};
 use crate::queue::{Backlog, MESSAGE_OVERHEAD};
 use crate::room::window_max;
 use crate::session::Share;
-use crate::{Delivery, Limits, PayloadId, RaftGroupId, Session, State, Usage};
+use crate::{Delivery, Limits, PayloadId, RaftGroupId, Session, ShareId, State, Usage};
 
 /// A broken invariant. Each variant names the queue or the value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -28,6 +29,10 @@ pub enum Violation {
     LooseBinding(String),
     #[error("a message in the queue {0:?} could not be dead-lettered")]
     Unaddressed(String),
+    #[error("an account is charged for {0}, which has ended")]
+    Overcharged(String),
+    #[error("the resources of {0:?} take more than its account allows")]
+    AccountOverLimit(String),
 }
 
 impl State {
@@ -39,6 +44,7 @@ impl State {
         self.check_counts()?;
         self.check_store(limits)?;
         self.check_bindings()?;
+        self.check_accounts()?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
         self.data.shares.values().try_for_each(|share| check_share(share, limits))?;
         for (filter, stream) in self.data.streams.by_filter.iter() {
@@ -50,7 +56,10 @@ impl State {
         }
         let reports = &self.data.reports;
         let mut awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| *payload);
+        let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys()).copied();
         awaited
+            .by_ref()
+            .chain(annotated)
             .find(|payload| !self.index.payloads.contains(*payload))
             .map_or(Ok(()), |id| Err(Violation::Dangling(id)))
     }
@@ -71,6 +80,38 @@ impl State {
         Err(Violation::Miscounted(part.into()))
     }
 
+    fn check_accounts(&self) -> Result<(), Violation> {
+        let bytes_max = self.data.account_policy.account_bytes;
+        let mut sums = BTreeMap::<&str, u64>::new();
+        for (resource, creation) in self.data.creations.iter() {
+            if !self.index.has_resource(&self.data, resource) {
+                return Err(Violation::Overcharged(format!("{resource:?}")));
+            }
+            let Some(payer) = &creation.payer else { continue };
+            let sum = sums.entry(&payer.userid).or_default();
+            *sum += creation.cost.bytes;
+            if bytes_max > 0 && *sum > bytes_max {
+                return Err(Violation::AccountOverLimit(payer.userid.to_string()));
+            }
+        }
+        let input = &self.data.input;
+        let is_empty = |id: &ShareId| self.data.shares.get(id).is_none_or(|share| share.backlog.items().is_empty());
+        if let Some(id) = input.queues().find(is_empty).filter(|_| !input.has_work()) {
+            return Err(Violation::Overcharged(format!("a message in {id:?}")));
+        }
+        if input.is_consistent() { Ok(()) } else { Err(Violation::Miscounted("the senders' input".into())) }
+    }
+
+    /// The push events and receipts in all queues.
+    fn count_events(&self) -> u64 {
+        let of_session = |session: &Session| {
+            let sent = session.in_flight().filter(|(_, delivery)| delivery.event().is_some()).count();
+            session.backlog.items().sums().events.messages + sent as u64
+        };
+        let shared = self.data.shares.values().map(|share| share.backlog.items().sums().events.messages);
+        self.sessions().map(of_session).chain(shared).sum()
+    }
+
     fn check_bindings(&self) -> Result<(), Violation> {
         for (destination, bindings) in self.data.exchanges.bindings.iter() {
             let exists = match destination {
@@ -88,7 +129,9 @@ impl State {
         let mut usage = self.charged();
         // A restore holds one more reference to each payload until its end.
         let held = self.data.restore.as_ref().map_or(0, |restore| restore.payloads.len() as u64);
-        usage.bytes = usage.bytes.saturating_sub(held * COPY_BYTES);
+        // So does an event that was admitted with its message.
+        let events = if self.data.rules.admits_events_with_messages { self.count_events() } else { 0 };
+        usage.bytes = usage.bytes.saturating_sub((held + events) * COPY_BYTES);
         if usage.share(limits) > WHOLE + WHOLE / 5 { Err(Violation::StoreOverLimit(usage)) } else { Ok(()) }
     }
 }

@@ -1,11 +1,14 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod apply;
 mod backup;
 mod command;
+mod dead_letters;
 mod delayed;
 mod delivery;
+mod discard;
 mod effect;
 mod encoding;
 mod event;
@@ -13,6 +16,7 @@ mod exact;
 mod exchange;
 mod identity;
 mod import;
+mod input;
 mod invariants;
 mod listing;
 mod named_queue;
@@ -34,18 +38,21 @@ mod session;
 mod sparse;
 mod state;
 mod stream;
+mod stub;
 mod table;
 mod totals;
 mod tracked;
 mod types;
 mod versioned;
 
+pub use accounts::{Account, RoutingHeaders, SavedCreation};
 pub use backup::{BackupId, Restore, RestoreProgress, Saved, SavedExtra, SavedItems, SavedSession};
 pub use command::{
     Ack, Attach, Audience, Claim, Command, Detach, Entry, Inbound, Limits, Message, Record, Request, Retain, Will,
 };
 pub use delayed::Delayed;
 pub use delivery::Delivery;
+pub use discard::{Discard, DiscardCause, HolderKind};
 pub use effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
 pub use encoding::{EncodingError, FORMAT_VERSION, PreparedEntry, Snapshot};
 pub use event::{LossReason, MessageEvent, MessageEventKind, PushReason};
@@ -58,7 +65,7 @@ pub use named_queue::{Flow, KeyedMessage, QueueCommand, QueueFlow, queue_result}
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Urgency};
 pub use operation::{Client, Decline, Delay, Leave, Operation};
 pub use payloads::Usage;
-pub use policy::{Affinity, DeliveryPolicy, Overflow, Policy};
+pub use policy::{AccountPolicy, Affinity, DeliveryPolicy, Overflow, Policy};
 pub use presence::{EVENT_PREFIX, Presence, UserEvent};
 pub use queue::PACKET_IDS;
 pub use retained::Retained;

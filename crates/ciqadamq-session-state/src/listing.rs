@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
+use crate::accounts;
 use crate::ranking::QueueId;
 use crate::{Delivery, Millis, PayloadId, Retained, Session, SessionId, State, SubscriptionKey, Usage, retained};
 
@@ -44,12 +45,13 @@ impl State {
     /// The sessions with this user name, whether or not they have a userid.
     pub fn sessions_with_username(&self, username: &str) -> impl Iterator<Item = &Session> {
         let is_match = move |session: &&Session| session.owner.userid.is_none() && *session.owner.username == *username;
-        self.sessions_of(username).chain(self.candidates(username).filter(is_match))
+        self.sessions_of(username).chain(self.sessions_with_key(hash(username)).filter(is_match))
     }
 
     /// The sessions with this userid.
     pub fn sessions_with_userid(&self, userid: &str) -> impl Iterator<Item = &Session> {
-        self.candidates(userid).filter(move |session| session.owner.userid.as_deref() == Some(userid))
+        self.sessions_with_key(accounts::user_key(userid))
+            .filter(move |session| session.owner.userid.as_deref() == Some(userid))
     }
 
     /// Continues [`Self::retained`] after a topic.
@@ -144,14 +146,15 @@ impl State {
         })
     }
 
-    fn candidates(&self, name: &str) -> impl Iterator<Item = &Session> {
-        with_hash_of(&self.index.owners, name).filter_map(|id| self.session_by_id(id))
+    /// The sessions that have this [`owner_key`].
+    pub(crate) fn sessions_with_key(&self, key: u64) -> impl Iterator<Item = &Session> {
+        with_key(&self.index.owners, key).filter_map(|id| self.session_by_id(id))
     }
 }
 
 /// Indexes a session by its userid, or by its user name if it has none. A hash takes less memory than the name.
 pub(crate) fn owner_key(session: &Session) -> (u64, SessionId) {
-    (hash(session.owner.userid.as_ref().unwrap_or(&session.owner.username)), session.id)
+    (if session.owner.userid.is_some() { session.user_key } else { hash(&session.owner.username) }, session.id)
 }
 
 /// Indexes a session that has a userid by its user name.
@@ -164,8 +167,11 @@ pub(crate) fn with_hash_of<'a>(
     index: &'a BTreeSet<(u64, SessionId)>,
     name: &str,
 ) -> impl Iterator<Item = SessionId> + use<'a> {
-    let hash = hash(name);
-    index.range((hash, SessionId(0))..(hash, SessionId(u64::MAX))).map(|(_, id)| *id)
+    with_key(index, hash(name))
+}
+
+fn with_key(index: &BTreeSet<(u64, SessionId)>, key: u64) -> impl Iterator<Item = SessionId> {
+    index.range((key, SessionId(0))..(key, SessionId(u64::MAX))).map(|(_, id)| *id)
 }
 
 fn hash(name: &str) -> u64 {

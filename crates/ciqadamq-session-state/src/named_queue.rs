@@ -91,6 +91,9 @@ pub(crate) struct NamedQueue {
     pub(crate) dead_lettering: Option<DeadLettering>,
     #[serde(skip)]
     pub(crate) turns: Turns,
+    /// The key of its creator, unless that is trusted. It is derived from [`Data::creations`].
+    #[serde(skip)]
+    pub(crate) user: Option<u64>,
 }
 
 /// One session's use of a queue.

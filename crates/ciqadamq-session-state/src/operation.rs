@@ -59,7 +59,7 @@ pub enum Operation {
 pub struct Client {
     /// Receive Maximum.
     pub receive_max: NonZeroU16,
-    /// Its groups hold the backend's input, and no limit for users applies to it.
+    /// It is trusted: its groups and queues hold the backend's input, and no limit for users applies to it.
     pub is_superuser: bool,
 }
 

@@ -8,6 +8,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::de::{SeqAccess, Visitor};
@@ -17,7 +18,7 @@ use self::chunk::{CHUNK_LEN, Chunk};
 use crate::delivery::Class;
 use crate::exact::Exact;
 use crate::named_queue::Place;
-use crate::{Delivery, PayloadId};
+use crate::{Delivery, PayloadId, Usage};
 
 /// The encoding is that of a `Vec`.
 #[derive(Clone, Default)]
@@ -29,11 +30,36 @@ pub(crate) struct Packed {
     by_class: [u32; 3],
     /// No message is newer.
     newest: Place,
+    /// `None` while no message has had a part in them.
+    sums: Option<Box<Sums>>,
+}
+
+/// Sums over what only events and the messages of named queues have.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sums {
+    /// See [`Delivery::envelope_bytes`].
+    pub(crate) envelope_bytes: u64,
+    /// See [`Delivery::history_bytes`].
+    pub(crate) history_bytes: u64,
+    /// The push events and receipts.
+    pub(crate) events: Usage,
+}
+
+impl Sums {
+    /// `None` for an ordinary message.
+    fn of(delivery: &Delivery) -> Option<Self> {
+        let is_event = delivery.event().is_some();
+        (is_event || delivery.trail().is_some()).then(|| Self {
+            envelope_bytes: delivery.envelope_bytes(),
+            history_bytes: delivery.history_bytes(),
+            events: if is_event { Usage::of(delivery.size) } else { Usage::default() },
+        })
+    }
 }
 
 impl Packed {
     pub(crate) const fn new() -> Self {
-        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: (PayloadId(0), 0) }
+        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: (PayloadId(0), 0), sums: None }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -54,6 +80,23 @@ impl Packed {
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = Delivery> + use<'_> {
         Exact::new(self.front.iter().cloned().chain(self.chunks.iter().flat_map(|chunk| chunk.iter())), self.len())
+    }
+
+    pub(crate) fn sums(&self) -> Sums {
+        self.sums.as_deref().copied().unwrap_or_default()
+    }
+
+    /// The position and the payload of the first push event or receipt.
+    pub(crate) fn first_event(&self) -> Option<(usize, PayloadId)> {
+        let at = self.position(Chunk::may_have_event, |delivery| delivery.event().is_some())?;
+        Some((at, self.iter_from(at).next()?.payload))
+    }
+
+    /// The positions of the events about a message, if they stand at that message's place in the order.
+    pub(crate) fn events_about(&self, payload: PayloadId) -> Range<usize> {
+        let start = self.position_for((payload, 0));
+        let events = self.iter_from(start).take_while(|queued| queued.payload == payload && queued.event().is_some());
+        start..start + events.count()
     }
 
     /// The position of the first message of a class.
@@ -77,6 +120,12 @@ impl Packed {
         let is_last = at >= self.len();
         self.by_class[delivery.class() as usize] += 1;
         self.newest = self.newest.max(delivery.place());
+        if let Some(added) = Sums::of(&delivery) {
+            let sums = self.sums.get_or_insert_default();
+            sums.envelope_bytes += added.envelope_bytes;
+            sums.history_bytes += added.history_bytes;
+            sums.events += added.events;
+        }
         match (&mut self.front, at.checked_sub(1)) {
             (None, _) => self.front = Some(delivery),
             _ if is_last => self.append(delivery),
@@ -100,7 +149,19 @@ impl Packed {
             }
         };
         self.by_class[removed.class() as usize] -= 1;
+        if let Some((sums, removed)) = self.sums.as_mut().zip(Sums::of(&removed)) {
+            sums.envelope_bytes -= removed.envelope_bytes;
+            sums.history_bytes -= removed.history_bytes;
+            sums.events -= removed.events;
+        }
         Some(removed)
+    }
+
+    fn iter_from(&self, at: usize) -> impl Iterator<Item = Delivery> + use<'_> {
+        let front = self.front.clone().filter(|_| at == 0);
+        let end = (self.chunks.len(), 0);
+        let (chunk, skipped) = if at < self.len() { self.locate(at.saturating_sub(1)).unwrap_or(end) } else { end };
+        front.into_iter().chain(self.chunks.range(chunk..).flat_map(|chunk| chunk.iter()).skip(skipped))
     }
 
     fn append(&mut self, delivery: Delivery) {

@@ -5,6 +5,7 @@ use std::collections::hash_map::Entry;
 use std::ops::{Add, AddAssign, SubAssign};
 
 use ahash::RandomState;
+use serde::{Deserialize, Serialize};
 
 use crate::queue::MESSAGE_OVERHEAD;
 use crate::{Limits, PayloadId};
@@ -13,7 +14,7 @@ use crate::{Limits, PayloadId};
 pub(crate) const COPY_BYTES: u64 = 48;
 
 /// The use of the store. A message counts once, however many queues hold it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// Queued and Retained Messages.
     pub messages: u64,
@@ -156,6 +157,12 @@ impl Payloads {
     pub(crate) fn contains(&self, id: PayloadId) -> bool {
         let (number, bit) = split(id);
         self.blocks.get(&number).is_some_and(|block| block.present & bit != 0)
+    }
+
+    pub(crate) fn references(&self, id: PayloadId) -> usize {
+        let (number, bit) = split(id);
+        let count = self.blocks.get(&number).and_then(|block| block.counts.get(block.find(bit).ok()?));
+        count.map_or(0, |count| count.references as usize)
     }
 
     pub(crate) fn copies(&self) -> u64 {

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::{Limits, Usage};
+
 /// The settings of cluster version 3. The order of the fields is part of the format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -45,6 +47,35 @@ pub struct DeliveryPolicy {
     pub push_per_device: bool,
     /// The size to which the driver shortens an event about a message. 0 means no limit.
     pub event_bytes: u32,
+}
+
+/// The settings of cluster version 5. The order of the fields is part of the format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AccountPolicy {
+    /// The memory of one user's subscriptions, queues, exchanges, bindings and routing data. 0 means no limit.
+    pub account_bytes: u64,
+    /// One user's messages that wait in the backend's queues. 0 means a quarter of [`Limits::store_messages`], and at
+    /// least 10,000.
+    pub input_messages: u64,
+    /// Their bytes. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
+    pub input_bytes: u64,
+}
+
+/// The least default quota. One ordinary sender may fill more than a quarter of a small store.
+const DEFAULT_INPUT_MIN: Usage = Usage { messages: 10_000, bytes: 64 << 20 };
+
+impl AccountPolicy {
+    /// The quota of one user in the backend's queues. 0 means no limit.
+    pub fn input_quota(&self, limits: &Limits) -> Usage {
+        let quota = |own: u64, store: u64, least: u64| {
+            if own > 0 || store == 0 { own } else { (store / 4).max(least) }
+        };
+        Usage {
+            messages: quota(self.input_messages, limits.store_messages, DEFAULT_INPUT_MIN.messages),
+            bytes: quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
+        }
+    }
 }
 
 /// What the messages that a group gives to one member have in common.

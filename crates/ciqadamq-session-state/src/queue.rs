@@ -15,6 +15,8 @@ pub const PACKET_IDS: u16 = 49_151;
 const CYCLE: u64 = PACKET_IDS as u64;
 /// The least time between two searches of one backlog for expired messages.
 pub(crate) const SWEEP_INTERVAL: Millis = 1000;
+/// The most, for a long backlog.
+const SWEEP_INTERVAL_MAX: Millis = 60_000;
 /// Bytes that each message adds to a queue's size, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: u64 = 320;
 /// In the order of dropping.
@@ -28,12 +30,9 @@ struct Waiting {
     items: Packed,
     bytes: u64,
     sweep_at: Option<Millis>,
-    /// The sum of [`Delivery::envelope_bytes`].
-    #[serde(skip)]
-    envelope_bytes: u64,
 }
 
-impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None, envelope_bytes: 0 });
+impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None });
 
 impl Backlog {
     pub(crate) fn items(&self) -> &Packed {
@@ -50,14 +49,7 @@ impl Backlog {
 
     /// What counts against `x-max-length-bytes`.
     pub(crate) fn body_bytes(&self) -> u64 {
-        self.0.bytes - self.0.envelope_bytes
-    }
-
-    /// For a decoded backlog of a named queue.
-    pub(crate) fn count_envelopes(&mut self) {
-        if let Some(waiting) = self.0.allocated() {
-            waiting.envelope_bytes = waiting.items.iter().map(|delivery| delivery.envelope_bytes()).sum();
-        }
+        self.0.bytes - self.items().sums().envelope_bytes
     }
 
     pub(crate) fn load(&self) -> Usage {
@@ -99,7 +91,6 @@ impl Backlog {
         let sweep_at = self.deadline().min(delivery.expires_at);
         let waiting = &mut *self.0;
         waiting.bytes += u64::from(delivery.size);
-        waiting.envelope_bytes += delivery.envelope_bytes();
         waiting.sweep_at = Some(sweep_at);
         waiting.items.insert(at, delivery);
     }
@@ -113,11 +104,10 @@ impl Backlog {
         self.remove(0)
     }
 
-    fn remove(&mut self, at: usize) -> Option<Delivery> {
+    pub(crate) fn remove(&mut self, at: usize) -> Option<Delivery> {
         let waiting = self.0.allocated()?;
         let delivery = waiting.items.remove(at)?;
         waiting.bytes -= u64::from(delivery.size);
-        waiting.envelope_bytes -= delivery.envelope_bytes();
         if waiting.items.is_empty() {
             *self = Self::default();
         }
@@ -136,6 +126,14 @@ impl Backlog {
             if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items().len(), delivery) }
         }
         removed
+    }
+
+    /// Sets the deadline by the first message alone, for a backlog that is too long to search.
+    pub(crate) fn schedule_by_first(&mut self, now: Millis) {
+        let Some(waiting) = self.0.allocated() else { return };
+        // A message behind the first may expire earlier, and become the first meanwhile.
+        let latest = now.saturating_add(SWEEP_INTERVAL_MAX);
+        waiting.sweep_at = waiting.items.front().map(|first| first.expires_at.min(latest));
     }
 
     pub(crate) fn expire(&mut self, now: Millis) -> Vec<Delivery> {

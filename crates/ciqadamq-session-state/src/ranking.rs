@@ -7,6 +7,7 @@ use ahash::RandomState;
 
 use crate::payloads::WHOLE;
 use crate::room::FAIR_SHARE;
+use crate::rules::Rules;
 use crate::session::Share;
 use crate::stream::Lane;
 use crate::{Limits, PayloadId, Session, SessionId, ShareId, Usage};
@@ -43,12 +44,18 @@ pub(crate) struct Holding {
     user: Option<u64>,
     /// The weight of an offline session's backlog.
     offline_weight: u64,
+    /// The push events and receipts among the messages of a group or a named queue.
+    events: Usage,
+    /// See [`crate::Delivery::history_bytes`].
+    history_bytes: u64,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ranking {
     /// `None` before version 4.
     limits: Option<Limits>,
+    /// See `Rules::keeps_backend_input`.
+    keeps_backend_input: bool,
     /// All queues that hold messages, by [`size_class`]. Only listings read it.
     pub(crate) by_size: BTreeSet<(u64, QueueId)>,
     /// Those of devices and streams by age, and their sum.
@@ -59,9 +66,13 @@ pub(crate) struct Ranking {
     /// The backend's queues by their share, by age, and their sum.
     backend: BTreeSet<(u64, QueueId)>,
     pub(crate) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
-    backend_load: Usage,
+    pub(crate) backend_load: Usage,
+    /// Those among them that hold push events or receipts, from version 5 on. The events are not part of their loads.
+    pub(crate) event_queues: BTreeSet<ShareId>,
     /// By user key.
     user_loads: HashMap<u64, Usage, RandomState>,
+    /// The same for the memory of the dead letters in the users' queues.
+    history_bytes: HashMap<u64, u64, RandomState>,
     /// The users with more than a fair share, by their share.
     greedy_users: BTreeSet<(u64, u64)>,
     /// Each user's queues by age.
@@ -83,6 +94,8 @@ struct Places {
     user_load: Option<(u64, Usage)>,
     by_user: Option<(u64, PayloadId)>,
     offline_queues: Option<u64>,
+    has_events: bool,
+    history_bytes: Option<(u64, u64)>,
 }
 
 impl Holding {
@@ -115,8 +128,17 @@ impl Holding {
         let age = share.backlog.items().front()?.payload;
         let kind = share.kind();
         let lengths = kind.lengths.unwrap_or(1);
-        let user = share.users.values().next().copied().flatten();
-        Some(Self { load: share.backlog.load(), age, lengths, is_backend: kind.is_backend, user, ..Self::default() })
+        let sums = share.backlog.items().sums();
+        Some(Self {
+            load: share.backlog.load(),
+            age,
+            lengths,
+            is_backend: kind.is_backend,
+            user: share.creator().or_else(|| share.users.values().next().copied().flatten()),
+            events: sums.events,
+            history_bytes: if share.creator().is_some() { sums.history_bytes } else { 0 },
+            ..Self::default()
+        })
     }
 
     pub(crate) fn of_lane(lane: &Lane) -> Option<Self> {
@@ -126,8 +148,22 @@ impl Holding {
 }
 
 impl Ranking {
-    pub(crate) fn new(limits: Option<Limits>) -> Self {
-        Self { limits, ..Self::default() }
+    pub(crate) fn new(limits: Option<Limits>, rules: Rules) -> Self {
+        Self { limits, keeps_backend_input: rules.keeps_backend_input, ..Self::default() }
+    }
+
+    /// What a user's sessions, groups and queues hold. A message counts once for each of them.
+    pub(crate) fn user_load(&self, user: u64) -> Usage {
+        self.user_loads.get(&user).copied().unwrap_or_default()
+    }
+
+    /// In no order.
+    pub(crate) fn user_loads(&self) -> impl Iterator<Item = (u64, Usage)> {
+        self.user_loads.iter().map(|(user, load)| (*user, *load))
+    }
+
+    pub(crate) fn history_bytes(&self, user: u64) -> u64 {
+        self.history_bytes.get(&user).copied().unwrap_or(0)
     }
 
     pub(crate) fn change(&mut self, id: &QueueId, before: Option<Holding>, after: Option<Holding>) {
@@ -149,8 +185,20 @@ impl Ranking {
         relocate(&mut self.backend, before.backend, after.backend, |share| (share, id.clone()));
         relocate(&mut self.backend_by_age, before.backend_by_age, after.backend_by_age, |age| (age, id.clone()));
         relocate(&mut self.by_user, before.by_user, after.by_user, |(user, age)| (user, age, id.clone()));
-        if let QueueId::Session(id) = id {
-            relocate(&mut self.offline_queues, before.offline_queues, after.offline_queues, |weight| (weight, *id));
+        match id {
+            QueueId::Session(id) => {
+                relocate(&mut self.offline_queues, before.offline_queues, after.offline_queues, |weight| (weight, *id));
+            }
+            QueueId::Share(id) => {
+                relocate(
+                    &mut self.event_queues,
+                    before.has_events.then_some(*id),
+                    after.has_events.then_some(*id),
+                    |id| id,
+                );
+                self.change_history(before.history_bytes, after.history_bytes);
+            }
+            QueueId::Lane(_) => {}
         }
         self.device_load += after.device_load;
         self.device_load -= before.device_load;
@@ -167,17 +215,19 @@ impl Ranking {
 
     /// The queue that gives up the next message. `None` if nothing may be dropped.
     pub(crate) fn victim(&self) -> Option<QueueId> {
+        self.too_large().or_else(|| self.by_age.first().map(|(_, id)| id.clone()))
+    }
+
+    /// The queue that gives way before all others, because it or its user holds too much.
+    pub(crate) fn too_large(&self) -> Option<QueueId> {
         let backlog = self.backlogs.last();
-        let backend = || self.backend.last().filter(|_| self.is_backend_over_half());
+        let backend = || self.backend.last().filter(|_| !self.keeps_backend_input && self.is_backend_over_half());
         if let Some((_, id)) = backlog.or_else(backend) {
             return Some(id.clone());
         }
-        if let Some((_, user)) = self.greedy_users.last()
-            && let Some((_, _, id)) = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..).next()
-        {
-            return Some(id.clone());
-        }
-        self.by_age.first().map(|(_, id)| id.clone())
+        let (_, user) = self.greedy_users.last()?;
+        let (_, _, id) = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..).next()?;
+        Some(id.clone())
     }
 
     /// Whether the backend's queues together hold more than half of the store.
@@ -188,6 +238,13 @@ impl Ranking {
         let largest = self.backend.last().map_or(0, |(share, _)| *share);
         let is_confirmed = largest > WHOLE / 2 || self.device_load.share(limits) < WHOLE / 2;
         is_confirmed && self.backend_load.share(limits) > WHOLE / 2
+    }
+
+    /// Whether many small queues of the backend have left the devices less than an eighth of the store.
+    pub(crate) fn has_backend_displaced_devices(&self) -> bool {
+        self.limits.is_some_and(|limits| {
+            self.backend_load.share(&limits) >= WHOLE / 8 * 7 && self.device_load.share(&limits) <= WHOLE / 8
+        })
     }
 
     fn places(&self, holding: &Holding) -> Places {
@@ -203,12 +260,17 @@ impl Ranking {
             places.offline_queues = Some(holding.offline_weight).filter(|weight| *weight > 0);
             return places;
         };
-        let share = load.share(limits);
         if is_backend {
             places.backend_load = load;
-            places.backend = has_messages.then_some(share);
+            if self.keeps_backend_input {
+                places.backend_load -= holding.events;
+                places.has_events = holding.events.messages > 0;
+            }
+            places.backend = has_messages.then_some(places.backend_load.share(limits));
             return places;
         }
+        let share = load.share(limits);
+        places.history_bytes = holding.user.map(|user| (user, holding.history_bytes)).filter(|(_, bytes)| *bytes > 0);
         places.device_load = load;
         let length = u64::from(limits.queue_messages.max(1)) * u64::from(holding.lengths.max(1));
         let is_backlog = load.messages > length || load.weight() > limits.queue_bytes || share >= FAIR_SHARE;
@@ -217,6 +279,20 @@ impl Ranking {
         places.by_user = holding.user.map(|user| (user, oldest));
         places.user_load = holding.user.map(|user| (user, load + holding.sent));
         places
+    }
+
+    fn change_history(&mut self, before: Option<(u64, u64)>, after: Option<(u64, u64)>) {
+        if let Some((user, bytes)) = after {
+            *self.history_bytes.entry(user).or_default() += bytes;
+        }
+        if let Some((user, bytes)) = before
+            && let Entry::Occupied(mut sum) = self.history_bytes.entry(user)
+        {
+            *sum.get_mut() -= bytes;
+            if *sum.get() == 0 {
+                sum.remove();
+            }
+        }
     }
 
     fn change_user(&mut self, user: u64, removed: Usage, added: Usage) {

@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
+use crate::accounts::{Cost, Resource};
 use crate::exchange::ExchangeIndex;
 use crate::routes::Subscriber;
 use crate::session::{Scheduled, Share};
@@ -16,8 +17,9 @@ pub(crate) fn complete(data: &mut Data) -> Option<()> {
     let mut groups = BTreeMap::new();
     data.shares.uncounted().for_each_mut(|id, share| {
         share.timer = timer_at(share.deadline());
-        if let Some(queue) = &share.queue {
-            share.backlog.count_envelopes();
+        if let Some(queue) = &mut share.queue {
+            let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
+            queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
             let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
             share.online.extend(consuming.map(|(session, _)| *session));
         } else {
@@ -89,8 +91,24 @@ impl Index {
         for (user, absence) in data.absences.iter() {
             index.add_absence(user, *absence);
         }
+        index.add_stored_charges(data);
+        data.stubs.values().for_each(|(stub, size)| index.payloads.hold(*stub, *size));
+        data.purged.iter().for_each(|backlog| index.hold_all(backlog.items().iter()));
         index.announce_bindings();
         index
+    }
+
+    fn add_stored_charges(&mut self, data: &Data) {
+        for creation in data.creations.values() {
+            self.accounts.add(creation.payer.as_ref(), &creation.cost);
+        }
+        for routing in data.routing_headers.values() {
+            self.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));
+        }
+        for (payer, letter) in data.dead_letters.iter().flat_map(|outgoing| outgoing.iter()) {
+            self.accounts.add(payer, &Cost::of_waiting_dead_letter(&letter));
+            self.payloads.hold(letter.payload, letter.size);
+        }
     }
 
     fn add_stored_share(&mut self, id: ShareId, share: &Share) {
@@ -113,6 +131,7 @@ impl Index {
             self.presence.add_device(userid);
         }
         self.list_session(session);
+        self.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
         self.timers.extend(timer_at(session.timer.0).map(|at| (at, Timer::Session(session.id))));
         for subscription in &session.subscriptions {
             let filter = &subscription.key.filter;

@@ -3,6 +3,7 @@
 use crate::apply::LegacyRoom;
 use crate::payloads::WHOLE;
 use crate::queue::Backlog;
+use crate::session::Share;
 use crate::{Delivery, Limits, QoS, Usage};
 
 /// The part of the store that one queue, one window or one user may have without being greedy.
@@ -16,9 +17,20 @@ pub(crate) enum Room {
     Limited {
         limits: Limits,
         budget: Budget,
-        /// The backend's large queues take no more messages.
-        is_backend_full: bool,
+        closed: Closed,
+        /// See `Rules::keeps_backend_input`.
+        keeps_backend_input: bool,
     },
+}
+
+/// Those of the backend's queues that take no more messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Closed {
+    None,
+    /// Those with a fair share of the store.
+    Large,
+    /// Those in which a message would wait.
+    Waiting,
 }
 
 /// What is left of three quarters of the store.
@@ -74,15 +86,36 @@ impl Room {
     }
 
     /// Whether a group or a named queue refuses new messages, so that it does not take the rest of the store.
-    pub(crate) fn is_closed(&self, load: Usage, kind: QueueKind) -> bool {
-        let Self::Limited { limits, is_backend_full: true, .. } = self else { return false };
-        kind.is_backend && load.share(limits) >= FAIR_SHARE
+    pub(crate) fn is_closed(&self, share: &Share) -> bool {
+        let Self::Limited { limits, closed, keeps_backend_input, .. } = self else { return false };
+        if *closed == Closed::None || !share.kind().is_backend {
+            return false;
+        }
+        let mut load = share.backlog.load();
+        if *keeps_backend_input {
+            load -= share.backlog.items().sums().events;
+        }
+        let would_wait = load.messages > 0 || share.online.is_empty();
+        load.share(limits) >= FAIR_SHARE || *closed == Closed::Waiting && would_wait
+    }
+
+    /// Whether a queue drops nothing for lack of room.
+    pub(crate) fn keeps_all(&self, kind: QueueKind) -> bool {
+        kind.is_backend && matches!(self, Self::Limited { keeps_backend_input: true, .. })
+    }
+
+    /// Whether all queues of a user together have stopped growing, as one backlog would.
+    pub(crate) fn is_user_full(&self, load: Usage) -> bool {
+        let Self::Limited { limits, budget, .. } = self else { return false };
+        load.share(limits) >= FAIR_SHARE && budget.is_exceeded_by(load)
     }
 
     /// The limits for a message that no queue has refused.
-    pub(crate) fn without_refusals(self) -> Self {
-        let Self::Limited { limits, budget, .. } = self else { return self };
-        Self::Limited { limits, budget, is_backend_full: false }
+    pub(crate) fn without_refusals(mut self) -> Self {
+        if let Self::Limited { closed, .. } = &mut self {
+            *closed = Closed::None;
+        }
+        self
     }
 
     /// Appends a message, and returns what was dropped, which may include that message.
@@ -91,7 +124,8 @@ impl Room {
     pub(crate) fn push(&self, backlog: &mut Backlog, delivery: Delivery, kind: QueueKind) -> Vec<Delivery> {
         let mut dropped = Vec::new();
         let before = backlog.bytes();
-        while before - backlog.bytes() < delivery.size.into() && self.is_full(backlog.load(), kind) {
+        let may_drop = !self.keeps_all(kind);
+        while may_drop && before - backlog.bytes() < delivery.size.into() && self.is_full(backlog.load(), kind) {
             let older = match self {
                 _ if delivery.qos == QoS::AtMostOnce => None,
                 Self::Legacy(_) => backlog.pop(),
@@ -109,7 +143,7 @@ impl Room {
 
     /// Applies the limit to a queue that had the load `before`, and has taken messages at their places.
     pub(crate) fn trim(&self, backlog: &mut Backlog, before: Usage, kind: QueueKind) -> Vec<Delivery> {
-        if !matches!(self, Self::Limited { .. }) {
+        if !matches!(self, Self::Limited { .. }) || self.keeps_all(kind) {
             return Vec::new();
         }
         backlog.drop_while(|load| {

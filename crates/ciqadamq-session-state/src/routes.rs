@@ -70,7 +70,7 @@ pub(crate) enum Subscriber {
 }
 
 impl Subscriber {
-    /// A group counts through its members.
+    /// A group's members are counted apart from it.
     fn estimate(self, options: &Options) -> Estimate {
         match self {
             Self::Persistent(_) => {
@@ -78,7 +78,8 @@ impl Subscriber {
                 Estimate { unshared: 1, durable: is_durable.into(), ..Estimate::default() }
             }
             Self::Stream => Estimate { streams: 1, ..Estimate::default() },
-            Self::Share(_) | Self::Clean(_) => Estimate::default(),
+            Self::Share(_) => Estimate { groups: 1, ..Estimate::default() },
+            Self::Clean(_) => Estimate::default(),
         }
     }
 }

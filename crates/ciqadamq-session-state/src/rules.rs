@@ -39,6 +39,8 @@ rules! {
         has_policy: 3..,
         /// A snapshot has the part that starts with the [`crate::DeliveryPolicy`].
         has_delivery_policy: 4..,
+        /// A snapshot has the part that starts with the [`crate::AccountPolicy`].
+        has_account_policy: 5..,
     }
     proposals {
         /// A login names its Receive Maximum.
@@ -119,6 +121,38 @@ rules! {
         inspection_renews_queue: 4..,
         /// A declaration must agree on the exclusive flag, and an exclusive queue's durable flag is ignored.
         checks_exclusive_flag: 4..,
+        /// The backend's queues drop nothing for lack of room. They refuse messages at their share of the store.
+        keeps_backend_input: 5..,
+        /// A user's messages in the backend's queues have a quota.
+        limits_senders: 5..,
+        /// The push events and receipts of an accepted message need no room, and are dropped with it.
+        admits_events_with_messages: 5..,
+        /// A backup has the push events that the failure of all nodes would cause.
+        saves_push_events: 5..,
+        /// A receipt holds the stub of a large message, and not its payload.
+        keeps_stubs: 5..,
+        /// A session reports a loss again after its connection has ended.
+        renews_loss_reports: 5..,
+        /// A group of one user's sessions is a device for push events and receipts.
+        counts_groups_as_devices: 5..,
+        /// Queues, exchanges and bindings have a creator, who pays for them unless it is trusted.
+        records_creators: 5..,
+        /// The routing headers of a message are kept once for all its copies.
+        shares_routing_headers: 5..,
+        /// Dead letters wait in the state for the work budget.
+        budgets_dead_letters: 5..,
+        /// A purge, and the expiry of a long group, are handled within the work budget.
+        budgets_purges: 5..,
+        /// Serving a stream's reader spends the budget by the number of its subscriptions.
+        weighs_readers: 5..,
+        /// Every discard causes a notice that names its queue and its cause.
+        traces_discards: 5..,
+        /// The time after which an unused queue ends starts again with the cluster.
+        renews_queues_at_start: 5..,
+        /// An unused queue ends only after it has given up its expired messages.
+        expires_messages_before_queue: 5..,
+        /// A message with a lifetime of 0 expires at once in a queue without consumers.
+        expires_unconsumed_at_once: 5..,
     }
 }
 

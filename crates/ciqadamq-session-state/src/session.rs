@@ -5,8 +5,8 @@ use std::num::NonZeroU16;
 
 use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
+use crate::accounts::user_key;
 use crate::named_queue::NamedQueue;
 use crate::queue::{Backlog, Slot, Window};
 use crate::room::QueueKind;
@@ -180,8 +180,7 @@ impl Session {
     }
 
     pub(crate) fn derive_user_key(&mut self) {
-        let hash = self.owner.userid.as_deref().map(Sha256::digest);
-        self.user_key = hash.map_or(0, |hash| u64::from_le_bytes(std::array::from_fn(|at| hash[at])));
+        self.user_key = self.owner.userid.as_deref().map_or(0, user_key);
     }
 
     /// The key of the user whose share of the store its messages count against.
@@ -342,10 +341,10 @@ impl Share {
 
     pub(crate) fn kind(&self) -> QueueKind {
         let is_online = !self.online.is_empty();
-        match self.queue.as_ref().map(|queue| &queue.settings) {
-            Some(settings) => {
+        match self.queue.as_deref() {
+            Some(NamedQueue { settings, user, .. }) => {
                 let outlives_consumers = !settings.is_exclusive && (settings.is_durable || !settings.is_auto_delete);
-                QueueKind { lengths: None, is_online, is_backend: outlives_consumers }
+                QueueKind { lengths: None, is_online, is_backend: outlives_consumers && user.is_none() }
             }
             // A group holds as many messages as its members could hold separately. One without members is about to
             // end, or to get a restarted worker back.
@@ -354,6 +353,11 @@ impl Share {
                 QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend }
             }
         }
+    }
+
+    /// The key of the user who has created this queue, unless that user is trusted.
+    pub(crate) fn creator(&self) -> Option<u64> {
+        self.queue.as_ref()?.user
     }
 
     pub(crate) fn deadline(&self) -> Millis {

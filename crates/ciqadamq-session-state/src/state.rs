@@ -6,13 +6,17 @@ use std::ops::Bound::{Excluded, Unbounded};
 use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
+use crate::accounts::{Accounts, Creation, Resource, RoutingHeaders};
+use crate::dead_letters::DeadLetters;
 use crate::delayed::DelayedMessage;
 use crate::event::{EventTopic, Loss, Watch, WatchKey};
 use crate::exchange::{ExchangeIndex, Exchanges};
 use crate::import::Migration;
+use crate::input::Input;
 use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
 use crate::presence::{Absence, PresenceIndex};
+use crate::queue::Backlog;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
 use crate::session::{Scheduled, Share};
@@ -22,9 +26,9 @@ use crate::totals::Counts;
 use crate::tracked::Tracked;
 use crate::versioned::History;
 use crate::{
-    ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator, GroupSummary, Handle, ImportPhase,
-    Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained, Route, Session,
-    SessionId, ShareId, SubscriptionKey, Totals, Usage, listing, retained,
+    AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator,
+    GroupSummary, Handle, ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient,
+    RestoreProgress, Retained, Route, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage, listing, retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -86,6 +90,23 @@ pub(crate) struct Data {
     pub(crate) reports: Reports,
     #[serde(skip)]
     pub(crate) exchanges: Exchanges,
+    #[serde(skip)]
+    pub(crate) account_policy: AccountPolicy,
+    #[serde(skip)]
+    pub(crate) creations: Table<Resource, Creation>,
+    #[serde(skip)]
+    pub(crate) input: Input,
+    /// By message, for those that a queue may dead-letter.
+    #[serde(skip)]
+    pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,
+    /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
+    #[serde(skip)]
+    pub(crate) stubs: Table<PayloadId, (PayloadId, u32)>,
+    #[serde(skip)]
+    pub(crate) dead_letters: DeadLetters,
+    /// The backlogs of purges, whose references later entries release. None is empty.
+    #[serde(skip)]
+    pub(crate) purged: VecDeque<Backlog>,
 }
 
 /// What the state remembers in order to publish the right events. The order of the fields is part of the format.
@@ -127,7 +148,7 @@ pub(crate) struct Index {
     pub(crate) bindings: Bindings,
     pub(crate) memberships: BTreeSet<(SessionId, ShareId)>,
     pub(crate) exchanges: ExchangeIndex,
-    /// Set in a copy of the state that must publish no events.
+    /// Set in a copy of the state that must publish no event with new content.
     pub(crate) are_events_muted: bool,
     pub(crate) retained_by_user: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
     /// The number of topics in `retained_by_user`.
@@ -142,6 +163,7 @@ pub(crate) struct Index {
     /// By the filter of their stream.
     pub(crate) readers: BTreeMap<Box<str>, Readers>,
     pub(crate) counts: Counts,
+    pub(crate) accounts: Accounts,
     pub(crate) routes: Routes,
     pub(crate) payloads: Payloads,
     pub(crate) timers: BTreeSet<(Millis, Timer)>,
@@ -191,6 +213,27 @@ impl State {
         &self.data.delivery_policy
     }
 
+    /// The same for version 5.
+    pub fn account_policy(&self) -> &AccountPolicy {
+        &self.data.account_policy
+    }
+
+    /// What the backend's queues hold, without push events and receipts. A message counts once for each queue.
+    pub fn backend_load(&self) -> Usage {
+        self.index.counts.ranking.backend_load
+    }
+
+    /// Whether applying these changes may publish an event. They must then be on disk first, or a power failure could
+    /// repeat the event with another time.
+    pub fn may_publish_events(&self, changes: &[Change]) -> bool {
+        self.index.has_event_takers() && changes.iter().any(Change::may_cause_events)
+    }
+
+    /// Whether a large message should come with a stub. See [`crate::Message::attach_stub`].
+    pub fn wants_stubs(&self) -> bool {
+        self.data.rules.keeps_stubs && self.index.has_takers_of(EventTopic::Delivered)
+    }
+
     /// The number of messages that a full store has dropped since version 4.
     pub fn evicted(&self) -> u64 {
         self.data.evicted
@@ -200,7 +243,9 @@ impl State {
     pub fn has_work(&self) -> bool {
         let Data { departures, streams, reports, .. } = &self.data;
         let has_losses = !reports.losses.is_empty() && !reports.are_losses_blocked;
-        !departures.is_empty() || !streams.rounds.is_empty() || !reports.audits.is_empty() || has_losses
+        let has_releases = !self.data.purged.is_empty() || self.data.input.has_work();
+        let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
+        !departures.is_empty() || has_readers || has_losses || has_releases || self.data.has_dead_letters()
     }
 
     /// The counts of each node's sessions.
@@ -396,7 +441,7 @@ impl State {
         let usage = self.charged();
         let ranking = &self.index.counts.ranking;
         let can_drop = || match self.data.rules.has_one_admission {
-            true => ranking.victim().is_some(),
+            true => ranking.victim().is_some() || !ranking.event_queues.is_empty(),
             false => !ranking.offline_queues.is_empty(),
         };
         (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
@@ -414,6 +459,10 @@ impl Data {
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
+    }
+
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty())
     }
 
     /// The session of a connection. A handle alone is not enough: it may come from a replica that has been replaced.

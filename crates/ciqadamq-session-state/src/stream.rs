@@ -16,7 +16,7 @@ pub(crate) use self::lane::{Lane, Reader, Removed};
 use crate::tracked::Tracked;
 use crate::{Delivery, DropReason, EndReason, LossReason, Millis, PayloadId, QoS, Session, SessionId, State};
 
-/// What has happened in streams, for hooks and metrics. It stands for one [`crate::Notice`] per session.
+/// What has happened to many messages or sessions at once, for hooks, metrics and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StreamNotice {
@@ -26,6 +26,10 @@ pub enum StreamNotice {
     Dropped(u64, DropReason),
     /// A session has ended with this many unread copies.
     Ended(u64, EndReason),
+    /// From version 5 on: a queue of any kind has discarded messages. The other notices report them too.
+    Discarded(crate::Discard),
+    /// From version 5 on: the limit that has caused a [`crate::Refusal`].
+    Refused(crate::Discard),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -63,7 +63,7 @@ impl Totals {
 
 impl Counts {
     pub(crate) fn of(data: &Data) -> Self {
-        let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits) };
+        let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits, data.rules) };
         for (id, session) in data.sessions.iter() {
             counts.change_session(Difference { key: *id, before: None, after: Some(session.tally()) });
         }
@@ -80,6 +80,7 @@ impl Counts {
         data.sessions.take_differences(|difference| self.change_session(difference));
         data.shares.take_differences(|Difference { key, before, after }| {
             self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
+            data.input.note_change(key);
         });
         data.streams.by_filter.take_differences(|difference| self.change_stream(difference));
     }

@@ -9,15 +9,17 @@
 //! | 2 | Checked [`Identities`], a digest of the applied entries, time that never goes back, and [`Change::DropUnreadable`]. |
 //! | 3 | [`Policy`] and [`Operation`]: streams, work budgets, a reserve for online sessions, delayed messages, events and named queues. |
 //! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, events that follow acknowledgements and losses, exchanges, dead-lettering and consumer priorities. |
+//! | 5 | [`AccountPolicy`]: a backend whose queues drop nothing, users' accounts, the creators of queues, events that share the fate of their messages, and dead letters that wait for the work budget. |
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId, Policy, Process, Record, StreamNotice,
+    AccountPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId, Policy, Process,
+    Record, Request, StreamNotice,
 };
 
 /// The highest cluster version that this build knows.
-pub const LATEST_VERSION: u16 = 4;
+pub const LATEST_VERSION: u16 = 5;
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub enum Change {
     Configure(Box<Policy>),
     /// Replaces the delivery policy. Needs version 4.
     ConfigureDelivery(DeliveryPolicy),
+    /// Replaces the limits of the accounts. Needs version 5.
+    ConfigureAccounts(AccountPolicy),
 }
 
 impl Change {
@@ -64,7 +68,24 @@ impl Change {
     pub fn record(&self) -> Option<&Record> {
         match self {
             Self::Record(record, _) => Some(record),
-            Self::DropUnreadable(_) | Self::Operation { .. } | Self::Configure(_) | Self::ConfigureDelivery(_) => None,
+            _ => None,
+        }
+    }
+
+    /// A message for persistent sessions is left out, because it is on disk before it is applied in any case.
+    pub(crate) fn may_cause_events(&self) -> bool {
+        match self {
+            Self::Record(Record::Proposal { command, .. }, _) => {
+                !matches!(command, Command::Beat | Command::Publish(_) | Command::Session(_, Request::Publish(..)))
+            }
+            Self::Operation { operation, .. } => !matches!(
+                operation,
+                Operation::PublishKeyed(..)
+                    | Operation::PublishRouted(..)
+                    | Operation::Flow(..)
+                    | Operation::QueueFlow(..)
+            ),
+            _ => true,
         }
     }
 
@@ -76,6 +97,7 @@ impl Change {
             Self::Operation { operation, .. } => operation.version(),
             Self::Configure(_) => 3,
             Self::ConfigureDelivery(_) => 4,
+            Self::ConfigureAccounts(_) => 5,
         }
     }
 }

@@ -160,6 +160,10 @@ keys! {
     limits.retained_per_user = Int::<usize>(0, 100_000_000);
     limits.delayed_per_user = Int::<u32>(0, 100_000_000);
     limits.max_delay_secs = Secs::<u32>(0, u32::MAX);
+    limits.account_bytes = Opt(LargeSize(0, i64::MAX as u64));
+    limits.input_messages_per_user = Int::<u64>(0, i64::MAX as u64);
+    limits.input_bytes_per_user = LargeSize(0, i64::MAX as u64);
+    limits.trusted_users = List;
     limits.unauthenticated = Int::<usize>(0, 10_000_000);
     limits.unauthenticated_per_address = Int::<usize>(0, 10_000_000);
     limits.lag_secs = Secs::<u32>(0, 3600);

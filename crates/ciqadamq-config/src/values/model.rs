@@ -449,6 +449,14 @@ pub struct Limits {
     pub delayed_per_user: u32,
     /// The longest delay of those. Seconds; 0 = no limit.
     pub max_delay_secs: u32,
+    /// The memory of what one user has subscribed and created. 0 = no limit; `None` = by the limits of sessions.
+    pub account_bytes: Option<u64>,
+    /// One user's messages that wait in the backend's queues. 0 = a quarter of the store.
+    pub input_messages_per_user: u64,
+    /// Their bytes. 0 = a quarter of the store.
+    pub input_bytes_per_user: u64,
+    /// The user names that belong to the backend although they are no superusers.
+    pub trusted_users: Vec<String>,
     /// connections on which nobody has logged in yet; 0 = no limit
     pub unauthenticated: usize,
     /// the same from one address; 0 = no limit
@@ -469,6 +477,10 @@ impl Default for Limits {
             retained_per_user: 100,
             delayed_per_user: 100,
             max_delay_secs: 90 * 24 * 3600,
+            account_bytes: None,
+            input_messages_per_user: 0,
+            input_bytes_per_user: 0,
+            trusted_users: Vec::new(),
             unauthenticated: 4096,
             unauthenticated_per_address: 256,
             lag_secs: 20,

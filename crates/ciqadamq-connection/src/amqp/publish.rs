@@ -41,13 +41,18 @@ impl QueueClient {
         if reaches_mqtt {
             self.authorize(&message, addressee).await?;
         }
-        if let Some(pause) = self.session.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
+        let envelope = Box::new(Envelope { reaches_mqtt, routing, expiry_millis, annex, is_confirmed });
+        let origin = Origin::Amqp {
+            engine: &self.session.engine,
+            connection: self.session.connection,
+            account: self.session.account.as_ref(),
+            envelope,
+        };
+        let staged = broker.publisher().stage(&message, origin, self.pipeline.has_uncommitted_messages()).await;
+        if let Some(pause) = self.session.take_pause() {
             broker.metrics().throttled.inc();
             self.throttled_until = Some(Instant::now() + pause.min(THROTTLE_MAX));
         }
-        let envelope = Box::new(Envelope { reaches_mqtt, routing, expiry_millis, annex, is_confirmed });
-        let origin = Origin::Amqp { engine: &self.session.engine, connection: self.session.connection, envelope };
-        let staged = broker.publisher().stage(&message, origin, self.pipeline.has_uncommitted_messages()).await;
         let entry = match staged {
             Ok(staged) => Entry::Message(staged),
             Err(failure) => {
@@ -77,7 +82,9 @@ impl QueueClient {
     async fn complete(&mut self, entry: Entry) -> Result<PublishOutcome, Failure> {
         let staged = match entry {
             Entry::Message(staged) => staged,
-            Entry::Done(Some(Err(failure))) if !matches!(failure, Failure::Disk(_)) => return Err(failure),
+            Entry::Done(Some(Err(failure))) if !matches!(failure, Failure::Disk(_) | Failure::TooMuchWork) => {
+                return Err(failure);
+            }
             Entry::Done(_) | Entry::Commit(_) => return Ok(PublishOutcome::Refused),
         };
         let message = staged.routed.message.clone();

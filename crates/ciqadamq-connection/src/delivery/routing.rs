@@ -37,6 +37,8 @@ pub(crate) struct Routed {
     pub(crate) targets: Vec<Target>,
     /// All recipients, also those in the log. Another node counts as one.
     pub(crate) count: usize,
+    /// The groups in the log that `count` leaves out.
+    further_groups: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
     /// It changes a Retained Message in the log, which also delivers it to clean sessions.
@@ -53,6 +55,7 @@ impl Routed {
             nodes: Vec::new(),
             targets: Vec::new(),
             count: 0,
+            further_groups: 0,
             must_follow_log: false,
             is_retained: false,
         }
@@ -62,7 +65,12 @@ impl Routed {
     /// one log entry.
     pub(crate) fn weight(&self) -> usize {
         const RECIPIENT_BYTES: usize = 64;
-        self.message.size() + self.count * RECIPIENT_BYTES
+        self.message.size() + self.work() * RECIPIENT_BYTES
+    }
+
+    /// The copies that it causes.
+    pub(crate) fn work(&self) -> usize {
+        self.count + self.further_groups
     }
 
     pub(crate) fn is_for_other_nodes(&self) -> bool {
@@ -139,6 +147,7 @@ struct Choices {
 #[derive(Default)]
 struct Found {
     count: usize,
+    further_groups: usize,
     is_logged: bool,
     is_durable: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
@@ -229,6 +238,7 @@ impl Routing {
         let mut routed = Routed {
             msg_id,
             count: found.count,
+            further_groups: found.further_groups,
             is_retained: logging == Logging::Retained,
             ..Routed::nowhere(message)
         };
@@ -265,7 +275,14 @@ impl Routing {
         let is_logged = publish.qos != QoS::AtMostOnce && (estimate.durable > 0 || estimate.unshared == 0);
         let needs_members = estimate.shared > 0 && self.turns.is_none();
         let is_durable = is_forced || estimate.durable > 0;
-        (is_logged && !needs_members).then(|| Found { count, is_logged, is_durable, ..Found::default() })
+        let further_groups = estimate.groups.saturating_sub(1) as usize;
+        (is_logged && !needs_members).then(|| Found {
+            count,
+            further_groups,
+            is_logged,
+            is_durable,
+            ..Found::default()
+        })
     }
 
     pub(crate) async fn find_clean_subscribers(&self, routed: &mut Routed) {

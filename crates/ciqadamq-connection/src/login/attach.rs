@@ -64,6 +64,7 @@ struct Attempt<'a> {
     events: &'a ClientEvents,
     login: &'a Login,
     who: Identity,
+    is_trusted: bool,
     fitter: FitterType,
     mailbox: Arc<Mailbox>,
     slot: Arc<OwnedSemaphorePermit>,
@@ -130,6 +131,7 @@ impl Logins {
             events: &self.events,
             login,
             who: identity(id, login.principal.clone()),
+            is_trusted: self.env.accounts().is_trusted(login),
             fitter: self.env.scx().extends.fitter_mgr().await.create(
                 login.info.clone(),
                 id.clone(),
@@ -181,9 +183,7 @@ impl Attempt<'_> {
                 command.expiry_secs > 0 || holder.as_ref().is_some_and(|holder| holder.view.expiry_secs > 0),
             );
             let identity = holder.as_ref().map(|holder| holder.identity);
-            let is_superuser =
-                self.login.is_superuser || self.login.principal.as_ref().is_some_and(|who| who.subject().superuser);
-            let client = state::Client::new(self.fitter.max_inflight(), is_superuser);
+            let client = state::Client::new(self.fitter.max_inflight(), self.is_trusted);
             match replica
                 .attach(Attach { claim, ..command.clone() }, identity, client, self.mailbox.clone(), flush)
                 .await
@@ -363,6 +363,7 @@ impl Attempt<'_> {
             engine,
             mailbox: self.mailbox.clone(),
             principal: login.principal.clone(),
+            account: login.principal.as_deref().filter(|_| !self.is_trusted).map(|user| self.env.accounts().open(user)),
             connection: attached.connection,
             handle,
             identity,

@@ -33,7 +33,7 @@ impl Client {
                 self.hooks.client_keepalive(is_ping).await;
                 self.engine.keepalive(is_ping).await;
             }
-            if let Some(pause) = self.principal.as_ref().and_then(|principal| principal.meter.take_owed()) {
+            if let Some(pause) = self.session.take_pause() {
                 self.broker.metrics().throttled.inc();
                 self.throttled_until = Some(Instant::now() + pause.min(super::THROTTLE_MAX));
             }

@@ -127,7 +127,13 @@ impl Client {
     }
 
     fn origin(&self, inbound: Option<Inbound>) -> Origin<'_> {
-        Origin::Mqtt { engine: &self.engine, connection: self.session.connection, encoder: &self.encoder, inbound }
+        Origin::Mqtt {
+            engine: &self.engine,
+            connection: self.session.connection,
+            account: self.session.account.as_ref(),
+            encoder: &self.encoder,
+            inbound,
+        }
     }
 
     /// Applies the user's limits, and rmqtt-delayed's on the number of all delayed messages.

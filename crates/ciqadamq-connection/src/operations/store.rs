@@ -1,7 +1,11 @@
-//! The use of the store, its largest and oldest queues, and its delayed messages.
+//! The use of the store, its largest and oldest queues, the users' accounts, and its delayed messages.
 
-use ciqadamq_core::{DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreStatus, StoredQueue};
-use ciqadamq_session_state::{Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State};
+use ciqadamq_core::{
+    DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreAccount, StoreStatus, StoredQueue,
+};
+use ciqadamq_session_state::{
+    Account, Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
+};
 
 use crate::connections::Connections;
 use crate::replica::Replica;
@@ -20,6 +24,10 @@ pub(super) async fn status(connections: &Connections, limit: usize) -> Result<St
         status.drops_oldest = state.policy().overflow == Overflow::DropOldest;
         status.evicted = state.evicted();
         status.delayed = state.delayed_count() as u64;
+        status.accounts = state.largest_accounts(limit).into_iter().map(describe_account).collect();
+        status.account_bytes_max = state.account_policy().account_bytes;
+        status.input_messages_max = state.input_quota().messages;
+        status.input_bytes_max = state.input_quota().bytes;
         let largest: Vec<_> = state.largest_queues().take(limit).map(|queue| describe(replica, queue)).collect();
         let oldest: Vec<_> = state.oldest_queues(limit).map(|queue| describe(replica, queue)).collect();
         (largest, oldest)
@@ -27,6 +35,10 @@ pub(super) async fn status(connections: &Connections, limit: usize) -> Result<St
     status.largest = with_dates(largest).await;
     status.oldest = with_dates(oldest).await;
     Ok(status)
+}
+
+pub(super) fn account(connections: &Connections, userid: &str) -> Result<StoreAccount, OperationError> {
+    Ok(describe_account(connections.started()?.replica().read(|state| state.account(userid))))
 }
 
 pub(super) async fn list_delayed(
@@ -75,6 +87,17 @@ fn describe(replica: &Replica, summary: QueueSummary<'_>) -> (StoredQueue, Store
     queue.is_online = summary.is_online;
     queue.is_backend = summary.is_backend;
     (queue, Stored::new(&replica.log, summary.oldest.clone()))
+}
+
+fn describe_account(Account { userid, memory_bytes, input, queued, .. }: Account) -> StoreAccount {
+    let mut account = StoreAccount::default();
+    account.userid = userid.into();
+    account.memory_bytes = memory_bytes;
+    account.input_messages = input.messages;
+    account.input_bytes = input.bytes;
+    account.queued_messages = queued.messages;
+    account.queued_bytes = queued.bytes;
+    account
 }
 
 /// Only a message's content has its date.

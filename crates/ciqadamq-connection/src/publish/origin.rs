@@ -5,12 +5,14 @@ use ciqadamq_core::Routing;
 use ciqadamq_session_state::{ConnectionId, Inbound};
 use rmqtt::types::{MsgID, QoS};
 
+use crate::accounts::Account;
 use crate::sessions::session::EngineSession;
 
 pub(crate) enum Origin<'a> {
     Mqtt {
         engine: &'a EngineSession,
         connection: ConnectionId,
+        account: Option<&'a Account>,
         encoder: &'a Encoder,
         /// The QoS 2 exchange, if the session must remember it.
         inbound: Option<Inbound>,
@@ -18,6 +20,7 @@ pub(crate) enum Origin<'a> {
     Amqp {
         engine: &'a EngineSession,
         connection: ConnectionId,
+        account: Option<&'a Account>,
         envelope: Box<Envelope>,
     },
     /// The REST API.
@@ -37,7 +40,15 @@ pub(crate) struct Envelope {
     pub(crate) is_confirmed: bool,
 }
 
-impl Origin<'_> {
+impl<'a> Origin<'a> {
+    /// The account that pays for the message's work.
+    pub(super) fn account(&self) -> Option<&'a Account> {
+        match self {
+            Self::Mqtt { account, .. } | Self::Amqp { account, .. } => *account,
+            Self::Api(_) | Self::Plugin(_) => None,
+        }
+    }
+
     /// Whether the direct recipients get a message that the log does not take. Its sender cannot repeat it.
     pub(super) fn is_best_effort(&self, qos: QoS) -> bool {
         match self {

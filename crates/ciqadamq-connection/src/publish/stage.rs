@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_codec::encode_message;
 use ciqadamq_core::ExchangeName;
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{
@@ -20,6 +21,8 @@ use crate::sessions::session::EngineSession;
 
 /// The longest wait of one message for hooks that are behind the log.
 const HOOKS_WAIT: Duration = Duration::from_secs(1);
+/// A smaller payload takes about as much of the store as a stub would.
+const STUBBED_BYTES_MIN: usize = 1024;
 
 impl Publisher {
     /// `follows_commit` says that an earlier message of the sender waits for its commit.
@@ -58,6 +61,9 @@ impl Publisher {
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
+        if let Some(account) = origin.account().filter(|account| account.paused_until().is_some()) {
+            Box::pin(account.wait_for_turn()).await?;
+        }
         let msg_id = match &origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
             Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
@@ -81,6 +87,9 @@ impl Publisher {
         };
         if routed.count == 0 && self.is_reported_as_unrouted(&origin) {
             self.report_unrouted(message).await;
+        }
+        if let Some(account) = origin.account() {
+            account.charge_work(routed.work() + self.routing_work(&origin));
         }
         let mut staged = Staged::new(routed, &origin);
         if let Some(plan) = plan {
@@ -125,6 +134,23 @@ impl Publisher {
         self.replica.read(|state| state.leads_to_queue(&envelope.routing))
     }
 
+    /// The queues and exchanges of a message from AMQP.
+    fn routing_work(&self, origin: &Origin<'_>) -> usize {
+        let Origin::Amqp { envelope, .. } = origin else { return 0 };
+        self.replica.read(|state| state.routing_work(&envelope.routing))
+    }
+
+    /// Lets a receipt for a large message do without the payload.
+    fn attach_stub(&self, message: &Message, encoded: &mut state::Message) -> Result<(), Failure> {
+        let Message { from, publish, .. } = message;
+        if publish.payload.len() >= STUBBED_BYTES_MIN && publish.qos != QoS::AtMostOnce && self.replica.wants_stubs() {
+            let mut stub = publish.clone();
+            stub.payload = Default::default();
+            encoded.attach_stub(&encode_message(from, &stub).map_err(Failure::other)?);
+        }
+        Ok(())
+    }
+
     /// `None` if nobody waits for the commit.
     pub(crate) async fn propose(
         &self,
@@ -146,10 +172,11 @@ impl Publisher {
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
         let identities = plan.identities();
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
-        let encoded = match &origin {
+        let mut encoded = match &origin {
             Origin::Mqtt { encoder, .. } => self.dispatcher.encode_with(encoder, message, annex, retain, plan)?,
             _ => self.dispatcher.encode(message, annex, retain, plan)?,
         };
+        self.attach_stub(message, &mut encoded)?;
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None);
         }

@@ -129,6 +129,7 @@ impl Replica {
         self.reports.extend(notices::digest(notices, state, &self.log, &self.metrics));
         // Publishers continue last. Their next direct message then finds this entry's messages ahead of it.
         self.has_work.store(state.has_work(), Ordering::Release);
+        self.wants_stubs.store(state.wants_stubs(), Ordering::Relaxed);
         self.last_id.store(state.last_id(), Ordering::Release);
         self.applied.store(state.applied(), Ordering::Release);
         for (sequence, outcome) in replies {

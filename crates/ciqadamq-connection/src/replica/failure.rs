@@ -26,6 +26,8 @@ pub(crate) enum Failure {
     TimedOut,
     #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
     OldVersion(u16),
+    #[error("the user's messages have too many recipients for its publish rate")]
+    TooMuchWork,
     #[error("{0}")]
     Other(String),
 }
@@ -37,8 +39,13 @@ impl Failure {
 
     /// What an operator should check, where the message alone could mislead.
     pub(crate) fn advice(&self) -> Option<&'static str> {
-        matches!(self, Self::Refused(Refusal::StoreFull))
-            .then_some("mqtt.msg_max_bytes, mqtt.msg_max_msgs, and AMQP queues with x-overflow = reject-publish")
+        match self {
+            Self::Refused(Refusal::StoreFull) => Some(
+                "mqtt.msg_max_bytes, mqtt.msg_max_msgs, AMQP queues with x-overflow = reject-publish, and lines with \"limit reached\"",
+            ),
+            Self::TooMuchWork => Some("limits.publish_messages_per_sec"),
+            _ => None,
+        }
     }
 
     /// The Reason Code for DISCONNECT.
@@ -47,6 +54,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
                 code::QUOTA_EXCEEDED
             }
+            Self::TooMuchWork => code::QUOTA_EXCEEDED,
             Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
             _ => code::UNSPECIFIED_ERROR,
         }

@@ -8,8 +8,9 @@ use ciqadamq_core::{Identity, Principal};
 use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
 use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::accounts::Account;
 use crate::delivery::mailbox::Mailbox;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
@@ -20,6 +21,8 @@ pub(crate) struct Session {
     pub(crate) mailbox: Arc<Mailbox>,
     /// `None` if another plugin accepted the login.
     pub(crate) principal: Option<Arc<Principal>>,
+    /// `None` for a login that is trusted, or has no userid.
+    pub(crate) account: Option<Account>,
     pub(crate) connection: ConnectionId,
     pub(crate) handle: Handle,
     pub(crate) identity: SessionIdentity,
@@ -49,6 +52,13 @@ impl Session {
 
     pub(crate) fn is_revoked(&self) -> bool {
         self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
+    }
+
+    /// How long the connection must not be read, because it or its user has published too much.
+    pub(crate) fn take_pause(&self) -> Option<Duration> {
+        let for_rate = self.principal.as_ref().and_then(|principal| principal.meter.take_owed());
+        let for_work = self.account.as_ref().and_then(Account::paused_until);
+        for_rate.max(for_work.map(|until| until.duration_since(Instant::now())))
     }
 
     /// Returns whether the connection has detached within `limit`.

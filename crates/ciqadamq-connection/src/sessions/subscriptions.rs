@@ -13,7 +13,7 @@ use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
 use ciqadamq_core::{FilterPrefix, ServiceRefusal, is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
-use ciqadamq_session_state::{self as state, Refusal, Request, SubscriptionKey, UserEvent};
+use ciqadamq_session_state::{self as state, DiscardCause, HolderKind, Refusal, Request, SubscriptionKey, UserEvent};
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
 use rmqtt::hook::Hook;
 use rmqtt::types::{Reason, SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
@@ -69,6 +69,7 @@ impl Subscriptions {
                     self.routing.remove_route(&session.engine.id, &subscription.topic_filter).await;
                 }
             }
+            session.account.as_ref().inspect(|account| account.remove_unlogged(u64::MAX));
         }
     }
 }
@@ -82,6 +83,8 @@ pub(crate) struct Changes<'a> {
     last_commit: Option<Commit>,
     has_removals: bool,
     has_routes: bool,
+    /// What the new subscriptions in the log count as in the user's account, until the log has them.
+    uncommitted_bytes: u64,
     /// The authentication service has given no verdict on a filter, so it is not asked about further ones.
     is_service_unavailable: bool,
     /// The subscriptions that get earlier messages, and whether those include the Retained Messages.
@@ -106,6 +109,7 @@ impl<'a> Changes<'a> {
             last_commit: None,
             has_removals: false,
             has_routes: false,
+            uncommitted_bytes: 0,
             is_service_unavailable: false,
             replays: Vec::new(),
             mark,
@@ -247,6 +251,10 @@ impl<'a> Changes<'a> {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::TopicFilterInvalid));
         }
         let is_new = !session.engine.subscriptions().await?.read().await.contains_key(&name);
+        let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
+        if is_new && !self.reserve(bytes) {
+            return Ok(SubscribeReturn::new_failure(SubscribeAckReason::QuotaExceeded));
+        }
         if let Some(limit) = options.limit_subs().filter(|_| is_new) {
             self.take_place(filter, limit, logged).await?;
         } else if self.is_logged(&logged.key) {
@@ -255,6 +263,8 @@ impl<'a> Changes<'a> {
         if !session.is_persistent && !options.has_shared_group() {
             parent.routing.add_route(&session.engine.id, filter, options, is_new).await?;
             self.has_routes = true;
+            // It stays in this node's part of the account.
+            self.uncommitted_bytes -= bytes;
         }
         let previous = session.engine.subscriptions_add(name, options.clone()).await?;
         let wants_retained = match options.retain_handling() {
@@ -267,6 +277,24 @@ impl<'a> Changes<'a> {
         let granted = SubscribeReturn::new_success(options.qos(), previous);
         self.hooks.session_subscribed(subscription).await;
         Ok(granted)
+    }
+
+    /// Returns whether the user's account has room for a new subscription.
+    fn reserve(&mut self, bytes: u64) -> bool {
+        let Self { parent, session, .. } = *self;
+        let is_reserved = session.account.as_ref().is_none_or(|account| {
+            parent.replica.read(|state| {
+                let has_room = |sum| session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, sum));
+                account.add_unlogged(bytes, has_room)
+            })
+        });
+        if is_reserved {
+            self.uncommitted_bytes += bytes;
+        } else if let Some(principal) = &session.principal {
+            let discards = &parent.env.metrics().discards;
+            discards.note_refusal(HolderKind::User.as_str(), principal.userid.as_str(), DiscardCause::AccountFull);
+        }
+        is_reserved
     }
 
     /// Takes one of a filter's places. Clean sessions that subscribed without a limit count on their own node only.
@@ -293,11 +321,13 @@ impl<'a> Changes<'a> {
 
     async fn remove(&mut self, filter: &TopicFilter, group: Option<&SharedGroup>) -> anyhow::Result<()> {
         let key = SubscriptionKey { filter: (**filter).into(), share: group.map(|group| (**group).into()) };
+        let bytes = key.memory_bytes();
         if self.is_logged(&key) {
             self.last_commit = Some(self.request(Request::Unsubscribe(key)).await?);
         }
         if !self.session.is_persistent && group.is_none() {
             self.parent.routing.remove_route(&self.session.engine.id, filter).await;
+            self.session.account.as_ref().inspect(|account| account.remove_unlogged(bytes));
         }
         self.session.engine.subscriptions_remove(&name(filter, group)).await.map(drop)
     }
@@ -318,6 +348,7 @@ impl<'a> Changes<'a> {
 
 impl Drop for Changes<'_> {
     fn drop(&mut self) {
+        self.session.account.as_ref().inspect(|account| account.remove_unlogged(self.uncommitted_bytes));
         self.session.mailbox.with(|state| {
             state.subscribing -= 1;
             state.wake();

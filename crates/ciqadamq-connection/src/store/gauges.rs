@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ciqadamq_session_state::Usage;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, IntCounter, IntGauge};
+use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
 
 use crate::metrics::Metrics;
 use crate::sessions::Sessions;
@@ -21,9 +21,10 @@ const GAUGES: [(&str, &str); 9] = [
     ("delayed", "Delayed messages"),
     ("away", "Deprecated; always 0"),
 ];
-const RATIOS: [(&str, &str); 2] = [
+const RATIOS: [(&str, &str); 3] = [
     ("usage_ratio", "The part of mqtt.msg_max_bytes or mqtt.msg_max_msgs that is used, whichever is larger"),
     ("largest_queue_ratio", "The same for the largest queue"),
+    ("backend_ratio", "The same for the backend's queues together. They may refuse messages from 0.5 on"),
 ];
 const COUNTERS: [(&str, &str); 5] = [
     ("commits_total", "Commits"),
@@ -47,6 +48,7 @@ pub(super) struct Gauges {
     gauges: Vec<IntGauge>,
     ratios: Vec<Gauge>,
     counters: Vec<IntCounter>,
+    by_reason: [IntCounterVec; 2],
 }
 
 impl Totals {
@@ -79,13 +81,14 @@ impl Gauges {
             counters.push(metrics.retained_cleared.clone());
         }
         let ratios = RATIOS.iter().map(|(key, help)| Gauge::new(name(key), *help)).collect::<Result<_, _>>()?;
-        Ok(Self { sessions, gauges, ratios, counters })
+        Ok(Self { sessions, gauges, ratios, counters, by_reason: metrics.discards.counters() })
     }
 
     fn all(&self) -> impl Iterator<Item = &dyn Collector> {
         let gauges = self.gauges.iter().map(|gauge| gauge as &dyn Collector);
         let ratios = self.ratios.iter().map(|ratio| ratio as &dyn Collector);
-        gauges.chain(ratios).chain(self.counters.iter().map(|counter| counter as &dyn Collector))
+        let counters = self.counters.iter().map(|counter| counter as &dyn Collector);
+        gauges.chain(ratios).chain(counters).chain(self.by_reason.iter().map(|counters| counters as &dyn Collector))
     }
 }
 
@@ -100,7 +103,7 @@ impl Collector for Gauges {
         let status = log.status();
         let (delayed, evicted, loads) = self.sessions.replica().read(|state| {
             let largest = state.largest_queues().next().map(|queue| queue.load).unwrap_or_default();
-            (state.delayed_count() as u64, state.evicted(), [state.charged(), largest])
+            (state.delayed_count() as u64, state.evicted(), [state.charged(), largest, state.backend_load()])
         });
         let messages = usage.messages.saturating_sub(retained);
         let is_writable = log.fault().is_none().into();

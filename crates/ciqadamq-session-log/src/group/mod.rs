@@ -140,6 +140,7 @@ impl Group {
             policies: Mutex::new(Arc::new(Policies {
                 policy: options.policy.clone(),
                 delivery: options.delivery_policy,
+                accounts: options.account_policy,
             })),
             options,
             health,

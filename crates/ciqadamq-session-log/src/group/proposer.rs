@@ -220,6 +220,9 @@ impl Group {
         if version >= 4 && *state.delivery_policy() != wanted.delivery {
             changes.push(Change::ConfigureDelivery(wanted.delivery));
         }
+        if version >= 5 && *state.account_policy() != wanted.accounts {
+            changes.push(Change::ConfigureAccounts(wanted.accounts));
+        }
         changes
     }
 
@@ -237,6 +240,7 @@ impl Group {
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);
         let version = self.entry_version().await;
+        let needs_sync = needs_sync || self.replica.state.read().may_publish_events(&changes);
         changes.splice(..0, self.policy_changes(version));
         let entry = VersionedEntry {
             version,

@@ -2,7 +2,7 @@
 
 use super::{Apply, LegacyRoom};
 use crate::payloads::{COPY_BYTES, WHOLE};
-use crate::room::{Budget, FAIR_SHARE, Room};
+use crate::room::{Budget, Closed, FAIR_SHARE, Room};
 use crate::{Message, Overflow, QoS, Refusal, Retain, Usage};
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
@@ -98,12 +98,24 @@ impl Apply<'_> {
         if !self.data.rules.budgets_backlogs {
             return Room::Legacy(LegacyRoom::new(self.limits, budget));
         }
-        // Under `DropOldest` the backend's queues give way when the store is full, and need no earlier limit.
-        let is_backend_full = self.data.policy.overflow == Overflow::Refuse
-            && !matches!(quota, Quota::Delayed { .. } | Quota::Stored)
-            && self.index.counts.ranking.is_backend_over_half()
-            && usage.share(&self.limits) >= WHOLE / 4 * 3;
-        Room::Limited { limits: self.limits, budget, is_backend_full }
+        let keeps_backend_input = self.data.rules.keeps_backend_input;
+        // Queues that give way when the store is full need no earlier limit.
+        let may_close = keeps_backend_input || self.data.policy.overflow == Overflow::Refuse;
+        let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
+        let closed = if may_close && !is_accepted { self.closed_queues(usage) } else { Closed::None };
+        Room::Limited { limits: self.limits, budget, closed, keeps_backend_input }
+    }
+
+    fn closed_queues(&self, usage: Usage) -> Closed {
+        let ranking = &self.index.counts.ranking;
+        if !ranking.is_backend_over_half() || usage.share(&self.limits) < WHOLE / 4 * 3 {
+            return Closed::None;
+        }
+        // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
+        let is_nearly_full = usage.share(&self.limits) >= WHOLE / 8 * 7;
+        let closes_all =
+            self.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
+        if closes_all { Closed::Waiting } else { Closed::Large }
     }
 
     /// Applies the limits of a user's Retained Messages.

@@ -48,6 +48,7 @@ impl Apply<'_> {
         });
         self.index.remove_session(&mut session);
         let reader = session.reader();
+        let earlier_user = session.limited_user();
         session.keeps_backlog = false;
         session.standing = Standing { role, ..Standing::default() };
         // Resuming cancels a Will whose delay has not passed (MQTT-3.1.3-9).
@@ -77,6 +78,10 @@ impl Apply<'_> {
             }
         }
         self.index.add_session(&mut session);
+        if session.limited_user() != earlier_user {
+            self.index.accounts.remove_subscriptions(earlier_user, session.subscription_bytes());
+            self.index.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
+        }
         self.out.wake(&session);
         let handle = session.handle();
         self.data.sessions.insert(session.id, session);

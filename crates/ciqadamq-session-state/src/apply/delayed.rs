@@ -23,6 +23,7 @@ impl Apply<'_> {
         if owner.as_ref().is_some_and(|owner| self.has_too_many_delayed(owner)) {
             return Err(Refusal::StoreFull);
         }
+        self.check_delayed_input(message)?;
         let size = message.size.get();
         self.admit(&Demand::new(Usage::of(size), Quota::Client))?;
         let payload = self.store(&message.content, size);

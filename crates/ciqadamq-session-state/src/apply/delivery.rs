@@ -3,15 +3,19 @@
 //! After every record, a session with room in its window has an empty backlog. So have all its groups, unless its
 //! Receive Maximum holds them back. The exception is a session that waits for its turn to read a stream.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::num::NonZeroU16;
 
 use super::{Apply, Output};
 use crate::room::{Room, window_max};
+use crate::rules::Rules;
 use crate::session::Share;
 use crate::state::Timer;
 use crate::stream::{Streams, next_in};
 use crate::{
-    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, Recipient, Session, SessionId, ShareId,
+    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Session,
+    SessionId, ShareId,
 };
 
 impl Apply<'_> {
@@ -29,7 +33,9 @@ impl Apply<'_> {
             self.out.wake(session);
         }
         let kind = session.kind();
-        let dropped = room.push(&mut session.backlog, delivery, kind);
+        // A worker's queue keeps the messages of the backend's groups, so it cannot make room for its own.
+        let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
+        let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
         self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
         self.index.schedule(session);
         if has_room {
@@ -83,12 +89,12 @@ impl Apply<'_> {
         let lanes = if session.has_room() { streams.unread_lanes(session) } else { Vec::new() };
         let before = session.reader();
         let mut is_postponed = false;
+        let groups = session.shares.iter().take_while(|_| session.has_room_for_shared());
+        let mut fronts: BinaryHeap<_> = groups.filter_map(|id| front_of(*id, self.data.shares.get(id)?)).collect();
+        let reading_work = reading_work(self.data.rules, session);
         while session.has_room() && !is_postponed {
-            let front = |id: &ShareId| {
-                let first = self.data.shares.get(id)?.backlog.items().front()?;
-                first.affinity().is_none().then_some((first.payload, Next::Share(*id)))
-            };
-            let shared = session.shares.iter().take_while(|_| session.has_room_for_shared()).filter_map(front);
+            let shared = fronts.peek().filter(|_| session.has_room_for_shared());
+            let shared = shared.map(|Reverse((payload, id))| (*payload, Next::Share(*id))).into_iter();
             let own = session.backlog.items().front().map(|delivery| (delivery.payload, Next::Own));
             let broadcast = next_in(&lanes, session.cursor);
             let unread = broadcast.map(|broadcast| (broadcast.delivery.payload, Next::Stream));
@@ -101,10 +107,12 @@ impl Apply<'_> {
                     let Some(share) = self.data.shares.get_mut(&id) else { break };
                     self.out.offer_shared(session, id, share, self.now);
                     self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+                    fronts.pop();
+                    fronts.extend(front_of(id, share));
                 }
                 (Some(_), Some(_)) if self.budget == 0 => is_postponed = true,
                 (Some((payload, _)), Some(broadcast)) => {
-                    self.budget -= 1;
+                    self.budget = self.budget.saturating_sub(reading_work);
                     session.cursor = payload;
                     // Direct messages may wait behind it, even if the session gets no copy.
                     self.out.wake(session);
@@ -150,6 +158,18 @@ enum Next {
     Own,
     Stream,
     Share(ShareId),
+}
+
+/// The first message of a group, if any member may take it. The oldest is the greatest.
+fn front_of(id: ShareId, group: &Share) -> Option<Reverse<(PayloadId, ShareId)>> {
+    let first = group.backlog.items().front()?;
+    first.affinity().is_none().then_some(Reverse((first.payload, id)))
+}
+
+/// The work of reading one message of a stream, which is compared with each subscription.
+pub(super) fn reading_work(rules: Rules, session: &Session) -> usize {
+    const SUBSCRIPTIONS_PER_WORK: usize = 8;
+    1 + if rules.weighs_readers { session.subscriptions.len() / SUBSCRIPTIONS_PER_WORK } else { 0 }
 }
 
 /// Whether older messages must enter the session's window first.

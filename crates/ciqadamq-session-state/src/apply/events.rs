@@ -2,11 +2,11 @@
 
 use std::num::NonZeroU32;
 
-use super::admission::Demand;
 use super::queue_messages::Entering;
 use super::{Apply, Quota};
 use crate::{
-    Audience, Delivery, DropReason, Matches, Message, MessageEvent, QoS, Refusal, Retain, StreamNotice, UserEvent,
+    Audience, Delivery, DiscardCause, DropReason, HolderKind, Matches, Message, MessageEvent, QoS, Refusal, Retain,
+    StreamNotice, UserEvent,
 };
 
 pub(super) enum PendingEvent {
@@ -43,7 +43,11 @@ impl Apply<'_> {
         match self.publish(&message, Quota::Event) {
             // The userid is no valid topic level.
             Err(Refusal::Invalid) => return,
-            Err(_) => self.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull)),
+            Err(_) => {
+                self.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));
+                let userid = message.topic.rsplit('/').next().unwrap_or_default();
+                self.out.trace(HolderKind::User, userid, DiscardCause::StoreFull, 1);
+            }
             Ok(_) => {}
         }
         self.out.effects.wills.push(message);
@@ -72,17 +76,12 @@ impl Apply<'_> {
         let topic = delivery.event().map(MessageEvent::topic).unwrap_or_default();
         let matches = self.event_recipients(&topic);
         let Matches { route, queues, .. } = &matches;
-        let copies = route.recipients.len() + route.shares.len() + queues.len();
-        // The reference that the pending event holds is one of the copies.
-        let mut demand = Demand::of_copies(copies.saturating_sub(1), Quota::Event);
-        demand.is_for_online = self.are_all_online(&matches, QoS::AtLeastOnce);
-        // An event can keep a payload for a long time, so it needs room even if it adds nothing.
-        demand.usage.bytes += u64::from(copies > 0);
-        if self.admit(&demand).is_ok() {
-            let room = self.room(Quota::Event);
+        let is_admitted = self.data.rules.admits_events_with_messages;
+        if is_admitted || self.admit_event_by_itself(&matches) {
+            let room = if is_admitted { self.room(Quota::Stored) } else { self.room(Quota::Event) };
             let left_millis = delivery.expires_at.saturating_sub(self.now).max(1).unsigned_abs();
             let expiry_millis = has_own_expiry.then_some(left_millis);
-            let entering = Entering { expiry_millis, is_refusable: false, route: None };
+            let entering = Entering { expiry_millis, is_refusable: false, reaches_sessions: true, route: None };
             self.fan_out(&delivery, Some(&self.with_affinity_to(&delivery, &topic)), route, &room);
             self.enqueue_all(queues, &delivery, &topic, entering, &room);
         } else {

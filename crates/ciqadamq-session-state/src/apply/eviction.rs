@@ -5,7 +5,7 @@ use super::admission::Demand;
 use crate::delivery::Class;
 use crate::ranking::QueueId;
 use crate::state::Timer;
-use crate::{Blob, CloseReason, DropReason, LossReason, QoS, SessionId, ShareId};
+use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId};
 
 /// The most messages that are dropped for one new message.
 const DROPS_MAX: usize = 50_000;
@@ -18,14 +18,31 @@ impl Apply<'_> {
             }
             // What this change has dropped so far may be enough.
             self.settle();
-            match self.index.counts.ranking.victim().filter(|_| !self.fits(demand, reserve_tenths)) {
-                Some(QueueId::Session(id)) => self.evict_from_session(id),
-                Some(QueueId::Share(id)) => self.evict_from_share(id),
-                Some(QueueId::Lane(lane)) => self.evict_from_stream(&lane.0),
-                None => return,
+            if self.fits(demand, reserve_tenths) || !self.release_one_purged() && !self.evict_one() {
+                return;
             }
             self.settle();
         }
+    }
+
+    /// Returns `false` if nothing may be dropped.
+    fn evict_one(&mut self) -> bool {
+        let ranking = &self.index.counts.ranking;
+        let too_large = ranking.too_large();
+        let oldest = ranking.by_age.first();
+        // An event that is older than every waiting message is all that still holds its payload.
+        let event = if too_large.is_none() { self.oldest_event() } else { None };
+        if let Some(event) = event.filter(|event| oldest.is_none_or(|(age, _)| event.payload < *age)) {
+            self.evict_event(event);
+            return true;
+        }
+        match too_large.or_else(|| oldest.map(|(_, id)| id.clone())) {
+            Some(QueueId::Session(id)) => self.evict_from_session(id),
+            Some(QueueId::Share(id)) => self.evict_from_share(id),
+            Some(QueueId::Lane(lane)) => self.evict_from_stream(&lane.0),
+            None => return false,
+        }
+        true
     }
 
     fn evict_from_session(&mut self, id: SessionId) {
@@ -79,8 +96,9 @@ impl Apply<'_> {
 
     fn evict_from_share(&mut self, id: ShareId) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
-        self.out.discard(None, share.backlog.drop_one(Class::Private), DropReason::QueueFull);
+        let dropped = share.backlog.drop_one(Class::Private);
         self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+        self.discard_shared(id, dropped, DiscardCause::StoreFull);
         self.data.evicted += 1;
     }
 

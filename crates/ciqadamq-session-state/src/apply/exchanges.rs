@@ -4,15 +4,9 @@ use ciqadamq_core::{
     Binding, Destination, ExchangeKind, ExchangeName, ExchangeRequest, ExchangeSettings, QUEUE_NAME_BYTES_MAX,
 };
 
-use super::queues::BINDINGS_MAX;
 use super::{Apply, Outcome};
+use crate::accounts::{Cost, Object, Resource};
 use crate::{ExchangeCommand, Refusal, Reply};
-
-const EXCHANGES_MAX: usize = 10_000;
-/// Bindings between exchanges and alternate exchanges. This and the next limit also limit the work for one message.
-const LINKS_MAX: usize = 4096;
-/// The bindings of headers exchanges, which a message is compared with one by one.
-const HEADER_BINDINGS_MAX: usize = 4096;
 
 impl Apply<'_> {
     pub(super) fn exchange_command(&mut self, ExchangeCommand { name, request, .. }: &ExchangeCommand) -> Outcome {
@@ -24,7 +18,11 @@ impl Apply<'_> {
         match (request, self.data.exchanges.settings(name)) {
             _ if *name == ExchangeName::Default => return Err(Refusal::NotOwner),
             (ExchangeRequest::Declare(wanted), None) => self.create_exchange(name, wanted)?,
-            (ExchangeRequest::Declare(wanted), Some(existing)) if *wanted == existing => {}
+            (ExchangeRequest::Declare(wanted), Some(existing)) if *wanted == existing => {
+                if let ExchangeName::Named(own) = name {
+                    self.renew_creation(Resource::Exchange(own.clone()));
+                }
+            }
             (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::Conflict),
             (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::NotOwner),
             (_, None) => return Ok(Reply::Existed(false)),
@@ -46,10 +44,13 @@ impl Apply<'_> {
         if !(1..=QUEUE_NAME_BYTES_MAX).contains(&own.len()) {
             return Err(Refusal::Invalid);
         }
-        let has_no_link_left = settings.alternate.is_some() && self.index.exchanges.links >= LINKS_MAX;
-        if self.data.exchanges.declared.len() >= EXCHANGES_MAX || has_no_link_left {
+        let has_no_link_left = settings.alternate.is_some() && self.index.exchanges.links >= Object::Link.cluster_max();
+        if self.data.exchanges.declared.len() >= Object::Exchange.cluster_max() || has_no_link_left {
             return Err(Refusal::TooManySubscribers);
         }
+        let cost = Cost::of_exchange(own, settings);
+        self.check_account(&cost)?;
+        self.record_creation(Resource::Exchange(own.clone()), cost);
         self.data.exchanges.declared.insert(own.clone(), settings.clone());
         self.index.exchanges.add_exchange(name, settings);
         Ok(())
@@ -59,17 +60,20 @@ impl Apply<'_> {
     pub(super) fn add_binding(&mut self, destination: &Destination, binding: &Binding) -> Result<(), Refusal> {
         binding.validate().map_err(|_| Refusal::Invalid)?;
         let kind = self.data.exchanges.settings(&binding.source).ok_or(Refusal::OutOfOrder)?.kind;
-        let bindings = &mut self.data.exchanges.bindings;
-        if bindings.get(destination).is_some_and(|all| all.contains(binding)) {
+        if self.data.exchanges.bindings.get(destination).is_some_and(|all| all.contains(binding)) {
             return Ok(());
         }
         let counts = &self.index.exchanges;
-        if counts.bindings + self.index.bindings.len() >= BINDINGS_MAX
-            || matches!(destination, Destination::Exchange(_)) && counts.links >= LINKS_MAX
-            || kind == ExchangeKind::Headers && counts.header_bindings >= HEADER_BINDINGS_MAX
+        if counts.bindings + self.index.bindings.len() >= Object::Binding.cluster_max()
+            || matches!(destination, Destination::Exchange(_)) && counts.links >= Object::Link.cluster_max()
+            || kind == ExchangeKind::Headers && counts.header_bindings >= Object::HeaderBinding.cluster_max()
         {
             return Err(Refusal::TooManySubscribers);
         }
+        let cost = Cost::of_binding(kind, destination, binding);
+        self.check_account(&cost)?;
+        self.record_creation(Resource::Binding(destination.clone(), binding.clone()), cost);
+        let bindings = &mut self.data.exchanges.bindings;
         match bindings.get_mut(destination) {
             Some(all) => drop(all.insert(binding.clone())),
             None => bindings.insert(destination.clone(), [binding.clone()].into()),
@@ -96,6 +100,7 @@ impl Apply<'_> {
             if self.data.exchanges.declared.remove(own).is_none() {
                 continue;
             }
+            self.forget_creation(&Resource::Exchange(own.clone()));
             for (destination, binding) in self.index.exchanges.bindings_from(&name).cloned().collect::<Vec<_>>() {
                 self.detach_binding(&destination, &binding);
             }
@@ -117,6 +122,7 @@ impl Apply<'_> {
             self.data.exchanges.bindings.remove(destination);
         }
         self.index.exchanges.remove_binding(destination, binding);
+        self.forget_creation(&Resource::Binding(destination.clone(), binding.clone()));
         let is_unused = self.index.exchanges.bindings_from(&binding.source).next().is_none();
         let is_auto_delete = self.data.exchanges.settings(&binding.source)?.is_auto_delete;
         (is_unused && is_auto_delete).then(|| binding.source.clone())

@@ -12,7 +12,7 @@ use crate::room::{QueueKind, Room, window_max};
 use crate::session::{Link, Role, Share};
 use crate::state::Timer;
 use crate::{
-    Affinity, Delivery, DropReason, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
+    Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
     ShareId, SubscriptionKey,
 };
 
@@ -41,6 +41,11 @@ impl Apply<'_> {
         let pinned = delivery.affinity().and_then(|key| self.pinned_member(share, key, room));
         let member = pinned.unwrap_or(chosen);
         let Some(options) = share.members.get(&member).filter(|_| share.online.contains(&member)) else { return false };
+        // The group has no limit of its own, so the message waits there.
+        let is_full = |session: &Session| room.is_full(session.backlog.load(), session.kind());
+        if room.keeps_all(share.kind()) && self.data.sessions.get(&member).is_some_and(is_full) {
+            return false;
+        }
         let copy = delivery.copy_for_member(id, &Recipient::new(member, options));
         if pinned.is_some() {
             self.pin(id, member, delivery);
@@ -50,32 +55,31 @@ impl Apply<'_> {
     }
 
     pub(super) fn enqueue_shared(&mut self, id: ShareId, delivery: Delivery, room: &Room) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.get(&id) else { return };
         self.index.payloads.hold(delivery.payload, delivery.size);
         let were_members_busy = !share.backlog.items().is_empty();
-        let kind = share.kind();
-        let is_closed = room.is_closed(share.backlog.load(), kind);
-        let dropped = if is_closed { vec![delivery] } else { room.push(&mut share.backlog, delivery, kind) };
-        self.out.discard(None, dropped, DropReason::QueueFull);
-        if were_members_busy {
-            self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
-        } else {
-            self.changed_shares.insert(id);
+        match self.obstacle(share, &delivery, room) {
+            Some(cause) => self.discard_shared(id, [delivery], cause),
+            None => self.append_shared(id, delivery, room),
         }
+        match self.data.shares.get_mut(&id).filter(|_| were_members_busy) {
+            Some(share) => self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer),
+            None => drop(self.changed_shares.insert(id)),
+        }
+    }
+
+    /// Takes over the message's reference.
+    pub(super) fn append_shared(&mut self, id: ShareId, delivery: Delivery, room: &Room) {
+        self.charge_input(id, &delivery);
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let kind = share.kind();
+        let dropped = room.push(&mut share.backlog, delivery, kind);
+        self.discard_shared(id, dropped, DiscardCause::QueueFull);
     }
 
     pub(super) fn purge_group(&mut self, key: &SubscriptionKey) -> Outcome {
         let id = self.index.shares.get(key).copied();
-        Ok(id.map_or(Reply::Existed(false), |id| Reply::Published(self.purge_share(id))))
-    }
-
-    /// Returns the number of messages that waited.
-    pub(super) fn purge_share(&mut self, id: ShareId) -> usize {
-        let Some(share) = self.data.shares.get_mut(&id) else { return 0 };
-        let purged = share.backlog.truncate(0);
-        self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
-        self.changed_shares.insert(id);
-        purged.len()
+        Ok(id.map_or(Reply::Existed(false), |id| Reply::Published(self.purge_share(id, DiscardCause::Purged))))
     }
 
     /// Gives the backlog of a group or a queue to the connected members.
@@ -175,7 +179,8 @@ impl Apply<'_> {
         share.backlog.insert_in_order(returned);
         // The message was on its way to a client, so the limit is that of an online queue.
         let kind = QueueKind { is_online: true, ..share.kind() };
-        self.out.discard(None, room.trim(&mut share.backlog, before, kind), DropReason::QueueFull);
+        let dropped = room.trim(&mut share.backlog, before, kind);
+        self.discard_shared(source.share, dropped, DiscardCause::QueueFull);
         self.changed_shares.insert(source.share);
     }
 

@@ -3,13 +3,16 @@
 //! Each function names the rule that replaces it. See [`crate::rules`].
 
 mod admission;
+mod dead_letters;
 mod offline_events;
 mod room;
 mod upgrade;
 
+pub(super) use self::dead_letters::LegacyDeadLetters;
 pub(crate) use self::room::LegacyRoom;
-use super::Apply;
-use crate::{Millis, Process, SessionId, ShareId};
+use super::admission::Demand;
+use super::{Apply, Quota};
+use crate::{Matches, Millis, Process, QoS, SessionId, ShareId};
 
 impl Apply<'_> {
     /// Without `Rules::budgets_node_loss`.
@@ -17,6 +20,17 @@ impl Apply<'_> {
         let mut ids: Vec<SessionId> = self.index.connections_of(process).map(|(_, id)| id).collect();
         ids.sort_unstable();
         ids.into_iter().for_each(|id| self.lose(id, since));
+    }
+
+    /// Without `Rules::admits_events_with_messages`.
+    pub(super) fn admit_event_by_itself(&mut self, matches: &Matches) -> bool {
+        let copies = matches.route.recipients.len() + matches.route.shares.len() + matches.queues.len();
+        // The reference that the pending event holds is one of the copies.
+        let mut demand = Demand::of_copies(copies.saturating_sub(1), Quota::Event);
+        demand.is_for_online = self.are_all_online(matches, QoS::AtLeastOnce);
+        // An event can keep a payload for a long time, so it needs room even if it adds nothing.
+        demand.usage.bytes += u64::from(copies > 0);
+        self.admit(&demand).is_ok()
     }
 
     /// Without `Rules::routes_through_exchanges`.

@@ -7,8 +7,8 @@ use super::{Apply, Outcome, Quota};
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    CloseReason, Detach, DropReason, DueWill, Effect, EndReason, Epoch, Leave, LossReason, Message, Millis, Notice,
-    QoS, Reply, Session, SessionId, StreamNotice,
+    CloseReason, Detach, DiscardCause, DropReason, DueWill, Effect, EndReason, Epoch, Leave, LossReason, Message,
+    Millis, Notice, QoS, Reply, Session, SessionId, StreamNotice,
 };
 
 /// How long a process has to publish a Will before the leader is asked too.
@@ -86,6 +86,7 @@ impl Apply<'_> {
         }
         self.move_reader(id, reader);
         self.check_stream_loss(id);
+        self.renew_loss_report(id);
         self.take_back(id, &link, leave.unsent.max(link.start));
         self.leave_queues(id);
         if !self.index.watched.is_empty() {
@@ -108,6 +109,7 @@ impl Apply<'_> {
         let unread = self.skip_unread(id);
         if unread > 0 {
             self.out.notify(StreamNotice::Ended(unread, reason));
+            self.trace_session(id, DiscardCause::Ended, unread);
         }
         while let Some(last) = self.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
             if !self.unsubscribe(id, &last.key.clone()) {

@@ -1,4 +1,4 @@
-//! Tells the backend of each session's first lost message since its last login.
+//! Tells the backend of each session's first lost message since it last went online or offline.
 //!
 //! A loss waits in the state until its event finds room, so reporting it never drops anything.
 
@@ -9,7 +9,7 @@ use super::{Apply, Quota};
 use crate::event::{EventTopic, Loss};
 use crate::payloads::COPY_BYTES;
 use crate::stream::StreamLoss;
-use crate::{LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent};
+use crate::{DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent};
 
 /// Losses that wait beyond one for each session. They are those of sessions that have ended.
 const SURPLUS_MAX: usize = 100_000;
@@ -65,11 +65,24 @@ impl Apply<'_> {
         let Some(userid) = session.owner.userid.as_deref().filter(is_wanted) else { return };
         let loss = Loss { userid: userid.into(), client_id: session.client_id.clone(), reason, at: self.now };
         let losses = &mut self.data.reports.losses;
-        if !losses.contains_key(&id) && losses.len() < self.data.sessions.len() + SURPLUS_MAX {
+        if losses.len() >= self.data.sessions.len() + SURPLUS_MAX {
+            self.out.trace(HolderKind::User, userid, DiscardCause::BackendFull, 1);
+        } else if !losses.contains_key(&id) {
             losses.insert(id, loss);
         }
         if let Some(session) = self.data.sessions.get_mut(&id) {
             session.standing.has_lost = true;
+        }
+    }
+
+    /// Lets a session whose connection has ended report its next loss, also if it has lost messages while it was online.
+    pub(super) fn renew_loss_report(&mut self, id: SessionId) {
+        if !self.data.rules.renews_loss_reports {
+            return;
+        }
+        self.note_losses();
+        if let Some(session) = self.data.sessions.get_mut(&id) {
+            session.standing.has_lost = false;
         }
     }
 
@@ -145,7 +158,8 @@ impl Apply<'_> {
         let room = self.room(Quota::Event);
         let mut shares = route.shares.iter().chain(queues).filter_map(|id| self.data.shares.get(id));
         let is_blocked = shares.any(|share| {
-            room.is_full(share.backlog.load(), share.kind()) || room.is_closed(share.backlog.load(), share.kind())
+            let must_drop = !room.keeps_all(share.kind()) && room.is_full(share.backlog.load(), share.kind());
+            must_drop || room.is_closed(share)
         });
         copies == 0 || !is_blocked && self.fits(&demand, demand.reserve_tenths())
     }

@@ -3,12 +3,13 @@
 use super::{Apply, Outcome};
 use crate::room::Room;
 use crate::session::Role;
-use crate::{ConnectionId, Handle, Leave, Operation, QoS, Refusal, Reply, Session, SessionId};
+use crate::{ConnectionId, DiscardCause, Handle, Leave, Operation, QoS, Refusal, Reply, Session, SessionId};
 
 impl Apply<'_> {
     pub(super) fn operation(&mut self, sequence: u64, operation: &Operation) -> Outcome {
         if let Some(handle) = operation.handle() {
             self.current(handle).ok_or(Refusal::Stale)?;
+            self.requester = Some(handle.session);
         }
         let connection = ConnectionId(sequence);
         match operation {
@@ -62,6 +63,7 @@ impl Apply<'_> {
         // Direct messages may wait behind the purged ones.
         self.out.wake(session);
         self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
+        self.trace_session(id, DiscardCause::Purged, purged.len() as u64);
         purged.len()
     }
 

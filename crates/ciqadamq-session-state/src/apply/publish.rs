@@ -11,7 +11,7 @@ use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    Audience, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
+    Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
     Retained, Route, RoutedMessage, SessionId, Usage,
 };
 
@@ -31,6 +31,8 @@ impl Apply<'_> {
         if topic_name_fault(&message.topic).is_some() {
             return Err(Refusal::Invalid);
         }
+        let detached = self.detach_stub(message);
+        let (message, stub) = detached.as_ref().map_or((message, None), |(message, stub)| (message, Some(stub)));
         if message.retain == Retain::Clear {
             // This precedes the quota check, so that clients can empty a full store.
             self.clear_retained(&message.topic);
@@ -39,9 +41,10 @@ impl Apply<'_> {
         let entering = Entering {
             expiry_millis: self.has_own_expiry(message).then(|| u64::from(message.expiry_secs) * 1000),
             is_refusable: has_publisher && message.qos != QoS::AtMostOnce,
+            reaches_sessions: true,
             route: None,
         };
-        let reply = self.distribute(message, quota, self.recipients(message), entering)?;
+        let reply = self.distribute(message, stub, quota, self.recipients(message), entering)?;
         if has_publisher && self.data.rules.relays_retained && message.reaches_clean_sessions_through_log() {
             self.out.effects.wills.push(message.clone());
         }
@@ -51,28 +54,44 @@ impl Apply<'_> {
     pub(super) fn publish_keyed(&mut self, keyed: &KeyedMessage) -> Outcome {
         let KeyedMessage { message, reaches_sessions, key, is_direct, expiry_millis } = keyed;
         let mut matches = self.session_recipients(message, *reaches_sessions)?;
-        let entering = Entering { expiry_millis: *expiry_millis, is_refusable: true, route: None };
+        let entering = Entering {
+            expiry_millis: *expiry_millis,
+            is_refusable: true,
+            reaches_sessions: *reaches_sessions,
+            route: None,
+        };
         if !self.data.rules.routes_through_exchanges {
             matches.queues = self.queues_without_exchanges(key, *is_direct);
-            return self.distribute(message, Quota::Client, matches, entering);
+            return self.distribute(message, None, Quota::Client, matches, entering);
         }
         // It was proposed before the upgrade.
         let address = Address::new(if *is_direct { ExchangeName::Default } else { ExchangeName::Mqtt }, key);
         let reach = self.index.reach(&address, true);
         let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None };
         matches.queues = reach.queues.keys().copied().collect();
-        self.distribute(message, Quota::Client, matches, Entering { route: Some(&route), ..entering })
+        self.distribute(message, None, Quota::Client, matches, Entering { route: Some(&route), ..entering })
     }
 
     pub(super) fn publish_routed(&mut self, routed: &RoutedMessage) -> Outcome {
         let RoutedMessage { message, reaches_sessions, routing, expiry_millis } = routed;
+        let detached = self.detach_stub(message);
+        let (message, stub) = detached.as_ref().map_or((message, None), |(message, stub)| (message, Some(stub)));
         let mut matches = self.session_recipients(message, *reaches_sessions)?;
         let address = &routing.address;
         let reach = self.index.reach(address, routing.may_enter_mqtt);
         let route = queue_messages::Route { address, reach: &reach, body_bytes: Some(routing.body_bytes) };
         matches.queues = reach.queues.keys().copied().collect();
-        let entering = Entering { expiry_millis: *expiry_millis, is_refusable: true, route: Some(&route) };
-        self.distribute(message, Quota::Client, matches, entering)
+        let entering = Entering {
+            expiry_millis: *expiry_millis,
+            is_refusable: true,
+            reaches_sessions: *reaches_sessions,
+            route: Some(&route),
+        };
+        self.distribute(message, stub, Quota::Client, matches, entering)
+    }
+
+    fn detach_stub(&self, message: &Message) -> Option<(Message, Blob)> {
+        if self.data.rules.keeps_stubs { message.detach_stub() } else { None }
     }
 
     /// The MQTT recipients of a message from AMQP.
@@ -83,25 +102,38 @@ impl Apply<'_> {
         Ok(if reaches_sessions { self.recipients(message) } else { Matches::default() })
     }
 
-    fn distribute(&mut self, message: &Message, quota: Quota, matches: Matches, entering: Entering<'_>) -> Outcome {
+    fn distribute(
+        &mut self,
+        message: &Message,
+        stub: Option<&Blob>,
+        quota: Quota,
+        matches: Matches,
+        entering: Entering<'_>,
+    ) -> Outcome {
         let count =
             matches.route.recipients.len() + matches.route.shares.len() + matches.readers + matches.queues.len();
         if count == 0 && !matches!(message.retain, Retain::Set { .. }) {
             return Ok(Reply::Published(0));
         }
+        let may_reach_backend =
+            !matches.queues.is_empty() || !matches.route.shares.is_empty() || self.index.has_event_takers();
+        self.sender = if may_reach_backend { self.sender_of(message, quota) } else { None };
         if entering.is_refusable {
-            let body_bytes = entering.route.and_then(|route| route.body_bytes);
-            self.check_queue_limits(&matches, body_bytes.unwrap_or(message.size.get()), quota)?;
+            self.check_recipients(message, &matches, quota, entering)?;
+            // The limit that has not refused it must not drop a copy either.
+            self.sender.iter_mut().for_each(|sender| sender.is_over_quota = false);
         }
         self.check_retained(message, quota)?;
         let absent_users = self.absent_users(message, &matches);
-        self.admit(&self.demand(message, &matches, quota, absent_users.len()))?;
+        let mut demand = self.demand(message, &matches, quota, absent_users.len());
+        demand.usage += stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
+        self.admit(&demand)?;
         // The queues must decide as the checks above did, or an accepted message would be dropped.
         let admitted = self.data.rules.fixes_room_at_admission.then(|| self.room(quota));
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
         delivery.is_fanout = self.data.rules.marks_fanout && self.data.policy.is_fanout(&message.topic);
         self.retain(message, &delivery, self.now);
-        self.await_acknowledgements(message, &delivery, &matches);
+        self.await_acknowledgements(message, stub, &delivery, &matches);
         let room = admitted.unwrap_or_else(|| self.room(quota));
         let room = if entering.is_refusable { room.without_refusals() } else { room };
         let Matches { mut route, streams, queues, .. } = matches;

@@ -1,26 +1,16 @@
 //! Push events and delivery receipts, which follow the acknowledgements of persistent sessions.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
 use super::Apply;
+use super::devices::{Device, Devices};
 use crate::event::{EventTopic, Watch, WatchKey};
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, Recipient, Session,
-    SessionId,
+    Blob, Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, SessionId,
 };
-
-/// The devices of one user that get a message.
-#[derive(Default)]
-struct Devices<'a> {
-    userid: &'a str,
-    /// Each with whether it is connected.
-    sessions: BTreeMap<SessionId, (&'a str, bool)>,
-    /// One of them gets it at QoS 1 or 2.
-    can_acknowledge: bool,
-}
 
 impl Apply<'_> {
     pub(super) fn awaits_acknowledgements(&self) -> bool {
@@ -28,7 +18,13 @@ impl Apply<'_> {
     }
 
     /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
-    pub(super) fn await_acknowledgements(&mut self, message: &Message, delivery: &Delivery, matches: &Matches) {
+    pub(super) fn await_acknowledgements(
+        &mut self,
+        message: &Message,
+        stub: Option<&Blob>,
+        delivery: &Delivery,
+        matches: &Matches,
+    ) {
         if !self.data.rules.follows_acknowledgements || !self.is_reported(message) {
             return;
         }
@@ -50,6 +46,11 @@ impl Apply<'_> {
                 watches.extend(self.watches_for(message, delivery, user, &devices));
             }
         }
+        if let Some(stub) = stub.filter(|_| !receipts.is_empty()) {
+            let size = stub.0.len() as u32;
+            let stored = self.store(stub, size);
+            self.data.stubs.insert(delivery.payload, (stored, size));
+        }
         self.data.reports.receipts.0.extend(receipts);
         for (key, watch) in watches {
             if watch.connected.is_empty() {
@@ -66,17 +67,24 @@ impl Apply<'_> {
         let Some(session) = self.data.sessions.get(&id) else { return };
         let Some(delivery) = session.window.get(position).map(|slot| &slot.delivery) else { return };
         let Some(userid) = session.owner.userid.as_ref() else { return };
-        if delivery.qos == QoS::AtMostOnce || delivery.is_shared() || delivery.event().is_some() {
+        if delivery.qos == QoS::AtMostOnce || delivery.event().is_some() {
             return;
         }
+        let device = match delivery.source() {
+            None => id.0,
+            Some(source) if self.group_of_one_user(source.share).is_some() => source.share.0,
+            Some(_) => return,
+        };
         let of_user = (delivery.payload, session.user_key);
-        let of_device = (delivery.payload, id.0);
+        let of_device = (delivery.payload, device);
         if self.data.reports.receipts.0.remove(&of_user).is_some() {
             let event =
                 self.event(MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
-            let message =
-                Delivery { expires_at: after(self.now, self.data.policy.message_expiry_secs), ..delivery.clone() };
-            self.report(&message, event, false);
+            let (payload, size) =
+                self.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
+            let expires_at = after(self.now, self.data.policy.message_expiry_secs);
+            self.report(&Delivery { payload, size, expires_at, ..Delivery::default() }, event, false);
+            self.release_unneeded_stub(of_user.0);
         }
         self.take_watch(of_user);
         self.take_watch(of_device);
@@ -133,26 +141,14 @@ impl Apply<'_> {
         for key in receipts.range(first..=(payload, u64::MAX)).copied().collect::<Vec<_>>() {
             receipts.remove(&key);
         }
+        self.release_unneeded_stub(payload);
     }
 
-    /// By user key. A connection that gets the message at QoS 0 is left out, because it acknowledges nothing.
-    fn devices_of(&self, message: &Message, matches: &Matches) -> BTreeMap<u64, Devices<'_>> {
-        let readers = self.readers_of(&matches.streams);
-        let copies: Vec<_> =
-            readers.flat_map(|session| session.recipients(&message.topic, &message.publisher)).collect();
-        let mut users = BTreeMap::<u64, Devices<'_>>::new();
-        for Recipient { session, qos, .. } in matches.route.recipients.iter().chain(&copies) {
-            let is_counted = |session: &&Session| session.is_persistent && !session.standing.is_suspended;
-            let Some(session) = self.data.sessions.get(session).filter(is_counted) else { continue };
-            let can_acknowledge = *qos != QoS::AtMostOnce;
-            let is_connected = session.link.is_some();
-            if let Some(userid) = session.owner.userid.as_deref().filter(|_| can_acknowledge || !is_connected) {
-                let devices = users.entry(session.user_key).or_insert_with(|| Devices { userid, ..Devices::default() });
-                devices.sessions.insert(session.id, (&session.client_id, is_connected));
-                devices.can_acknowledge |= can_acknowledge;
-            }
+    fn release_unneeded_stub(&mut self, payload: PayloadId) {
+        let mut receipts = self.data.reports.receipts.0.range((payload, 0)..=(payload, u64::MAX));
+        if self.data.stubs.contains_key(&payload) && receipts.next().is_none() {
+            self.out.unused.extend(self.data.stubs.remove(&payload).map(|(stub, _)| stub));
         }
-        users
     }
 
     /// One for the user, or one for each device.
@@ -172,19 +168,19 @@ impl Apply<'_> {
             connected,
             due_at: if policy.push_wait_secs == 0 { Millis::MAX } else { after(self.now, policy.push_wait_secs) },
         };
-        let sessions = devices.sessions.iter();
         if policy.push_per_device {
-            let of_device = |(id, (client_id, is_connected)): (&SessionId, &(&str, bool))| {
-                ((delivery.payload, id.0), watch(Some(client_id), is_connected.then_some(*id).into_iter().collect()))
+            let of_device = |(number, device): (&u64, &Device<'_>)| {
+                ((delivery.payload, *number), watch(Some(device.client_id), device.connected.clone()))
             };
-            return sessions.map(of_device).collect();
+            return devices.all.iter().map(of_device).collect();
         }
-        let connected = sessions.filter(|(_, (_, is_connected))| *is_connected).map(|(id, _)| *id);
-        vec![((delivery.payload, user), watch(None, connected.collect()))]
+        let connected: BTreeSet<_> = devices.all.values().flat_map(|device| &device.connected).copied().collect();
+        vec![((delivery.payload, user), watch(None, connected.into_iter().collect()))]
     }
 
     fn push(&mut self, watch: Watch, reason: PushReason) {
-        if watch.delivery.expires_at > self.now && !self.index.are_events_muted {
+        let is_muted = self.index.are_events_muted && !self.data.rules.saves_push_events;
+        if watch.delivery.expires_at > self.now && !is_muted {
             let event = self.event(MessageEventKind::Push(reason), &watch.delivery, watch.userid, watch.client_id);
             self.report(&watch.delivery, event, watch.has_own_expiry);
         }

@@ -4,15 +4,17 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Address, DeathReason, ExchangeName, QUEUE_NAME_BYTES_MAX};
+use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX};
 
-use super::{Apply, Quota};
+use super::Apply;
+use super::dead_letters::cause_of;
+use crate::accounts::RoutingHeaders;
 use crate::exchange::{Reach, Via, address_of};
 use crate::named_queue::Trail;
 use crate::room::Room;
 use crate::session::Share;
 use crate::types::after_millis;
-use crate::{Delivery, DropReason, Flow, Matches, Millis, QoS, QueueFlow, Refusal, SessionId, ShareId};
+use crate::{Delivery, Flow, Millis, QoS, QueueFlow, SessionId, ShareId};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
@@ -20,6 +22,8 @@ pub(super) struct Entering<'a> {
     pub(super) expiry_millis: Option<u64>,
     /// Its publisher learns of a refusal. Otherwise a queue that rejects it drops its own copy.
     pub(super) is_refusable: bool,
+    /// It goes to MQTT subscribers too, of whom the state does not know the clean ones.
+    pub(super) reaches_sessions: bool,
     /// `None` for a message from MQTT, and before version 4.
     pub(super) route: Option<&'a Route<'a>>,
 }
@@ -32,13 +36,6 @@ pub(super) struct Route<'a> {
 }
 
 impl Apply<'_> {
-    /// Refuses a message that a named queue rejects, or that one of the backend's queues has no room for.
-    pub(super) fn check_queue_limits(&self, matches: &Matches, size: u32, quota: Quota) -> Result<(), Refusal> {
-        let mut shares = matches.queues.iter().chain(&matches.route.shares).filter_map(|id| self.data.shares.get(id));
-        let refuses = |share: &Share| rejects(share, size.into(), &self.room(quota));
-        if shares.any(refuses) { Err(Refusal::StoreFull) } else { Ok(()) }
-    }
-
     /// Gives a new message to its queues.
     pub(super) fn enqueue_all(
         &mut self,
@@ -55,6 +52,10 @@ impl Apply<'_> {
             let route = Route { address: &address, reach: &reach, body_bytes: None };
             return self.enqueue_all(queues, delivery, topic, Entering { route: Some(&route), ..entering }, room);
         }
+        if let Some(headers) = self.routing_headers_to_keep(queues, entering) {
+            let payer = self.sender.as_ref().map(|sender| sender.payer.clone());
+            self.keep_routing_headers(delivery.payload, RoutingHeaders { payer, headers: headers.clone() });
+        }
         for id in queues {
             match entering.route.and_then(|route| self.first_trail(*id, route)) {
                 Some(trail) => {
@@ -64,6 +65,16 @@ impl Apply<'_> {
                 None => self.enqueue_named(*id, delivery, entering.expiry_millis, room),
             }
         }
+    }
+
+    /// The headers that a dead letter of this message would be routed by, if there are any.
+    pub(super) fn routing_headers_to_keep<'e>(
+        &self,
+        queues: &[ShareId],
+        entering: Entering<'e>,
+    ) -> Option<&'e Headers> {
+        let headers = &entering.route.filter(|_| self.data.rules.shares_routing_headers)?.address.headers;
+        (!headers.is_empty() && queues.iter().any(|id| self.has_dead_lettering(*id))).then_some(headers)
     }
 
     /// Whether a copy of a message from MQTT may need a trail.
@@ -76,7 +87,10 @@ impl Apply<'_> {
         let queue = self.data.queue(id)?;
         // A queue that the route does not know gets the way with the strictest check.
         let via = route.reach.queues.get(&id).copied().unwrap_or(Via::Relay);
-        let address = queue.dead_lettering.as_ref().map(|_| route.address.clone());
+        let address = queue.dead_lettering.as_ref().map(|_| match self.data.rules.shares_routing_headers {
+            true => Address::new(route.address.exchange.clone(), &route.address.key),
+            false => route.address.clone(),
+        });
         let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
         // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
         let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
@@ -90,19 +104,19 @@ impl Apply<'_> {
 
     /// A queue keeps a message until it is settled, whatever its QoS.
     pub(super) fn enqueue_named(&mut self, id: ShareId, delivery: &Delivery, expiry_millis: Option<u64>, room: &Room) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.get(&id) else { return };
         let ttl = share.queue.as_ref().and_then(|queue| queue.settings.message_ttl_millis);
         // With a limit of 0, a consumer that has credit now still gets it.
-        let lifetime = ttl.into_iter().chain(expiry_millis).min().map(|millis| millis.max(1));
+        let lifetime_min = u64::from(!self.data.rules.expires_unconsumed_at_once || !share.online.is_empty());
+        let lifetime = ttl.into_iter().chain(expiry_millis).min().map(|millis| millis.max(lifetime_min));
         let copy =
             Delivery { expires_at: after_millis(self.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
         self.index.payloads.hold(copy.payload, copy.size);
-        if rejects(share, u64::from(copy.size) - copy.envelope_bytes(), room) {
-            return self.out.discard(None, [copy], DropReason::QueueFull);
+        if let Some(cause) = self.obstacle(share, &copy, room) {
+            return self.discard_shared(id, [copy], cause);
         }
-        let kind = share.kind();
-        // Its length is limited only by its own settings, which `dispatch` applies.
-        self.out.discard(None, room.push(&mut share.backlog, copy, kind), DropReason::QueueFull);
+        // `dispatch` applies the length limits of its own settings.
+        self.append_shared(id, copy, room);
         self.changed_shares.insert(id);
     }
 
@@ -161,8 +175,11 @@ impl Apply<'_> {
             let Some(delivery) = self.take_assigned(session, *position) else { continue };
             match delivery.source() {
                 Some(source) if self.has_dead_lettering(source.share) => self.give_up(source.share, delivery, *reason),
-                // The driver has reported an expiry already.
-                _ => self.out.unused.push(delivery.payload),
+                source => {
+                    source.inspect(|source| self.trace_shared(source.share, cause_of(*reason), 1));
+                    // The driver has fired the hook for an expiry already.
+                    self.out.unused.push(delivery.payload);
+                }
             }
         }
         for (id, rank) in &flow.ranks {
@@ -203,21 +220,25 @@ impl Apply<'_> {
     pub(super) fn expire_queue(&mut self, id: ShareId) {
         self.expire_messages(id);
         self.changed_shares.insert(id);
-        if self.data.shares.get(&id).is_some_and(|share| share.ends_at <= self.now) {
+        let Some(share) = self.data.shares.get(&id).filter(|share| share.ends_at <= self.now) else { return };
+        let is_starting = self.data.member(self.leader).is_none();
+        if self.data.rules.renews_queues_at_start && is_starting {
+            self.renew_queue(id);
+        } else if !self.data.rules.expires_messages_before_queue || !share.awaits_expiry(self.now) {
             self.delete_queue(id);
         }
     }
 
     fn expire_messages(&mut self, id: ShareId) {
         while self.budget > 0
+            && !self.has_many_dead_letters(id)
             && let Some(share) = self.data.shares.get_mut(&id)
             && share.backlog.items().front().is_some_and(|first| first.expires_at <= self.now)
             && let Some(expired) = share.backlog.pop()
         {
             self.budget -= 1;
             self.give_up(id, expired, DeathReason::Expired);
-            // Routing it spends the budget too.
-            self.publish_dead_letters();
+            self.publish_legacy_dead_letters();
         }
     }
 
@@ -237,10 +258,4 @@ impl Share {
         let has_dead_lettering = self.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
         has_dead_lettering && self.backlog.items().front().is_some_and(|first| first.expires_at <= now)
     }
-}
-
-fn rejects(share: &Share, bytes: u64, room: &Room) -> bool {
-    let queue = share.queue.as_ref().filter(|queue| queue.settings.rejects_publish);
-    queue.is_some_and(|queue| queue.overflows(&share.backlog, 1, bytes))
-        || room.is_closed(share.backlog.load(), share.kind())
 }

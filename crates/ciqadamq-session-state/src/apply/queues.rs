@@ -1,16 +1,16 @@
 //! The life of named queues: declarations, bindings, consumers and deletion.
 
-use ciqadamq_core::{Binding, Destination, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings};
+use ciqadamq_core::{
+    Binding, Destination, ExchangeKind, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings,
+};
 
 use super::{Apply, Outcome};
+use crate::accounts::{Cost, Object, Resource};
 use crate::named_queue::{Consumption, NamedQueue};
 use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after_millis;
-use crate::{Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
-
-const QUEUES_MAX: usize = 100_000;
-pub(super) const BINDINGS_MAX: usize = 1_000_000;
+use crate::{DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
 
 impl Apply<'_> {
     pub(super) fn queue_command(&mut self, QueueCommand { session, name, request }: &QueueCommand) -> Outcome {
@@ -20,9 +20,10 @@ impl Apply<'_> {
         }
         let id = match (self.index.queues.get(name), request) {
             (Some(id), _) => *id,
-            (None, QueueRequest::Declare(settings)) => self.create_queue(name, settings, session)?,
-            (None, QueueRequest::DeclareWith(declaration)) => self.declare_queue(name, declaration, session)?,
-            (None, _) => return Ok(Reply::Existed(false)),
+            (None, request) => match request.declaration() {
+                Some(declaration) => self.declare_queue(name, &declaration, session)?,
+                None => return Ok(Reply::Existed(false)),
+            },
         };
         let share = self.data.shares.get(&id).ok_or(Refusal::Stale)?;
         let queue = share.queue.as_ref().ok_or(Refusal::Stale)?;
@@ -33,17 +34,18 @@ impl Apply<'_> {
         let is_empty = share.backlog.items().is_empty();
         if let Some(wanted) = request.declaration() {
             self.compare_declaration(queue, wanted)?;
+            self.renew_creation(Resource::Queue(name.clone()));
         }
         match (request, session) {
             (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_), _) => self.renew_queue(id),
             (QueueRequest::Inspect, Some(_)) if self.data.rules.inspection_renews_queue => self.renew_queue(id),
             (QueueRequest::Inspect, _) => {}
             (QueueRequest::Bind(key), _) => self.bind_queue(id, key)?,
-            (QueueRequest::Unbind(key), _) => self.unbind_queue(id, key),
+            (QueueRequest::Unbind(key), _) => self.unbind_queue(id, name, key),
             (QueueRequest::BindTo(binding), _) => self.bind_queue_to(id, name, binding)?,
-            (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => self.unbind_queue(id, &binding.key),
+            (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => self.unbind_queue(id, name, &binding.key),
             (QueueRequest::UnbindFrom(binding), _) => self.remove_binding(&Destination::Queue(name.clone()), binding),
-            (QueueRequest::Purge, _) => return Ok(Reply::Published(self.purge_share(id))),
+            (QueueRequest::Purge, _) => return Ok(Reply::Published(self.purge_share(id, DiscardCause::Purged))),
             (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
             (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
             (QueueRequest::Delete { .. }, _) => return Ok(Reply::Published(self.delete_queue(id))),
@@ -79,7 +81,10 @@ impl Apply<'_> {
         declaration: &QueueDeclaration,
         session: Option<SessionId>,
     ) -> Result<ShareId, Refusal> {
+        let cost = Cost::of_queue(name, declaration);
+        self.check_account(&cost)?;
         let id = self.create_queue(name, &declaration.settings, session)?;
+        self.record_creation(Resource::Queue(name.into()), cost);
         if let Some(queue) = self.data.queue_mut(id) {
             queue.dead_lettering.clone_from(&declaration.dead_lettering);
         }
@@ -103,7 +108,7 @@ impl Apply<'_> {
         if !(1..=QUEUE_NAME_BYTES_MAX).contains(&name.len()) || (settings.is_exclusive && owner.is_none()) {
             return Err(Refusal::Invalid);
         }
-        if self.index.queues.len() >= QUEUES_MAX {
+        if self.index.queues.len() >= Object::Queue.cluster_max() {
             return Err(Refusal::TooManySubscribers);
         }
         let id = ShareId(self.data.next_id());
@@ -120,27 +125,37 @@ impl Apply<'_> {
     }
 
     pub(super) fn bind_queue(&mut self, id: ShareId, key: &str) -> Result<(), Refusal> {
-        let Some(queue) = self.data.queue_mut(id).filter(|queue| !queue.bindings.contains(key)) else { return Ok(()) };
+        let is_new = self.data.queue(id).is_some_and(|queue| !queue.bindings.contains(key));
+        let Some(share) = self.data.shares.get(&id).filter(|_| is_new) else { return Ok(()) };
         if key.len() > QUEUE_NAME_BYTES_MAX {
             return Err(Refusal::Invalid);
         }
-        if self.index.bindings.len() + self.index.exchanges.bindings >= BINDINGS_MAX {
+        if self.index.bindings.len() + self.index.exchanges.bindings >= Object::Binding.cluster_max() {
             return Err(Refusal::TooManySubscribers);
         }
-        queue.bindings.insert(key.into());
+        let destination = Destination::Queue(share.key.filter.clone());
+        let binding = Binding::to_mqtt(key);
+        let cost = Cost::of_binding(ExchangeKind::Topic, &destination, &binding);
+        self.check_account(&cost)?;
+        self.record_creation(Resource::Binding(destination, binding), cost);
+        if let Some(queue) = self.data.queue_mut(id) {
+            queue.bindings.insert(key.into());
+        }
         self.index.bindings.insert(key, id);
         Ok(())
     }
 
     /// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
     pub(super) fn delete_queue(&mut self, id: ShareId) -> usize {
-        let count = self.purge_share(id);
+        let count = self.purge_share(id, DiscardCause::Ended);
         let Some(mut share) = self.data.shares.remove(&id) else { return count };
         self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
         self.index.queues.remove(&share.key.filter);
-        self.remove_bindings_to(&Destination::Queue(share.key.filter));
+        let name = share.key.filter;
+        self.remove_bindings_to(&Destination::Queue(name.clone()));
         let queue = share.queue.unwrap_or_default();
-        queue.bindings.iter().for_each(|key| self.index.bindings.remove(key, id));
+        queue.bindings.iter().for_each(|key| self.forget_plain_binding(id, &name, key));
+        self.forget_creation(&Resource::Queue(name));
         for member in queue.members.into_keys() {
             self.index.memberships.remove(&(member, id));
             self.data.sessions.get(&member).inspect(|session| self.out.wake(session));
@@ -162,10 +177,25 @@ impl Apply<'_> {
         }
     }
 
-    fn unbind_queue(&mut self, id: ShareId, key: &str) {
-        if self.data.queue_mut(id).is_some_and(|queue| queue.bindings.remove(key)) {
-            self.index.bindings.remove(key, id);
+    /// No client could use the queues while the cluster was down, so their times start again.
+    pub(super) fn renew_queues_after_start(&mut self) {
+        let is_due =
+            |(id, share): (&ShareId, &Share)| (share.queue.is_some() && share.ends_at < Millis::MAX).then_some(*id);
+        if self.data.rules.renews_queues_at_start {
+            let ids: Vec<_> = self.data.shares.iter().filter_map(is_due).collect();
+            ids.into_iter().for_each(|id| self.renew_queue(id));
         }
+    }
+
+    fn unbind_queue(&mut self, id: ShareId, name: &str, key: &str) {
+        if self.data.queue_mut(id).is_some_and(|queue| queue.bindings.remove(key)) {
+            self.forget_plain_binding(id, name, key);
+        }
+    }
+
+    fn forget_plain_binding(&mut self, id: ShareId, name: &str, key: &str) {
+        self.index.bindings.remove(key, id);
+        self.forget_creation(&Resource::Binding(Destination::Queue(name.into()), Binding::to_mqtt(key)));
     }
 
     fn join_queue(&mut self, id: ShareId, session: SessionId) -> Option<&mut Consumption> {
@@ -207,7 +237,7 @@ impl Apply<'_> {
     }
 
     /// Restarts the time after which a queue without consumers ends.
-    fn renew_queue(&mut self, id: ShareId) {
+    pub(super) fn renew_queue(&mut self, id: ShareId) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let lifetime = share.queue.as_ref().and_then(|queue| queue.settings.expires_millis);
         share.ends_at = after_millis(self.now, lifetime.filter(|_| share.online.is_empty()));

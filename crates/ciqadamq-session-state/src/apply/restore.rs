@@ -12,7 +12,7 @@ use crate::room::Room;
 use crate::session::Role;
 use crate::{
     BackupId, Broadcast, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedExtra, SavedSession, Session, SessionId, ShareId, Usage,
+    SavedCreation, SavedExtra, SavedSession, Session, SessionId, ShareId, Usage,
 };
 
 impl Apply<'_> {
@@ -51,6 +51,11 @@ impl Apply<'_> {
             let renumber = |(payload, user): &(PayloadId, u64)| Some((progress.payloads.get(payload)?.0, *user));
             *receipts = receipts.iter().filter_map(renumber).collect();
         }
+        let renumber = |payload: PayloadId| Some(progress.payloads.get(&payload)?.0);
+        if let SavedExtra::Stubs(stubs) = &mut extra {
+            *stubs = stubs.drain(..).filter_map(|(message, stub)| Some((renumber(message)?, stub))).collect();
+        }
+        let routed = if let SavedExtra::RoutingHeaders(payload, _) = &extra { renumber(*payload) } else { None };
         if number != progress.items {
             return Err(Refusal::OutOfOrder);
         }
@@ -66,6 +71,11 @@ impl Apply<'_> {
             SavedExtra::OwnedDelayed(topic, delivery, owner) => self.restore_delayed(topic, &delivery, Some(owner)),
             SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| self.restore_role(id)),
             SavedExtra::Receipts(receipts) => self.data.reports.receipts.0.extend(receipts),
+            SavedExtra::Stubs(stubs) => stubs.iter().for_each(|(message, stub)| self.restore_stub(*message, stub)),
+            SavedExtra::RoutingHeaders(_, routing) => {
+                routed.inspect(|payload| self.keep_routing_headers(*payload, routing));
+            }
+            SavedExtra::Creations(all) => all.into_iter().for_each(|saved| self.restore_creation(saved)),
             SavedExtra::Exchange(name, settings) => self.create_exchange(&name, &settings)?,
             SavedExtra::Declaration(name, declaration) => drop(self.declare_queue(&name, &declaration, None)?),
             // A queue may have expired meanwhile.
@@ -84,6 +94,21 @@ impl Apply<'_> {
     fn restore_delayed(&mut self, topic: Box<str>, delivery: &Delivery, owner: Option<Owner>) {
         let delayed = Delayed { due_at: delivery.expires_at, payload: delivery.payload };
         self.add_delayed(delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
+    }
+
+    fn restore_stub(&mut self, message: PayloadId, stub: &Delivery) {
+        let has_receipt = self.data.reports.receipts.0.range((message, 0)..=(message, u64::MAX)).next().is_some();
+        if has_receipt && !self.data.stubs.contains_key(&message) {
+            self.index.payloads.hold(stub.payload, stub.size);
+            self.data.stubs.insert(message, (stub.payload, stub.size));
+        }
+    }
+
+    /// The resource may have ended with an expired queue meanwhile.
+    fn restore_creation(&mut self, SavedCreation(resource, creation): SavedCreation) {
+        if self.index.has_resource(self.data, &resource) {
+            self.add_creation(resource, creation);
+        }
     }
 
     fn restore_role(&mut self, client_id: &str) {

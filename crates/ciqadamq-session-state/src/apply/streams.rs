@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::admission::{Demand, with_reserve};
-use super::{Apply, Output, Quota};
+use super::delivery::reading_work;
+use super::{Apply, Output, Quota, cause_of};
 use crate::payloads::COPY_BYTES;
 use crate::room::{QueueKind, Room};
 use crate::routes::Subscriber;
 use crate::state::Timer;
 use crate::stream::{Broadcast, Lane, Reader, Readers, Removed, Round, Stream, StreamNotice, interleave};
-use crate::{Delivery, DropReason, LossReason, Message, Millis, PayloadId, Session, SessionId, Usage};
+use crate::{
+    Delivery, DiscardCause, DropReason, HolderKind, LossReason, Message, Millis, PayloadId, Session, SessionId, Usage,
+};
 
 /// The readers of one stream that are served before the next stream has its turn.
 const ROUND_STEP: usize = 256;
@@ -129,6 +132,7 @@ impl Apply<'_> {
         }
         if skipped > 0 {
             self.out.notify(StreamNotice::Dropped(skipped as u64, DropReason::QueueFull));
+            self.trace_session(id, DiscardCause::QueueFull, skipped as u64);
         }
         if has_lost {
             self.note_loss(id, LossReason::QueueFull);
@@ -155,7 +159,8 @@ impl Apply<'_> {
         // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
         let kind = QueueKind { is_online: true, ..session.kind() };
         let mut dropped = room.trim(&mut session.backlog, before, kind);
-        dropped.extend(session.backlog.drop_while(|load| load.messages > before.messages.saturating_add(copies_max)));
+        let len_max = if room.keeps_all(kind) { u64::MAX } else { before.messages.saturating_add(copies_max) };
+        dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
         self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
         self.index.schedule(session);
     }
@@ -259,13 +264,14 @@ impl Apply<'_> {
 
     fn serve(&mut self, id: SessionId) {
         self.check_stream_loss(id);
+        let work = self.data.sessions.get(&id).map_or(1, |session| reading_work(self.data.rules, session));
         match self.data.sessions.get(&id).filter(|session| session.cursor < self.data.streams.newest) {
             Some(session) if session.has_room() => self.refill(id),
             // Its node may widen the window.
             Some(session) => self.out.wake(session),
             None => {}
         }
-        self.spend(1);
+        self.spend(work);
     }
 
     fn close_stream(&mut self, filter: &str) {
@@ -290,6 +296,8 @@ impl Output {
                 continue;
             }
             self.notify(StreamNotice::Dropped(unread_by, reason));
+            self.trace(HolderKind::Stream, filter, cause_of(Some(loss)), unread_by);
+            self.dropped.extend((self.traces_discards && reason == DropReason::QueueFull).then_some(payload));
             if let Some(losses) = &mut self.losses {
                 losses.of_stream(filter, qos, payload, loss);
             }

@@ -10,8 +10,8 @@ use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after;
 use crate::{
-    Delivery, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling, SessionId, ShareId,
-    Subscription, SubscriptionKey, retained,
+    Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
+    SessionId, ShareId, Subscription, SubscriptionKey, retained,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -65,6 +65,7 @@ impl Apply<'_> {
                     session.subscriptions.reserve_exact(1);
                 }
                 session.subscriptions.insert(at, subscription.clone());
+                self.index.accounts.add_subscriptions(session.limited_user(), key.memory_bytes());
             }
         }
         let Some(share_id) = share_id else {
@@ -96,6 +97,7 @@ impl Apply<'_> {
         let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         let Ok(at) = session.find(key) else { return false };
         session.subscriptions.remove(at);
+        self.index.accounts.remove_subscriptions(session.limited_user(), key.memory_bytes());
         if let Some(&share_id) = self.index.shares.get(key)
             && let Some(share) = self.data.shares.get_mut(&share_id)
         {
@@ -118,16 +120,39 @@ impl Apply<'_> {
     }
 
     pub(super) fn expire_share(&mut self, id: ShareId) {
+        let work_per_entry = self.work_per_entry();
         let Some(share) = self.data.shares.get_mut(&id) else { return };
-        self.out.discard(None, share.backlog.expire(self.now), DropReason::Expired);
         self.changed_shares.insert(id);
-        if share.ends_at <= self.now {
-            self.out.discard(None, share.backlog.truncate(0), DropReason::Ended);
+        if self.data.rules.budgets_purges && share.backlog.items().len() > work_per_entry {
+            return self.expire_long_group(id);
+        }
+        let expired = share.backlog.expire(self.now);
+        let has_ended = share.ends_at <= self.now;
+        let left = if has_ended { share.backlog.truncate(0) } else { Vec::new() };
+        self.discard_shared(id, expired, DiscardCause::Expired);
+        self.discard_shared(id, left, DiscardCause::Ended);
+        if has_ended && let Some(mut share) = self.data.shares.remove(&id) {
             self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
             self.index.routes.remove(&share.key.filter, Subscriber::Share(id));
             self.index.shares.remove(&share.key);
-            self.data.shares.remove(&id);
         }
+    }
+
+    /// Takes only from the front, within the budget, so the cost does not depend on the length. No member gets a message
+    /// that has expired behind it.
+    fn expire_long_group(&mut self, id: ShareId) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let has_ended = share.ends_at <= self.now;
+        let mut removed = Vec::new();
+        // At least one, because the deadline itself has taken from the budget.
+        while removed.len() <= self.budget
+            && share.backlog.items().front().is_some_and(|first| has_ended || first.expires_at <= self.now)
+        {
+            removed.extend(share.backlog.pop());
+        }
+        share.backlog.schedule_by_first(self.now);
+        self.spend(removed.len());
+        self.discard_shared(id, removed, if has_ended { DiscardCause::Ended } else { DiscardCause::Expired });
     }
 
     /// Queues all matching Retained Messages, or none if the queue is already full or the store has no room for them.

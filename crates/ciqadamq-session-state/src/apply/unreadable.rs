@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Apply;
+use crate::accounts::Cost;
 use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId};
 
 impl Apply<'_> {
@@ -23,8 +24,10 @@ impl Apply<'_> {
             let Some(share) = self.data.shares.get_mut(&id) else { continue };
             let dropped = share.backlog.extract(is_lost);
             self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
+            dropped.iter().for_each(|delivery| self.data.input.remove((id, delivery.place().0)));
             self.changed_shares.insert(id);
         }
+        self.drop_from_unfinished_work(&lost);
         self.extract_from_streams(|payload| lost.contains(&payload));
         let delayed = self.data.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
         for delayed in delayed.copied().collect::<Vec<_>>() {
@@ -37,6 +40,23 @@ impl Apply<'_> {
         let wills = self.data.wills.iter().filter(|(_, will)| lost.contains(&will.payload));
         for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
             self.clear_will(&client_id);
+        }
+    }
+
+    /// A message that has lost its stub still causes its receipt.
+    fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
+        let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
+        for (payer, letter) in self.data.dead_letters.iter_mut().flat_map(|outgoing| outgoing.extract(is_lost)) {
+            self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
+            self.out.unused.push(letter.payload);
+        }
+        for backlog in &mut self.data.purged {
+            self.out.unused.extend(backlog.extract(is_lost).iter().map(|delivery| delivery.payload));
+        }
+        self.data.purged.retain(|backlog| !backlog.items().is_empty());
+        let stubs = self.data.stubs.iter().filter(|(_, (stub, _))| lost.contains(stub));
+        for message in stubs.map(|(message, _)| *message).collect::<Vec<_>>() {
+            self.out.unused.extend(self.data.stubs.remove(&message).map(|(stub, _)| stub));
         }
     }
 

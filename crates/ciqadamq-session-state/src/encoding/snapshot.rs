@@ -43,6 +43,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_delivery_policy {
             parts.serialize_element(&version_4(data))?;
         }
+        if data.rules.has_account_policy {
+            parts.serialize_element(&version_5(data))?;
+        }
         parts.end()
     }
 }
@@ -65,6 +68,9 @@ pub(super) fn decode(group: RaftGroupId, input: Input<'_>) -> Result<Data, Encod
     }
     if data.rules.has_delivery_policy {
         read_version_4(&mut reader, &mut data)?;
+    }
+    if data.rules.has_account_policy {
+        read_version_5(&mut reader, &mut data)?;
     }
     if reader.0.finalize()? { Err(EncodingError::Damaged("trailing bytes")) } else { Ok(data) }
 }
@@ -137,6 +143,22 @@ fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
         queue.dead_lettering = dead_lettering;
         queue.turns = turns;
     }
+    Ok(())
+}
+
+fn version_5(data: &Data) -> impl Serialize {
+    let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
+    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged)
+}
+
+fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    data.account_policy = reader.next()?;
+    data.creations = reader.next()?;
+    data.input = reader.next()?;
+    data.routing_headers = reader.next()?;
+    data.stubs = reader.next()?;
+    data.dead_letters = reader.next()?;
+    data.purged = reader.next()?;
     Ok(())
 }
 

@@ -115,6 +115,11 @@ impl ExchangeIndex {
         if self.bindings == 0 { None } else { self.routers.get(&ExchangeName::Mqtt).map(|router| &router.by_words) }
     }
 
+    pub(super) fn header_bindings_from(&self, source: &ExchangeName) -> usize {
+        let router = self.routers.get(source).filter(|router| router.kind == ExchangeKind::Headers);
+        router.map_or(0, |router| router.all.len())
+    }
+
     pub(super) fn has_links_to_mqtt(&self) -> bool {
         self.links_to_mqtt > 0
     }

@@ -30,6 +30,15 @@ pub(crate) struct Reach {
     pub(crate) has_entered_mqtt: bool,
     /// The number of other exchanges on its way.
     pub(crate) exchanges: usize,
+    /// The bindings of headers exchanges that it was compared with.
+    comparisons: usize,
+}
+
+impl Reach {
+    /// The work of finding the queues, and of entering them.
+    pub(crate) fn work(&self) -> usize {
+        self.queues.len() + self.exchanges + self.comparisons
+    }
 }
 
 struct Walk<'a> {
@@ -99,6 +108,7 @@ impl Walk<'_> {
     /// Notes the queues of one exchange, and returns the exchanges that come next.
     fn step(&mut self, exchange: &ExchangeName, via: Via) -> Vec<ExchangeName> {
         let mut next = Vec::new();
+        self.reach.comparisons += self.index.exchanges.header_bindings_from(exchange);
         for destination in self.index.exchanges.destinations(exchange, self.address) {
             match destination {
                 Destination::Queue(name) => self.arrive(&name, via),

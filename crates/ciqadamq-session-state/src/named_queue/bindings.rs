@@ -19,7 +19,8 @@ pub(crate) struct Bindings<D = ShareId> {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Word<D> {
-    next: BTreeMap<Box<str>, Word<D>>,
+    /// A tree allocates room for eleven values, and most words have one successor.
+    next: BTreeMap<Box<str>, Box<Word<D>>>,
     /// The destinations whose keys end here, with the number of those keys.
     ends: BTreeMap<D, u32>,
 }
@@ -84,7 +85,7 @@ impl<D: Ord + Clone> Bindings<D> {
         }
         let mut words = words.peekable();
         let first = match words.next_if(|word| word.starts_with('$')) {
-            Some(word) => self.root.next.get(word),
+            Some(word) => self.root.next.get(word).map(Box::as_ref),
             None => Some(&self.root),
         };
         first.map_or_else(Vec::new, |first| first.search(words.collect()))
@@ -166,9 +167,9 @@ impl<'a, D: Clone> Search<'a, D> {
         });
         if at.next.len() <= occurrences.len() {
             let step = |(word, next): (&str, &'w Word<D>)| Some((next, reached.intersection(occurrences.get(word)?)));
-            at.next.iter().map(|(word, next)| (&**word, next)).filter_map(step).collect()
+            at.next.iter().map(|(word, next)| (&**word, &**next)).filter_map(step).collect()
         } else {
-            let step = |(word, found): (&&str, &Positions)| Some((at.next.get(*word)?, reached.intersection(found)));
+            let step = |(word, found): (&&str, &Positions)| Some((&**at.next.get(*word)?, reached.intersection(found)));
             occurrences.iter().filter_map(step).collect()
         }
     }
@@ -271,7 +272,7 @@ mod tests {
     }
 
     fn nodes(word: &Word<ShareId>) -> usize {
-        1 + word.next.values().map(nodes).sum::<usize>()
+        1 + word.next.values().map(|next| nodes(next)).sum::<usize>()
     }
 
     /// A search visits each node at most once.

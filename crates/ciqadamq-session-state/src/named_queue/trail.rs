@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::exchange::Via;
 use crate::{Delivery, Millis, PayloadId};
 
-/// The most entries of `x-death`.
-const DEATHS_MAX: usize = 16;
-
 /// Orders the messages of a queue. A new message has its payload and 0.
 pub(crate) type Place = (PayloadId, u32);
 
@@ -35,6 +32,7 @@ impl Trail {
         target: &DeadLettering,
         reason: DeathReason,
         now: Millis,
+        deaths_max: usize,
     ) -> Option<Self> {
         let Address { exchange, key, headers } = self.address.clone()?;
         let address = Address {
@@ -51,7 +49,7 @@ impl Trail {
         };
         death.count += 1;
         deaths.insert(0, death);
-        if deaths.len() > DEATHS_MAX {
+        if deaths.len() > deaths_max {
             deaths.remove(deaths.iter().rposition(|death| !death.is_first)?);
         }
         let via = if self.via == Via::Other { Via::Other } else { Via::Relay };
@@ -59,10 +57,14 @@ impl Trail {
     }
 
     /// Whether the dead letter could circle for ever without a client's help, if it entered this queue.
-    pub(crate) fn would_circle(&self, queue: &str) -> bool {
-        let automatic = || self.deaths.iter().take_while(|death| death.reason != DeathReason::Rejected);
+    pub(crate) fn would_circle(&self, queue: &str, deaths_max: usize) -> bool {
         // The first death is never forgotten, so it may be the only rejection among a full list.
-        automatic().count() >= DEATHS_MAX - 1 || automatic().any(|death| *death.queue == *queue)
+        self.automatic_deaths().count() >= deaths_max - 1 || self.automatic_deaths().any(|death| *death.queue == *queue)
+    }
+
+    /// Its deaths since a client last rejected it.
+    pub(crate) fn automatic_deaths(&self) -> impl Iterator<Item = &Death> {
+        self.deaths.iter().take_while(|death| death.reason != DeathReason::Rejected)
     }
 }
 

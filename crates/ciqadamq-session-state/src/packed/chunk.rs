@@ -29,10 +29,11 @@ pub(super) struct Chunk {
     /// The bytes before this belong to removed messages.
     start: u32,
     len: u8,
-    /// Includes the removed messages, like the next two fields.
+    /// Includes the removed messages, like the next three fields.
     pushed: u8,
     /// One bit for each class.
     classes: u8,
+    has_had_event: bool,
     newest: Place,
     before_first: Base,
     last: Base,
@@ -72,6 +73,10 @@ impl Chunk {
         self.classes & 1 << class as u8 != 0
     }
 
+    pub(super) fn may_have_event(&self) -> bool {
+        self.has_had_event
+    }
+
     /// No message is newer.
     pub(super) fn newest(&self) -> Place {
         self.newest
@@ -92,6 +97,7 @@ impl Chunk {
         self.len += 1;
         self.pushed += 1;
         self.classes |= 1 << delivery.class() as u8;
+        self.has_had_event |= delivery.event().is_some();
         self.newest = self.newest.max(delivery.place());
         let base = Base::of(&delivery);
         let ids = delivery.extra.as_deref().map(Extra::only_ids);

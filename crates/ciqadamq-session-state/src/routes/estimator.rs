@@ -30,6 +30,8 @@ pub struct Estimate {
     pub shared: u32,
     /// Those of both kinds that make a QoS 1 message durable, whoever has published it.
     pub durable: u32,
+    /// The groups of the Shared Subscriptions.
+    pub groups: u32,
     pub(super) streams: u32,
 }
 
@@ -73,6 +75,7 @@ impl Estimate {
             unshared: operation(self.unshared, other.unshared),
             shared: operation(self.shared, other.shared),
             durable: operation(self.durable, other.durable),
+            groups: operation(self.groups, other.groups),
             streams: operation(self.streams, other.streams),
         }
     }

@@ -98,7 +98,7 @@ pub struct Cluster {
     pub leader: usize,
     pub now: Millis,
     pub limits: Limits,
-    /// The index from which version 3 is in force, the one for version 4, and the policy.
+    /// The index from which version 3 is in force, the one for version 4, and the policy. The latest version follows at twice that.
     pub upgrade: Option<(u64, u64, Policy)>,
     pub log: Vec<(Entry, Effects)>,
     /// Applies every entry at its commit, and never restarts.
@@ -165,7 +165,16 @@ impl Cluster {
 fn policy_after<'a>(upgrade: &'a Option<(u64, u64, Policy)>, store: &Store) -> Option<(u16, &'a Policy)> {
     let (version_3, version_4, policy) = upgrade.as_ref()?;
     let index = store.state.applied() + 1;
-    (index >= *version_3).then_some((if index >= *version_4 { 4 } else { 3 }, policy))
+    (index >= *version_3).then_some((
+        if index >= 2 * *version_4 {
+            LATEST_VERSION
+        } else if index >= *version_4 {
+            4
+        } else {
+            3
+        },
+        policy,
+    ))
 }
 
 /// The content of a message, or a description of an event.

@@ -31,13 +31,13 @@ fn seeds() -> impl Iterator<Item = u64> {
 
 #[test]
 fn under_drop_oldest_a_fair_user_loses_nothing_to_a_greedy_one() {
-    let evicted: u64 = seeds().map(|seed| World::run(4, seed, Overflow::DropOldest).evicted).sum();
+    let evicted: u64 = seeds().map(|seed| World::run(LATEST_VERSION, seed, Overflow::DropOldest).evicted).sum();
     assert!(evicted > 0, "the store was never full");
 }
 
 #[test]
 fn under_refuse_a_fair_user_loses_nothing_to_a_greedy_one() {
-    seeds().for_each(|seed| drop(World::run(4, seed, Overflow::Refuse)));
+    seeds().for_each(|seed| drop(World::run(LATEST_VERSION, seed, Overflow::Refuse)));
 }
 
 #[test]
@@ -71,6 +71,10 @@ impl World {
             policy.delayed_per_user = 3;
             policy.push_wait_secs = rng.random_range(0..3);
             policy.push_per_device = rng.random();
+        });
+        rig.limit_accounts(|policy| {
+            policy.account_bytes = 20_000;
+            policy.input_messages = 10;
         });
         let mut world = Self {
             rng,
@@ -191,6 +195,7 @@ impl World {
             }
             let got = self.rig.texts(name);
             if name == "backend" {
+                let got: Vec<_> = got.into_iter().filter(|text| text != "flood").collect();
                 let expected = std::mem::take(&mut self.input);
                 assert!(self.rig.version < 4 || got == expected, "the backend got {got:?} of {expected:?}");
             }
@@ -266,7 +271,8 @@ impl World {
             return self.request(&name, Request::Subscribe(subscription("fanout/#", Q2)));
         };
         match self.rng.random_range(0..100) {
-            0..50 => self.flood(&topic, 1500),
+            0..40 => self.flood(&topic, 1500),
+            40..50 => self.flood_backend(&name),
             50..70 => {
                 let filters = ["greedy/#", "greedy/retained/+", "$share/g/greedy/+", "other"];
                 let subscription = subscription(filters.choose(&mut self.rng).unwrap(), Q1);
@@ -300,6 +306,13 @@ impl World {
                     .unwrap();
                 self.rig.reply().unwrap();
             }
+        }
+    }
+
+    fn flood_backend(&mut self, name: &str) {
+        for _ in 0..self.rng.random_range(1..10) {
+            let qos = *[Q0, Q1].choose(&mut self.rng).unwrap();
+            self.request(name, Request::Publish(Box::new(Message { qos, ..sized("in/greedy", "flood", 500) }), None));
         }
     }
 

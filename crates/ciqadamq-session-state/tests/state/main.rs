@@ -11,4 +11,5 @@ mod stories;
 mod values;
 mod version_3;
 mod version_4;
+mod version_5;
 mod versions;

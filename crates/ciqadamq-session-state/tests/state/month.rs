@@ -67,7 +67,7 @@ impl Month {
     fn new() -> Self {
         let mut policy = chat_policy(Overflow::DropOldest, 256);
         policy.message_expiry_secs = MONTH_SECS;
-        let mut rig = Rig::with_version(4, policy, SMALL);
+        let mut rig = Rig::with_version(LATEST_VERSION, policy, SMALL);
         rig.checks_entries = false;
         rig.subscriber(worker("backend"), &["$share/g/chatsync"]);
         rig.subscriber(worker("notifier"), &["$share/g/$events/dropped/+"]);

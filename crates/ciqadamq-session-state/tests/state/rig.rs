@@ -22,6 +22,7 @@ pub type Seen = (String, QoS, bool, Vec<u32>);
 pub struct Rig {
     pub version: u16,
     pub delivery_policy: DeliveryPolicy,
+    pub account_policy: AccountPolicy,
     /// Whether every entry is followed by the checks, which visit the whole state.
     pub checks_entries: bool,
     /// The first broken invariant under version 3, which does not keep them all.
@@ -40,6 +41,11 @@ pub struct Rig {
     pub overflows: u64,
     /// The most effects that one entry has had.
     pub effects_max: usize,
+    /// The most identifiers that one entry has released.
+    pub releases_max: usize,
+    /// The traces of discarded messages, and of refusals: the queue's name and the cause.
+    pub discards: BTreeMap<(String, &'static str), u64>,
+    pub refusals: Vec<(String, &'static str)>,
     pub log: Vec<u8>,
     events: Vec<Event>,
 }
@@ -54,6 +60,7 @@ impl Rig {
         let mut rig = Self {
             version,
             delivery_policy: DeliveryPolicy::default(),
+            account_policy: AccountPolicy::default(),
             checks_entries: true,
             violation: None,
             store: Store::default(),
@@ -66,6 +73,9 @@ impl Rig {
             direct: Vec::new(),
             overflows: 0,
             effects_max: 0,
+            releases_max: 0,
+            discards: BTreeMap::new(),
+            refusals: Vec::new(),
             log: Vec::new(),
             events: Vec::new(),
         };
@@ -92,9 +102,14 @@ impl Rig {
         self.store.take(&applied.effects);
         self.effects_max = self.effects_max.max(applied.effects.addressed.len());
         self.direct.extend(applied.effects.wills.iter().map(|message| text_of(&message.content)));
+        self.releases_max = self.releases_max.max(applied.effects.released.len());
         for (_, notice) in &applied.stream_notices {
-            if let StreamNotice::Dropped(count, DropReason::QueueFull) = notice {
-                self.overflows += count;
+            let trace = |discard: &Discard| (discard.name.to_string(), discard.cause.as_str());
+            match notice {
+                StreamNotice::Dropped(count, DropReason::QueueFull) => self.overflows += count,
+                StreamNotice::Discarded(discard) => *self.discards.entry(trace(discard)).or_default() += discard.count,
+                StreamNotice::Refused(refusal) => self.refusals.push(trace(refusal)),
+                _ => {}
             }
         }
         for event in self.node.applied(&self.store.state, applied.effects.addressed) {
@@ -124,6 +139,13 @@ impl Rig {
         }
     }
 
+    pub fn limit_accounts(&mut self, change: impl FnOnce(&mut AccountPolicy)) {
+        change(&mut self.account_policy);
+        if self.version >= 5 {
+            self.commit(vec![Change::ConfigureAccounts(self.account_policy)]);
+        }
+    }
+
     /// Commits what is pending, and returns whether there was anything.
     pub fn step(&mut self) -> bool {
         let changes = self.node.poll_changes(&self.store.state, 0, usize::MAX);
@@ -136,7 +158,7 @@ impl Rig {
     }
 
     pub fn settle(&mut self) {
-        assert!((0..10_000).any(|_| !self.step()), "the state does not settle");
+        assert!((0..100_000).any(|_| !self.step()), "the state does not settle");
     }
 
     pub fn advance(&mut self, millis: Millis) {
@@ -256,6 +278,7 @@ impl Rig {
 
         let mut rig = Self::with_version(self.version, self.policy.clone(), self.limits);
         rig.configure(|policy| *policy = self.delivery_policy);
+        rig.limit_accounts(|policy| *policy = self.account_policy);
         rig.violation.clone_from(&self.violation);
         rig.now = self.now;
         let steps = (0..).zip(items).map(|(number, item)| Restore::Item(number, Some(item)));

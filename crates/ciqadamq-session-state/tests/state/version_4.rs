@@ -1,4 +1,4 @@
-//! The features of version 4, one behaviour at a time.
+//! The features that version 4 has added, one behaviour at a time. They run under the latest version.
 
 mod admission;
 mod consumers;
@@ -29,11 +29,11 @@ pub fn chat_policy(overflow: Overflow, stream_subscribers: u32) -> Policy {
     policy
 }
 
-fn rig(overflow: Overflow, limits: Limits) -> Rig {
-    Rig::with_version(4, chat_policy(overflow, 256), limits)
+pub fn rig(overflow: Overflow, limits: Limits) -> Rig {
+    Rig::with_version(LATEST_VERSION, chat_policy(overflow, 256), limits)
 }
 
-fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+pub fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
@@ -51,13 +51,13 @@ pub fn sized(topic: &str, text: &str, size: u32) -> Message {
 
 impl Rig {
     /// A session of its own user that subscribes to its name, and is offline.
-    fn offline(&mut self, name: &str) {
+    pub fn offline(&mut self, name: &str) {
         self.subscriber(device(name, name), &[name, "fanout/#"]);
         self.disconnect(name);
     }
 
     /// What that session gets when it returns.
-    fn fetch(&mut self, name: &str) -> Vec<String> {
+    pub fn fetch(&mut self, name: &str) -> Vec<String> {
         self.connect(device(name, name), 100);
         let texts = self.texts(name);
         self.disconnect(name);

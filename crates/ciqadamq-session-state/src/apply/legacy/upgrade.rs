@@ -2,6 +2,7 @@
 
 use crate::apply::Apply;
 use crate::rules::Rules;
+use crate::totals::Counts;
 use crate::versioned::History;
 use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry};
 
@@ -27,6 +28,10 @@ impl Apply<'_> {
         if self.data.rules.has_streams && !superseded.has_streams {
             self.prepare_restored_cursors();
             self.open_all_streams();
+        }
+        if self.data.rules.keeps_backend_input && !superseded.keeps_backend_input {
+            self.index.counts.update(self.data);
+            self.index.counts = Counts::of(self.data);
         }
     }
 

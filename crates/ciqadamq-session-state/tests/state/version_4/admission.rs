@@ -80,7 +80,7 @@ fn a_restore_that_does_not_fit_stops_and_can_continue() {
 fn the_limit_on_expiry_applies_to_sessions_and_not_to_named_queues() {
     let mut policy = chat_policy(Overflow::Refuse, 256);
     policy.message_expiry_secs = 3;
-    let mut rig = Rig::with_version(4, policy, ROOMY);
+    let mut rig = Rig::with_version(LATEST_VERSION, policy, ROOMY);
     rig.offline("phone");
     rig.durable_queue("jobs", "phone");
     for expiry_secs in [3600, u32::MAX] {

@@ -101,25 +101,27 @@ fn a_cycle_without_a_rejection_ends() {
 #[test]
 fn queues_that_overflow_into_each_other_do_limited_work() {
     let mut rig = roomy();
+    rig.checks_entries = false;
     for number in 0..20 {
         rig.queue(&number.to_string(), &[dead_letter_to(DEAD), ("x-max-length", Number(0))], &[(DEAD, "")]);
     }
     assert_eq!(rig.send(DEAD, "", "m"), Ok(20));
-    assert!(rig.effects_max < 110_000, "{} effects", rig.effects_max);
+    rig.check();
+    assert!(rig.effects_max < 1000, "{} effects", rig.effects_max);
     assert_eq!(rig.state().usage(), Usage::default());
 }
 
 #[test]
 fn the_history_keeps_the_first_death_and_the_latest_ones() {
     let mut rig = roomy();
-    for number in 0..=20 {
+    for number in 0..=70 {
         let next = (number + 1).to_string();
         rig.queue(&number.to_string(), &[dead_letter_to(""), ("x-dead-letter-routing-key", Text(&next))], &[]);
     }
     rig.send("", "0", "m").unwrap();
-    (0..20).for_each(|number| rig.reject_next(&number.to_string()));
-    let queues: Vec<_> = deaths(&mut rig, "20").into_iter().map(|(queue, ..)| queue).collect();
-    assert_eq!(queues, (5..20).rev().chain([0]).map(|number| number.to_string()).collect::<Vec<_>>());
+    (0..70).for_each(|number| rig.reject_next(&number.to_string()));
+    let queues: Vec<_> = deaths(&mut rig, "70").into_iter().map(|(queue, ..)| queue).collect();
+    assert_eq!(queues, (7..70).rev().chain([0]).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
 #[test]

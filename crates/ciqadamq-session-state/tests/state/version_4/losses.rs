@@ -5,7 +5,7 @@ use super::*;
 const NONE: [&str; 0] = [];
 
 fn watched(stream_subscribers: u32, limits: Limits) -> Rig {
-    let mut rig = Rig::with_version(4, chat_policy(Overflow::DropOldest, stream_subscribers), limits);
+    let mut rig = Rig::with_version(LATEST_VERSION, chat_policy(Overflow::DropOldest, stream_subscribers), limits);
     rig.subscriber(worker("backend"), &["$share/g/$events/dropped/+"]);
     rig.offline("phone");
     rig

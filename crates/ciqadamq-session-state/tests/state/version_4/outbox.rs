@@ -3,7 +3,7 @@
 use super::*;
 
 fn with_two_messages() -> (Rig, Outbox) {
-    let mut rig = Rig::with_version(4, chat_policy(Overflow::Refuse, 256), ROOMY);
+    let mut rig = Rig::with_version(LATEST_VERSION, chat_policy(Overflow::Refuse, 256), ROOMY);
     rig.subscriber(device("phone", "ann"), &["ann"]);
     rig.publish_numbers("ann", Q1, 0..2);
     let outbox = rig.node.outbox(rig.connections["phone"]).unwrap();

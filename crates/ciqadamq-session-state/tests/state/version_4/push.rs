@@ -6,7 +6,7 @@ const NONE: [&str; 0] = [];
 
 /// Ann has a phone and a desktop, both connected.
 fn watched(stream_subscribers: u32, change: impl FnOnce(&mut DeliveryPolicy)) -> Rig {
-    let mut rig = Rig::with_version(4, chat_policy(Overflow::Refuse, stream_subscribers), ROOMY);
+    let mut rig = Rig::with_version(LATEST_VERSION, chat_policy(Overflow::Refuse, stream_subscribers), ROOMY);
     rig.configure(change);
     rig.subscriber(worker("backend"), &["$events/offline/+", "$events/delivered/+"]);
     ["phone", "desktop"].iter().for_each(|name| rig.subscriber(device(name, "ann"), &["ann", "fanout/#"]));
@@ -95,6 +95,19 @@ fn a_discarded_message_has_a_push_event_and_no_receipt() {
     let Some(Outbound::Publish { packet_id, .. }) = rig.node.poll_send(&rig.store.state, id, true) else { panic!() };
     rig.node.declined(&rig.store.state, id, packet_id.unwrap(), Q1, Decline::Discard).unwrap();
     assert_eq!(rig.texts("backend"), ["push A to ann: offline"]);
+}
+
+#[test]
+fn a_message_that_is_refused_before_it_is_sent_again_has_no_receipt() {
+    let mut rig = watched(256, |_| {});
+    rig.request("desktop", Request::End { publish_will: false }).unwrap();
+    send(&mut rig, "A");
+    let first = rig.connections["phone"];
+    let Some(Outbound::Publish { packet_id, .. }) = rig.node.poll_send(&rig.store.state, first, true) else { panic!() };
+    rig.connect(device("phone", "ann"), 100);
+    let second = rig.connections["phone"];
+    rig.node.declined(&rig.store.state, second, packet_id.unwrap(), Q1, Decline::Discard).unwrap();
+    assert_eq!((rig.texts("backend"), rig.texts("phone").len()), (vec!["push A to ann: offline".to_string()], 0));
 }
 
 #[test]

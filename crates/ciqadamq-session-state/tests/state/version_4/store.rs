@@ -126,8 +126,8 @@ fn many_small_groups_of_one_user_count_together() {
 }
 
 #[test]
-fn the_backend_gives_way_only_beyond_half_of_the_store() {
-    let mut rig = rig(Overflow::DropOldest, Limits { store_messages: 100, ..ROOMY });
+fn under_version_4_the_backend_gives_way_only_beyond_half_of_the_store() {
+    let mut rig = Rig::with_version(4, chat_policy(Overflow::DropOldest, 256), Limits { store_messages: 100, ..ROOMY });
     // Three queues hold each message, and it counts once.
     ["a", "b", "c"].iter().for_each(|name| rig.durable_queue(name, "chatsync"));
     (0..30).for_each(|number| rig.offline(&format!("phone{number}")));

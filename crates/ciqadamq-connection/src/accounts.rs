@@ -1,0 +1,85 @@
+//! The part of the users' accounts that only this node knows: who is trusted, the subscriptions outside the log, and the
+//! work that a user's messages have caused lately.
+
+mod trust;
+mod work;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ciqadamq_core::Principal;
+use parking_lot::Mutex;
+
+pub use self::trust::AccountOptions;
+use self::work::Debts;
+
+/// Stands for a userid on this node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct UserKey(u64);
+
+#[derive(Default)]
+pub(crate) struct Accounts {
+    options: OnceLock<AccountOptions>,
+    hasher: RandomState,
+    /// The subscriptions of clean sessions, and those that are not committed yet. None is 0.
+    unlogged_bytes: Mutex<HashMap<UserKey, u64>>,
+    debts: Debts,
+}
+
+/// One connection's access to its user's account. It gives back what it has added when it is dropped.
+pub(crate) struct Account {
+    accounts: Arc<Accounts>,
+    user: UserKey,
+    own_bytes: AtomicU64,
+}
+
+impl Accounts {
+    /// Only the first call counts.
+    pub(crate) fn set_options(&self, options: AccountOptions) {
+        self.options.get_or_init(|| options);
+    }
+
+    pub(crate) fn open(self: &Arc<Self>, principal: &Principal) -> Account {
+        let user = UserKey(self.hasher.hash_one(principal.userid.as_str()));
+        Account { accounts: self.clone(), user, own_bytes: AtomicU64::new(0) }
+    }
+}
+
+impl Account {
+    /// Adds a subscription that the log does not have, if `has_room` accepts the user's new sum of those.
+    pub(crate) fn add_unlogged(&self, bytes: u64, has_room: impl FnOnce(u64) -> bool) -> bool {
+        let mut all = self.accounts.unlogged_bytes.lock();
+        let sum = all.get(&self.user).copied().unwrap_or(0) + bytes;
+        let is_added = has_room(sum);
+        if is_added {
+            all.insert(self.user, sum);
+            self.own_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+        is_added
+    }
+
+    /// Gives back at most what this connection has added.
+    pub(crate) fn remove_unlogged(&self, bytes: u64) {
+        if self.own_bytes.load(Ordering::Relaxed).min(bytes) == 0 {
+            return;
+        }
+        let mut all = self.accounts.unlogged_bytes.lock();
+        let bytes = self.own_bytes.load(Ordering::Relaxed).min(bytes);
+        self.own_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if let Entry::Occupied(mut sum) = all.entry(self.user) {
+            *sum.get_mut() -= bytes;
+            if *sum.get() == 0 {
+                sum.remove();
+            }
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.remove_unlogged(u64::MAX);
+    }
+}

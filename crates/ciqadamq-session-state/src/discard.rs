@@ -1,0 +1,100 @@
+//! The trace that a discarded or refused message leaves for the operator.
+
+/// Messages that one queue has discarded or refused for one cause.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Discard {
+    /// The kind of queue.
+    pub holder: HolderKind,
+    /// The Client Identifier, `NAME/FILTER` of a group, the queue's name, the stream's filter, or the userid.
+    pub name: Box<str>,
+    /// The cause.
+    pub cause: DiscardCause,
+    /// The number of messages.
+    pub count: u64,
+}
+
+/// What a [`Discard`] is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HolderKind {
+    /// The queue of a session.
+    Session,
+    /// The group of a Shared Subscription.
+    Group,
+    /// A named queue.
+    Queue,
+    /// A stream.
+    Stream,
+    /// A user's account.
+    User,
+}
+
+/// Why a message is discarded or refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiscardCause {
+    /// Its queue is full.
+    QueueFull,
+    /// The store is full.
+    StoreFull,
+    /// The backend's queues have reached their share of the store.
+    BackendFull,
+    /// Its sender has too much waiting in the backend's queues.
+    InputQuota,
+    /// A user's account or share of the store is full.
+    AccountFull,
+    /// The queue has reached a limit of its declaration.
+    LengthLimit,
+    /// It has come back more often than the queue's declaration allows.
+    DeliveryLimit,
+    /// It has expired.
+    Expired,
+    /// Its session, group or queue has ended.
+    Ended,
+    /// Somebody has purged its queue.
+    Purged,
+    /// A consumer has rejected it.
+    Rejected,
+    /// It is a dead letter that reaches no queue.
+    Unroutable,
+    /// It is a dead letter that would circle for ever.
+    Cycle,
+    /// It is an event about a message that was dropped.
+    MessageDropped,
+}
+
+impl HolderKind {
+    /// Its name in logs and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Session => "session",
+            Self::Group => "group",
+            Self::Queue => "queue",
+            Self::Stream => "stream",
+            Self::User => "user",
+        }
+    }
+}
+
+impl DiscardCause {
+    /// Its name in logs and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::QueueFull => "queue_full",
+            Self::StoreFull => "store_full",
+            Self::BackendFull => "backend_full",
+            Self::InputQuota => "input_quota",
+            Self::AccountFull => "account_full",
+            Self::LengthLimit => "length_limit",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Expired => "expired",
+            Self::Ended => "ended",
+            Self::Purged => "purged",
+            Self::Rejected => "rejected",
+            Self::Unroutable => "unroutable",
+            Self::Cycle => "cycle",
+            Self::MessageDropped => "message_dropped",
+        }
+    }
+}
