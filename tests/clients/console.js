@@ -171,6 +171,7 @@ async function rankQueues () {
   await see('refuses new messages', region('Use'))
   assert.deepEqual(await names('Largest queues'), ['workers/jobs/u1/#', 'u1-phone'])
   assert.deepEqual(await names('Oldest queues'), ['u1-phone', 'workers/jobs/u1/#'])
+  assert.ok((await names('Users who hold most')).includes('u1'))
   await shoot('store')
   await follow('u1-phone', region('Oldest queues'))
   await see('1 to 3 of 3', region('Queued messages'))

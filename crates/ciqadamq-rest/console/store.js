@@ -1,4 +1,4 @@
-// How full the session store is, and its largest and oldest queues.
+// How full the session store is, its largest and oldest queues, and the users' accounts.
 
 import { call } from "./api.js";
 import { badge, bytes, card, code, facts, heading, hint, link, notice, number, table, time } from "./dom.js";
@@ -22,14 +22,26 @@ export const store = (_params, signal) => [
           hint("A full store drops from backlogs first, and then from the oldest device queues."),
         queues(status.oldest),
       ),
+      card("Users who hold most", accounts(status)),
     ],
   ),
 ];
 
+/** @type {(value: number, max: number, show: (value: number) => string) => string} */
+const part = (value, max, show) => (max ? `${show(value)} of ${show(max)}` : show(value));
+
+/** @param {Store} status */
+export const accounts = (status) =>
+  table(status.accounts, "No user holds anything.", {
+    "User id": ({ userid }) => link(userid, "users", { userid }),
+    Memory: (account) => part(account.memory_bytes, status.account_bytes_max, bytes),
+    "Waiting for the backend": (account) => part(account.input_messages, status.input_messages_max, number),
+    "Their size": (account) => part(account.input_bytes, status.input_bytes_max, bytes),
+    "Queued for it": (account) => `${number(account.queued_messages)} (${bytes(account.queued_bytes)})`,
+  });
+
 /** @param {Store} status */
 function usage({ messages, messages_max, bytes: used, bytes_max, overflow, evicted, delayed }) {
-  /** @type {(value: number, max: number, show: (value: number) => string) => string} */
-  const part = (value, max, show) => (max ? `${show(value)} of ${show(max)}` : show(value));
   const ratio = Math.max(messages_max && messages / messages_max, bytes_max && used / bytes_max);
   const whenFull = overflow === "drop_oldest" ? "drops the oldest messages" : "refuses new messages";
   return card(

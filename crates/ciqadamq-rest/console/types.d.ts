@@ -91,6 +91,15 @@ interface StoredQueue {
   backend: boolean;
 }
 
+interface StoreAccount {
+  userid: string;
+  memory_bytes: number;
+  input_messages: number;
+  input_bytes: number;
+  queued_messages: number;
+  queued_bytes: number;
+}
+
 interface Store {
   messages: number;
   messages_max: number;
@@ -101,6 +110,10 @@ interface Store {
   delayed: number;
   largest: StoredQueue[];
   oldest: StoredQueue[];
+  accounts: StoreAccount[];
+  account_bytes_max: number;
+  input_messages_max: number;
+  input_bytes_max: number;
 }
 
 interface DelayedMessage {

@@ -20,6 +20,7 @@ import {
 import { checkbox, confirmed, dialog, input, search } from "./forms.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { sessionList } from "./sessions.js";
+import { accounts } from "./store.js";
 import { tracer } from "./trace.js";
 
 /** @type {Page} */
@@ -63,6 +64,10 @@ export const user = ({ username = "", after }, signal) => [
     "Presence",
     live(signal, () => loadPresence(username), presence),
   ),
+  card(
+    "Use of the store",
+    live(signal, () => loadAccount(username), accounts),
+  ),
   card("Devices", sessionList("users/show", { username, after }, signal)),
   card(
     "Failed logins",
@@ -70,6 +75,12 @@ export const user = ({ username = "", after }, signal) => [
   ),
   tracer({ username }, signal),
 ];
+
+/** @param {string} username */
+async function loadAccount(username) {
+  const { userid } = await call("GET users/{}", { name: username });
+  return call("GET store", { query: { userid } });
+}
 
 /** @param {User} user */
 const role = (user) => (user.superuser ? "superuser" : user.admin ? "admin" : "user");

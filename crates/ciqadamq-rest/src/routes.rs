@@ -80,7 +80,7 @@ pub(crate) const ROUTES: &[Route] = &[
         guard: Guard::Management,
         query: &["payloads", "after", "limit"],
     },
-    Route { path: "/api/v1/store", methods: &["GET"], guard: Guard::Management, query: &["limit"] },
+    Route { path: "/api/v1/store", methods: &["GET"], guard: Guard::Management, query: &["limit", "userid"] },
     Route {
         path: "/api/v1/delayed",
         methods: &["GET"],

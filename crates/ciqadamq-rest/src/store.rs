@@ -1,6 +1,6 @@
-//! `GET /api/v1/store`: how full the session store is, and which queues fill it.
+//! `GET /api/v1/store`: how full the session store is, and which queues and users fill it.
 
-use ciqadamq_core::{StoreStatus, StoredQueue};
+use ciqadamq_core::{StoreAccount, StoredQueue};
 use salvo::Depot;
 use salvo::http::Request;
 use salvo::oapi::{ToSchema, endpoint};
@@ -29,8 +29,22 @@ struct QueueView {
     oldest_at: Option<i64>,
     /// whether a client reads it now
     online: bool,
-    /// whether it holds the backend's input, which a full store drops last
+    /// whether it holds the backend's input, which a full store never drops
     backend: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = StoreAccount))]
+struct AccountView {
+    userid: String,
+    /// the memory of its subscriptions, queues, exchanges, bindings and dead letters, without clean sessions' own filters
+    memory_bytes: u64,
+    /// its messages that wait in the backend's queues
+    input_messages: u64,
+    input_bytes: u64,
+    /// the messages that wait in its own sessions, groups and queues
+    queued_messages: u64,
+    queued_bytes: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -53,31 +67,58 @@ struct StoreView {
     largest: Vec<QueueView>,
     /// the queues that have waited longest, oldest first
     oldest: Vec<QueueView>,
+    /// the users who hold most, the one that is nearest to a limit first; with `userid`, only that user
+    accounts: Vec<AccountView>,
+    /// the limit on an account's `memory_bytes`; 0 = no limit
+    account_bytes_max: u64,
+    /// the limit on its `input_messages`; 0 = no limit
+    input_messages_max: u64,
+    /// the limit on its `input_bytes`; 0 = no limit
+    input_bytes_max: u64,
 }
 
-/// Show the use of the session store, with its largest and oldest queues
+/// Show the use of the session store, with its largest and oldest queues and the users who hold most
 #[endpoint(
     operation_id = "show_store", tags("messages"),
-    parameters(("limit" = Option<u32>, Query, minimum = 1, maximum = 100, description = "queues in each list; default 10")),
+    parameters(
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 100, description = "entries in each list; default 10"),
+        ("userid" = Option<String>, Query, description = "list only the account of this userid, and no queues"),
+    ),
     responses((status_code = 200, description = "the store", body = StoreView))
 )]
 pub(crate) async fn show_store(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let limit = Query::of(req)?.number("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
-    let StoreStatus {
-        messages, messages_max, bytes, bytes_max, drops_oldest, evicted, delayed, largest, oldest, ..
-    } = call.operations()?.store_status(limit).await?;
+    let mut query = Query::of(req)?;
+    let limit = query.number("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
+    let userid = query.take("userid");
+    let operations = call.operations()?;
+    let mut status = operations.store_status(if userid.is_some() { 0 } else { limit }).await?;
+    if let Some(userid) = userid {
+        status.accounts = vec![operations.store_account(&userid).await?];
+    }
     Reply::json(&StoreView {
-        messages,
-        messages_max,
-        bytes,
-        bytes_max,
-        overflow: if drops_oldest { "drop_oldest" } else { "refuse" }.into(),
-        evicted,
-        delayed,
-        largest: largest.into_iter().map(Into::into).collect(),
-        oldest: oldest.into_iter().map(Into::into).collect(),
+        messages: status.messages,
+        messages_max: status.messages_max,
+        bytes: status.bytes,
+        bytes_max: status.bytes_max,
+        overflow: if status.drops_oldest { "drop_oldest" } else { "refuse" }.into(),
+        evicted: status.evicted,
+        delayed: status.delayed,
+        largest: status.largest.into_iter().map(Into::into).collect(),
+        oldest: status.oldest.into_iter().map(Into::into).collect(),
+        accounts: status.accounts.into_iter().map(Into::into).collect(),
+        account_bytes_max: status.account_bytes_max,
+        input_messages_max: status.input_messages_max,
+        input_bytes_max: status.input_bytes_max,
     })
+}
+
+impl From<StoreAccount> for AccountView {
+    fn from(account: StoreAccount) -> Self {
+        let StoreAccount { userid, memory_bytes, input_messages, input_bytes, queued_messages, queued_bytes, .. } =
+            account;
+        Self { userid, memory_bytes, input_messages, input_bytes, queued_messages, queued_bytes }
+    }
 }
 
 impl From<StoredQueue> for QueueView {

@@ -7,7 +7,7 @@ mod phones;
 mod presence;
 mod push;
 mod receipts;
-mod retention;
+pub mod retention;
 
 use ciqadamq_tests::{Account, Broker, Client, Message, Version};
 use serde_json::Value;

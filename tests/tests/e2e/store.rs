@@ -1,5 +1,6 @@
 //! What the store drops, whom it tells, and what an operator sees of it. The session state's tests have the exact order.
 
+mod accounts;
 mod delayed;
 mod groups;
 mod losses;

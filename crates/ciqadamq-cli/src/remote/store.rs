@@ -13,9 +13,12 @@ use super::{Done, Failure};
 
 #[derive(Debug, Args)]
 pub struct StoreArgs {
-    /// Queues in each list, at most 100
+    /// Entries in each list, at most 100
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     limit: u8,
+    /// Show the account of this userid instead of the lists
+    #[arg(long, value_name = "USERID")]
+    userid: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -40,7 +43,9 @@ pub enum DelayedCommand {
 }
 
 pub async fn show(api: &Api, args: &StoreArgs, as_json: bool) -> Result<Done, Failure> {
-    let body = api.call(Method::GET, &format!("/api/v1/store?limit={}", args.limit), None).await?;
+    let mut path = format!("/api/v1/store?limit={}", args.limit);
+    path.extend(args.userid.iter().map(|userid| format!("&userid={}", encode(userid))));
+    let body = api.call(Method::GET, &path, None).await?;
     Ok(if as_json { format!("{body:#}") } else { store_text(&body) }.into())
 }
 
@@ -80,7 +85,30 @@ fn store_text(body: &Value) -> String {
         lines.push(format!("\n{list} queues:"));
         lines.extend(queue_table(items(&body[list])));
     }
+    if !items(&body["accounts"]).is_empty() {
+        lines.push("\naccounts:".into());
+        lines.extend(account_table(body));
+    }
     lines.join("\n")
+}
+
+fn account_table(body: &Value) -> Vec<String> {
+    let head = ["MEMORY", "FOR BACKEND", "BYTES", "QUEUED", "BYTES", "USERID"].map(String::from);
+    let rows = items(&body["accounts"]).iter().map(|account| {
+        let part = |key: &str, limit: &str| match body[limit].as_u64().unwrap_or(0) {
+            0 => cell(&account[key]),
+            max => format!("{} of {max}", cell(&account[key])),
+        };
+        [
+            part("memory_bytes", "account_bytes_max"),
+            part("input_messages", "input_messages_max"),
+            part("input_bytes", "input_bytes_max"),
+            cell(&account["queued_messages"]),
+            cell(&account["queued_bytes"]),
+            cell(&account["userid"]),
+        ]
+    });
+    align([head].into_iter().chain(rows))
 }
 
 fn queue_table(queues: &[Value]) -> Vec<String> {

@@ -9,7 +9,7 @@ use crate::secrets::text;
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/chat.toml");
 const DAYS_30: i64 = 30 * 24 * 3600;
 
-fn sample_options() -> BrokerOptions {
+pub fn sample_options() -> BrokerOptions {
     let mut options = BrokerOptions::new();
     let mut section = "";
     let sample = fs::read_to_string(SAMPLE).unwrap();
