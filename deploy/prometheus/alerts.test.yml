@@ -216,6 +216,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="CiqadamqQueueLarge"}', value: 1}
 
+  - name: the backend's queues near their share
+    interval: 1m
+    input_series:
+      - series: ciqadamq_session_store_backend_ratio{job="ciqadamq",instance="a"}
+        values: 0.3+0x3 0.4+0x3
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqBackendBehind"}', value: 1}
+
   - name: an upgrade that was never finished
     interval: 5m
     input_series:

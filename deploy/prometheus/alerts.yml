@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
-        expr: ciqadamq_sessions_cluster_version < 4
+        expr: ciqadamq_sessions_cluster_version < 5
         for: 1d
         annotations:
           summary: "the session log is still at cluster version {{ $value }}; `ciqadamq cluster status` names the nodes that it waits for"
@@ -123,6 +123,12 @@ groups:
         for: 5m
         annotations:
           summary: "one queue holds {{ $value | humanizePercentage }} of the session store; the console's Store page names it"
+      - alert: CiqadamqBackendBehind
+        # The backend's queues may refuse messages from half of the store on.
+        expr: max by (job) (ciqadamq_session_store_backend_ratio) > 0.35
+        for: 1m
+        annotations:
+          summary: "the backend's queues hold {{ $value | humanizePercentage }} of the session store; start or add workers"
       - alert: CiqadamqMessagesRefused
         expr: increase(ciqadamq_session_store_refused_total[5m]) > 0
         annotations:
