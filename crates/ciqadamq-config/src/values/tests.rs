@@ -588,6 +588,7 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#addr = \"https",
         "#ca_file",
         "#refresh_secs",
+        "#account_bytes",
         "#namespace",
         "#auth_mount",
         "#role_id",
