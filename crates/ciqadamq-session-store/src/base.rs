@@ -250,5 +250,6 @@ fn decode_key(key: &[u8]) -> Option<Key> {
     }
 }
 
-#[cfg(all(test, feature = "compat"))]
+#[cfg(test)]
+#[cfg(feature = "compat")]
 mod tests;

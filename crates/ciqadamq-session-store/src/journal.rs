@@ -47,7 +47,7 @@ const NEWEST: &str = "newest";
 #[derive(Debug)]
 struct Segment {
     file: File,
-    #[cfg_attr(not(feature = "compat"), expect(dead_code, reason = "only a writer renames segments"))]
+    #[cfg_attr(not(any(test, feature = "compat")), expect(dead_code, reason = "only a writer renames segments"))]
     path: PathBuf,
 }
 

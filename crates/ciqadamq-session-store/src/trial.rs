@@ -17,11 +17,13 @@ struct Plan {
 static PLANS: Mutex<Vec<Plan>> = Mutex::new(Vec::new());
 
 /// From now on so many writes and syncs in this directory work, and the next one fails, or all of them.
+#[cfg(feature = "compat")]
 pub(crate) fn fail_after(dir: &Path, left: usize, is_lasting: bool) {
     PLANS.lock().push(Plan { dir: dir.to_owned(), left, is_lasting, has_failed: false });
 }
 
 /// The disk works again. Whether it had failed.
+#[cfg(feature = "compat")]
 pub(crate) fn heal(dir: &Path) -> bool {
     let mut plans = PLANS.lock();
     let at = plans.iter().position(|plan| plan.dir == dir).expect("it was planned");
