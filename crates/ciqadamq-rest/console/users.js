@@ -66,7 +66,11 @@ export const user = ({ username = "", after }, signal) => [
   ),
   card(
     "Use of the store",
-    live(signal, () => loadAccount(username), accounts),
+    live(
+      signal,
+      () => loadAccount(username),
+      (status) => [accounts(status)],
+    ),
   ),
   card("Devices", sessionList("users/show", { username, after }, signal)),
   card(
