@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, ServiceRefusal, file_text, with_causes};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Certificate, RequestBuilder, Response, StatusCode, redirect};
+use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::config::{AuthHttpConfig, Method};
@@ -21,6 +21,10 @@ use crate::protocol::{Path, Request, Verdict};
 const FORM_BYTES_MAX: usize = 32 * 1024;
 const BODY_BYTES_MAX: usize = 4096;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const REDIRECTS_MAX: usize = 3;
+
+/// The right to have a request open.
+pub(crate) type Turn = OwnedSemaphorePermit;
 
 /// Why the settings cannot be used.
 #[derive(Debug, Error)]
@@ -84,8 +88,8 @@ pub(crate) struct Client {
     config: AuthHttpConfig,
     /// Logins have turns of their own, so a storm of them does not disconnect the clients that are online.
     /// A connection waits for at most one turn, which limits both queues.
-    login_turns: Semaphore,
-    permission_turns: Semaphore,
+    login_turns: Arc<Semaphore>,
+    permission_turns: Arc<Semaphore>,
     metrics: Arc<Metrics>,
     log: LogBudget,
 }
@@ -94,8 +98,8 @@ impl Client {
     pub(crate) fn new(config: AuthHttpConfig, metrics: Arc<Metrics>) -> Result<Self, SetupError> {
         Ok(Self {
             http: http_client(&config)?,
-            login_turns: Semaphore::new(config.requests_max),
-            permission_turns: Semaphore::new(config.requests_max),
+            login_turns: Arc::new(Semaphore::new(config.requests_max)),
+            permission_turns: Arc::new(Semaphore::new(config.requests_max)),
             config,
             metrics,
             log: LogBudget::new(5, Duration::from_secs(5)),
@@ -106,14 +110,14 @@ impl Client {
         &self.config
     }
 
-    /// Returns the tags of a response that allows the request.
-    pub(crate) async fn ask(&self, request: &Request) -> Result<String, ServiceRefusal> {
+    /// Returns the tags of a response that allows the request. It waits for a turn unless `turn` has one, and leaves that there.
+    pub(crate) async fn ask(&self, request: &Request, turn: &mut Option<Turn>) -> Result<String, ServiceRefusal> {
         if request.form.len() > FORM_BYTES_MAX {
             return Err(ServiceRefusal::Denied);
         }
         let path = request.path.as_str();
         let began = Instant::now();
-        let outcome = self.send_in_turn(request, began + self.config.timeout).await;
+        let outcome = self.send_in_turn(request, turn).await;
         self.metrics.seconds.observe(began.elapsed().as_secs_f64());
         let (result, verdict) = match outcome {
             Ok(Verdict::Allow { tags }) => ("allow", Ok(tags)),
@@ -129,10 +133,14 @@ impl Client {
         verdict
     }
 
-    async fn send_in_turn(&self, request: &Request, deadline: Instant) -> Result<Verdict, Failure> {
-        let turns = if request.path.is_for_login() { &self.login_turns } else { &self.permission_turns };
-        let Ok(Ok(_turn)) = timeout_at(deadline, turns.acquire()).await else { return Err(Failure::Busy) };
-        timeout_at(deadline, self.send(request)).await.map_err(|_| Failure::Timeout)?
+    /// The wait does not shorten the request's time. In a storm, every request would otherwise be sent and then given up.
+    async fn send_in_turn(&self, request: &Request, turn: &mut Option<Turn>) -> Result<Verdict, Failure> {
+        if turn.is_none() {
+            let turns = if request.path.is_for_login() { &self.login_turns } else { &self.permission_turns };
+            let next = timeout(self.config.timeout, turns.clone().acquire_owned()).await;
+            *turn = Some(next.ok().and_then(Result::ok).ok_or(Failure::Busy)?);
+        }
+        timeout(self.config.timeout, self.send(request)).await.map_err(|_| Failure::Timeout)?
     }
 
     async fn send(&self, request: &Request) -> Result<Verdict, Failure> {
@@ -142,7 +150,10 @@ impl Client {
             sent => sent?,
         };
         match response.status() {
-            StatusCode::OK | StatusCode::CREATED => Verdict::parse(&read_body(response).await?).ok_or(Failure::Body),
+            StatusCode::OK | StatusCode::CREATED => {
+                Verdict::parse(request.path, &read_body(response).await?).ok_or(Failure::Body)
+            }
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY => Ok(Verdict::Deny),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.config.authorization.is_none() => {
                 Ok(Verdict::Deny)
             }
@@ -190,9 +201,10 @@ fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
         headers.insert(AUTHORIZATION, value);
     }
     let mut builder = reqwest::Client::builder()
-        // Passwords go to the configured URLs and nowhere else.
+        // Passwords go to the configured servers and nowhere else.
         .no_proxy()
-        .redirect(redirect::Policy::none())
+        .redirect(redirect::Policy::custom(follow_on_same_server))
+        .referer(false)
         .default_headers(headers)
         .tcp_nodelay(true)
         .pool_idle_timeout(IDLE_TIMEOUT)
@@ -203,6 +215,19 @@ fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
         builder = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
     }
     builder.build().map_err(|error| SetupError::Client(with_causes(&error)))
+}
+
+/// Follows only a redirect that keeps the request's fields. The response to any other would not be about this request.
+fn follow_on_same_server(attempt: redirect::Attempt<'_>) -> redirect::Action {
+    let keeps_body = matches!(attempt.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    let next = attempt.url();
+    let is_same = |first: &Url| first.origin() == next.origin() && first.query() == next.query();
+    let earlier = attempt.previous();
+    if keeps_body && earlier.len() <= REDIRECTS_MAX && earlier.first().is_some_and(is_same) {
+        attempt.follow()
+    } else {
+        attempt.stop()
+    }
 }
 
 fn read_authorities(path: &std::path::Path) -> Result<Vec<Certificate>, SetupError> {

@@ -22,7 +22,7 @@ pub struct AuthHttpConfig {
     pub vhost: String,
     /// The exchange that requests name for MQTT topics.
     pub exchange: String,
-    /// The longest time for one request, including its wait for a turn.
+    /// The longest time for one request. It may wait as long for its turn.
     pub timeout: Duration,
     /// Concurrent requests for logins. As many again are allowed for permissions.
     pub requests_max: usize,

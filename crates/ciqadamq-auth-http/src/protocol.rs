@@ -61,14 +61,18 @@ impl Path {
 
 impl Verdict {
     /// Reads the body of a successful response. `None` if it is no verdict, like the page of a proxy.
-    pub(crate) fn parse(body: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(path: Path, body: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(body).to_ascii_lowercase();
-        let mut words = text.split_ascii_whitespace();
-        match words.next()? {
-            "allow" => Some(Self::Allow { tags: words.collect::<Vec<_>>().join(" ") }),
-            "deny" => Some(Self::Deny),
-            _ => None,
+        if text.split_ascii_whitespace().next()? == "deny" {
+            return Some(Self::Deny);
         }
+        // Some services write their list of tags as `allow[management]`.
+        let starts_tags = |next: char| next.is_ascii_whitespace() || next == '[';
+        let rest =
+            text.trim_ascii().strip_prefix("allow").filter(|rest| rest.chars().next().is_none_or(starts_tags))?;
+        let tags = rest.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        // As in RabbitMQ, only the response to a password may say more than `allow`.
+        Some(if path == Path::User || tags.is_empty() { Self::Allow { tags } } else { Self::Deny })
     }
 }
 

@@ -1,8 +1,8 @@
 //! Logins, and the cache of what the service has allowed each of them.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use ciqadamq_core::{LoginService, ServiceAction, ServiceRefusal, ServiceRights};
@@ -10,7 +10,7 @@ use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
-use crate::client::{Client, SetupError};
+use crate::client::{Client, SetupError, Turn};
 use crate::config::AuthHttpConfig;
 use crate::metrics::Metrics;
 use crate::protocol::{Caller, Path, Request};
@@ -34,6 +34,8 @@ struct Rights {
     shared: Arc<Shared>,
     number: u64,
     caller: Caller,
+    /// The turn in which the password was checked. The first check uses it, so a login ends before later ones begin.
+    login_turn: Mutex<Option<Turn>>,
 }
 
 impl HttpLogins {
@@ -68,35 +70,37 @@ impl LoginService for HttpLogins {
             tags: String::new(),
         };
         let request = caller.login(password);
-        caller.tags = client.ask(&request).await?;
+        let mut turn = None;
+        caller.tags = client.ask(&request, &mut turn).await?;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(Rights { shared: self.shared.clone(), number, caller }))
+        Ok(Arc::new(Rights { shared: self.shared.clone(), number, caller, login_turn: Mutex::new(turn) }))
     }
 }
 
 #[async_trait]
 impl ServiceRights for Rights {
     async fn check(&self, action: ServiceAction<'_>) -> Result<(), ServiceRefusal> {
+        let mut turn = self.login_turn.lock().ok().and_then(|mut turn| turn.take());
         for request in self.caller.requests(action).ok_or(ServiceRefusal::Denied)? {
-            self.require(&request).await?;
+            self.require(&request, &mut turn).await?;
         }
         Ok(())
     }
 }
 
 impl Rights {
-    async fn require(&self, request: &Request) -> Result<(), ServiceRefusal> {
+    async fn require(&self, request: &Request, turn: &mut Option<Turn>) -> Result<(), ServiceRefusal> {
         let Shared { client, allowed, metrics } = &*self.shared;
         // A login asks about its virtual host only once.
         let Some(allowed) = allowed.as_ref().filter(|_| request.path != Path::Vhost) else {
-            return client.ask(request).await.map(drop);
+            return client.ask(request, turn).await.map(drop);
         };
         let key: CacheKey = (self.number, Sha256::digest(&request.form).into());
         if allowed.get(&key).is_some() {
             metrics.cache_hits.inc();
             return Ok(());
         }
-        client.ask(request).await?;
+        client.ask(request, turn).await?;
         allowed.insert(key, ());
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! A service that gives no verdict, and settings that cannot work.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use ciqadamq_tests::mqtt::{Publish, subscribe};
 use ciqadamq_tests::{BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, free_addresses};
@@ -22,7 +23,7 @@ fn a_login_without_a_verdict_is_unavailable_and_no_password_is_logged() {
         Response::Hold,
         Response::Close,
         Response::With(500, "allow".into()),
-        Response::With(404, "deny".into()),
+        Response::With(429, "deny".into()),
         Response::With(401, String::new()),
         Response::With(307, String::new()),
         Response::ok(&format!("<p>password={PASSWORD}</p>")),
@@ -91,6 +92,53 @@ fn logins_wait_for_their_turn_and_do_not_hold_up_permissions() {
     for client in waiting {
         client.connack().accepted();
     }
+    // Each login ends before the next one begins.
+    let paths: Vec<_> = site.service.take_requests().into_iter().map(|request| request.path).collect();
+    assert_eq!(paths, ["vhost", "user", "vhost", "user", "vhost"]);
+}
+
+#[test]
+fn the_wait_for_a_turn_does_not_shorten_a_requests_time() {
+    let site = Site::start(BrokerOptions::new().set("auth_http.max_requests", 1).set("auth_http.timeout_secs", 5));
+    site.service.respond(|request| {
+        if request.path == "user" {
+            thread::sleep(Duration::from_millis(2600));
+        }
+        None
+    });
+    thread::scope(|scope| {
+        for name in ["ann", "bob"] {
+            let addr = site.broker.tcp;
+            scope.spawn(move || {
+                let connect = login(name, name);
+                let mut client = Client::open(&connect, addr).unwrap();
+                client.send(&connect.encode());
+                client.connack().accepted();
+            });
+        }
+    });
+}
+
+#[test]
+fn a_service_may_deny_with_a_status_and_redirect_on_its_own_server() {
+    let site = Site::start(BrokerOptions::new().set("auth_http.http_method", "post"));
+    for status in [400, 404, 422] {
+        site.service.respond(move |_| Some(Response::With(status, "allow".into())));
+        assert_eq!(site.refusal(&login("ann", "phone")), 0x86, "{status}");
+    }
+    let redirect = |status| {
+        site.service.respond(move |request| (request.path == "user").then(|| Response::With(status, "".into())))
+    };
+    redirect(307);
+    site.service.take_requests();
+    site.connect(&login("ann", "phone"));
+    let moved = &site.service.take_requests()[1];
+    assert_eq!((moved.path.as_str(), moved.field("password")), ("moved", PASSWORD));
+    // The next request would have no fields.
+    redirect(302);
+    assert_eq!(site.refusal(&login("ann", "tablet")), 0x88);
+    site.service.respond(|_| Some(Response::With(307, String::new())));
+    assert_eq!(site.refusal(&login("ann", "laptop")), 0x88);
 }
 
 #[test]

@@ -54,7 +54,8 @@ fn a_webhook_gets_no_message_that_the_service_denies() {
 #[test]
 fn no_response_makes_a_superuser() {
     let site = Site::start(dropping().set("acl.retain", "superusers"));
-    site.service.respond(|_| Some(Response::ok("allow administrator superuser")));
+    let response = |path: &str| Response::ok(if path == "user" { "allow administrator superuser" } else { "allow" });
+    site.service.respond(move |request| Some(response(&request.path)));
     let mut phone = site.connect(&login("ann", "phone"));
     phone.subscribe(&["any/#", "$share/g/any"]);
     for filter in ["$SYS/#", "$events/presence/+"] {
