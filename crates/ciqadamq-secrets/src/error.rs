@@ -10,6 +10,8 @@ use crate::value::BadValue;
 /// The texts of [`ReadError::Nonsense`] for a mount that has the other version of the KV engine.
 pub(crate) const NOT_KV_1: &str = "from KV version 1, because the mount has version 2";
 pub(crate) const NOT_KV_2: &str = "from KV version 2, because the mount has version 1";
+/// The same for a version of a secret that is older than one that was read before.
+pub(crate) const NOT_CURRENT: &str = "current, because a later version was read before";
 
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -107,6 +109,7 @@ impl ReadError {
             Self::NoMount => "correct secrets.vault.mount",
             Self::Nonsense(NOT_KV_1) => "set secrets.vault.kv_version = 2",
             Self::Nonsense(NOT_KV_2) => "set secrets.vault.kv_version = 1",
+            Self::Nonsense(NOT_CURRENT) => "check its replication; restart this node if the older version is right",
             Self::TooLarge(_) | Self::Nonsense(_) => "check that VAULT_ADDR points to the vault",
             Self::Value(_) => "store a random value (openssl rand -hex 32)",
             Self::File(_) => "correct the file",

@@ -1,5 +1,6 @@
 //! hyperion-vault: `GET {VAULT_ADDR}/v1/secrets/{name}`, the name one percent-encoded segment; reads carry no token.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 
-use crate::error::ReadError;
+use crate::error::{NOT_CURRENT, ReadError};
 use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 use crate::json::{Fields, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
@@ -34,6 +35,30 @@ pub struct Hyperion {
     admitted: AtomicBool,
     /// Held across requests until the address is admitted, so that concurrent reads cause only one 403.
     probe: Mutex<()>,
+    versions: Versions,
+}
+
+/// The latest version of each secret that has been read. A node of the vault that lags returns a retired one.
+#[derive(Default)]
+struct Versions(parking_lot::Mutex<HashMap<SecretName, u64>>);
+
+impl Versions {
+    fn check(&self, name: SecretName, found: Found) -> Result<Found, ReadError> {
+        let Found::Value { version: Some(version), .. } = &found else { return Ok(found) };
+        let Ok(version) = version.parse() else { return Ok(found) };
+        let mut all = self.0.lock();
+        let latest = all.entry(name).or_insert(version);
+        if version < *latest {
+            return Err(ReadError::Nonsense(NOT_CURRENT));
+        }
+        *latest = version;
+        Ok(found)
+    }
+
+    /// A secret that is created again starts with version 1.
+    fn forget(&self, name: SecretName) {
+        self.0.lock().remove(&name);
+    }
 }
 
 impl Hyperion {
@@ -47,6 +72,7 @@ impl Hyperion {
             refusal: LastRefusal::default(),
             admitted: AtomicBool::new(false),
             probe: Mutex::new(()),
+            versions: Versions::default(),
         })
     }
 
@@ -89,10 +115,11 @@ impl Source for Hyperion {
             return Err(ReadError::LockedOut);
         }
         if answer.status == 404 {
+            self.versions.forget(name);
             return Ok(Found::Absent);
         }
         answer.check_status()?;
-        read_answer(name, &answer.body)
+        self.versions.check(name, read_answer(name, &answer.body)?)
     }
 
     fn describe(&self, name: SecretName) -> String {
@@ -149,6 +176,19 @@ mod tests {
         let Ok(Found::Value { secret, version }) = read(body) else { panic!() };
         assert_eq!((secret.expose(), version.as_deref()), (&b"token-0123456789"[..], Some("3")));
         assert!(read(r#"{"value":"token-0123456789"}"#).is_ok());
+    }
+
+    #[test]
+    fn a_version_never_goes_back_unless_its_secret_was_deleted() {
+        let versions = Versions::default();
+        let is_taken = |name, version: u64| {
+            let found = read(&format!(r#"{{"version":{version},"value":"token-0123456789"}}"#)).unwrap();
+            versions.check(name, found).is_ok()
+        };
+        assert_eq!([2, 1, 2, 10, 9].map(|version| is_taken(ApiToken, version)), [true, false, true, true, false]);
+        assert!(is_taken(SecretName::Pepper, 1));
+        versions.forget(ApiToken);
+        assert!(is_taken(ApiToken, 1));
     }
 
     #[test]
