@@ -54,6 +54,8 @@ enum Task {
     PerfStorms(storms::Args),
     /// Broadcasts, pauses, memory and restarts with up to a million sessions, and the loss of a node
     PerfScale(scale::Args),
+    /// A chat service with configs/chat.toml whose workers are down, with greedy users and the loss of a node
+    PerfRehearsal(scale::rehearsal::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     PerfSoak(soak::Args),
     /// Where the CPU time goes, as a flame graph
@@ -210,6 +212,7 @@ fn main() -> anyhow::Result<()> {
                     Task::PerfConnects(args) => connects::run(args).await,
                     Task::PerfStorms(args) => storms::run(args).await,
                     Task::PerfScale(args) => scale::run(args).await,
+                    Task::PerfRehearsal(args) => scale::rehearsal::run(args).await,
                     Task::PerfSoak(args) => soak::run(args).await,
                     Task::Flamegraph(args) => flame::run(args).await,
                 }

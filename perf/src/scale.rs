@@ -12,6 +12,7 @@ mod failover;
 mod fill;
 mod pauses;
 mod presence;
+pub mod rehearsal;
 mod restart;
 mod results;
 mod site;
@@ -135,7 +136,7 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     }
     let plan = plan(args, &candidates);
     let progress = bar(plan.len() as u64)?;
-    let mut results = Results::create(&args.out, progress.clone())?;
+    let mut results = Results::create(&args.out, "perf-scale", progress.clone())?;
     for (candidate, size, is_failover) in plan {
         results.begin(Subject { broker: candidate.name, version: String::new(), size });
         let setup = setup(args, candidate, size, is_failover);

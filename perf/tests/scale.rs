@@ -93,3 +93,13 @@ fn a_broker_that_loses_sessions_fails_the_run_and_keeps_its_figures() {
     assert!(error.contains("has lost its session"), "{error}");
     assert!(rows(&dir.path().join("perf-scale.csv")).iter().any(|row| cell(row, "figure") == "resident_mb"));
 }
+
+#[test]
+fn a_small_rehearsal_loses_nothing_and_refuses_the_flood() {
+    let dir = tempfile::tempdir().unwrap();
+    let args = "--users 40 --messages 5 --rate 100 --wide-messages 0";
+    measure("perf-rehearsal", &args.split(' ').collect::<Vec<_>>(), dir.path());
+    let rows = rows(&dir.path().join("perf-rehearsal.csv"));
+    let figure = |name: &str| cell(rows.iter().find(|row| cell(row, "figure") == name).unwrap(), "value");
+    assert_eq!(["greedy_accepted", "arrived", "reported"].map(figure), ["10000", "200", "200"]);
+}

@@ -101,6 +101,9 @@ enum Task {
     /// Broadcasts, pauses, memory and restarts with up to a million sessions, and the loss of a node
     #[command(disable_help_flag = true)]
     PerfScale(perf::Args),
+    /// Rehearse a chat service whose workers are down, with greedy users and the loss of a node
+    #[command(disable_help_flag = true)]
+    PerfRehearsal(perf::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     #[command(disable_help_flag = true)]
     PerfSoak(perf::Args),
@@ -148,6 +151,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfConnects(args) => perf::run("perf-connects", &args),
         Task::PerfStorms(args) => perf::run("perf-storms", &args),
         Task::PerfScale(args) => perf::run("perf-scale", &args),
+        Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),
         Task::Flamegraph(args) => perf::run("flamegraph", &args),
     }

@@ -33,6 +33,8 @@ pub struct Backend {
     unsent: Vec<u8>,
     unacknowledged: usize,
     packet_id: u16,
+    /// `None` if a refusal is an error.
+    refused: Option<usize>,
 }
 
 impl<'a> Message<'a> {
@@ -59,7 +61,16 @@ impl Backend {
         let connack = within(ANSWER, connection.next()).await.context("the backend cannot log in")?;
         let is_accepted = connack.kind() == mqtt::CONNACK && connack.body.get(1) == Some(&0);
         ensure!(is_accepted, "the backend's CONNECT was answered with type {}, {:?}", connack.kind(), connack.body);
-        Ok(Self { connection, unsent: Vec::new(), unacknowledged: 0, packet_id: 0 })
+        Ok(Self { connection, unsent: Vec::new(), unacknowledged: 0, packet_id: 0, refused: None })
+    }
+
+    /// Makes it count refused messages instead of failing.
+    pub fn counting_refusals(self) -> Self {
+        Self { refused: Some(0), ..self }
+    }
+
+    pub fn refused(&self) -> usize {
+        self.refused.unwrap_or_default()
     }
 
     /// Publishes a message and those that were queued before it, and waits for all acknowledgements.
@@ -93,6 +104,11 @@ impl Backend {
         Ok(())
     }
 
+    /// Writes the queued messages, and waits for no acknowledgement.
+    pub async fn write(&mut self) -> anyhow::Result<()> {
+        self.write_and_wait(WINDOW).await
+    }
+
     /// Writes the queued messages and waits for all acknowledgements.
     pub async fn flush(&mut self) -> anyhow::Result<()> {
         self.write_and_wait(0).await
@@ -105,7 +121,11 @@ impl Backend {
             let packet = within(PATIENCE, self.connection.next()).await.context("the backend got no PUBACK")?;
             match (packet.kind(), packet.body) {
                 (mqtt::PUBACK, [_, _, code @ 0x80..=0xFF, ..]) => {
-                    bail!("the broker refused a message with {code:#04x}")
+                    let Some(refused) = &mut self.refused else {
+                        bail!("the broker refused a message with {code:#04x}");
+                    };
+                    *refused += 1;
+                    self.unacknowledged -= 1;
                 }
                 (mqtt::PUBACK, _) => self.unacknowledged -= 1,
                 (kind, body) => bail!("PUBLISH was answered with type {kind}, {body:?}"),

@@ -48,7 +48,8 @@ struct Figure {
 
 /// Collects the figures and failures, and shows the progress.
 pub struct Results {
-    dir: PathBuf,
+    /// The CSV file.
+    path: PathBuf,
     csv: csv::Writer<File>,
     progress: ProgressBar,
     subject: Subject,
@@ -58,14 +59,14 @@ pub struct Results {
 }
 
 impl Results {
-    /// Replaces the CSV file in `dir`.
-    pub fn create(dir: &Path, progress: ProgressBar) -> anyhow::Result<Self> {
+    /// Replaces the CSV file of this name in `dir`.
+    pub fn create(dir: &Path, name: &str, progress: ProgressBar) -> anyhow::Result<Self> {
         fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
-        let path = dir.join("perf-scale.csv");
+        let path = dir.join(name).with_extension("csv");
         let mut csv = csv::Writer::from_path(&path).with_context(|| path.display().to_string())?;
         csv.write_record(HEAD)?;
         let subject = Subject { broker: "", version: String::new(), size: Size { sessions: 0, nodes: 0 } };
-        Ok(Self { dir: dir.into(), csv, progress, subject, scenario: "", figures: Vec::new(), failures: Vec::new() })
+        Ok(Self { path, csv, progress, subject, scenario: "", figures: Vec::new(), failures: Vec::new() })
     }
 
     /// Goes on to the next broker.
@@ -142,12 +143,12 @@ impl Results {
         if chart.panels.is_empty() {
             return Ok(());
         }
-        self.progress.suspend(|| chart.write(&self.dir.join("perf-scale.svg")))
+        self.progress.suspend(|| chart.write(&self.path.with_extension("svg")))
     }
 
     /// Fails if any scenario did.
     pub fn finish(self) -> anyhow::Result<()> {
-        println!("{}", self.dir.join("perf-scale.csv").display());
+        println!("{}", self.path.display());
         ensure!(self.failures.is_empty(), "{}", self.failures.join("\n"));
         Ok(())
     }
