@@ -140,6 +140,8 @@ pub struct Setup {
     pub mqtt: String,
     /// what stands at the end of our broker's `[cluster]`
     pub cluster: String,
+    /// whether our broker has an AMQP listener
+    pub has_amqp: bool,
     /// the subscribers' transport
     pub transport: Transport,
 }
@@ -157,6 +159,7 @@ impl Setup {
             nodes: 1,
             mqtt: String::new(),
             cluster: String::new(),
+            has_amqp: false,
             transport: Transport::Tcp,
         }
     }
@@ -253,6 +256,11 @@ impl Broker {
             child.with_context(|| format!("`{}` cannot be started; {}", program.display(), self.kind.remedy()))?;
         self.running.push(child);
         Ok(())
+    }
+
+    /// The AMQP listener of a node, if [`Setup::has_amqp`] is set.
+    pub fn amqp_addr(&self, node: usize) -> std::net::SocketAddr {
+        self.places[node].amqp
     }
 
     /// Kills a node without warning, and waits until it is gone.

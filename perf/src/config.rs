@@ -20,6 +20,7 @@ pub struct Place {
     pub api: SocketAddr,
     pub grpc: SocketAddr,
     pub raft: SocketAddr,
+    pub amqp: SocketAddr,
 }
 
 impl Place {
@@ -28,15 +29,15 @@ impl Place {
         let ips: Vec<IpAddr> = (1..=nodes).map(|node| Ipv4Addr::new(127, 0, 0, node).into()).collect();
         let ports = free_ports(&ips)?;
         let place = |ip: &IpAddr| {
-            let [mqtt, ws, api, grpc, raft] = ports.map(|port| SocketAddr::new(*ip, port));
-            Self { mqtt, ws, api, grpc, raft }
+            let [mqtt, ws, api, grpc, raft, amqp] = ports.map(|port| SocketAddr::new(*ip, port));
+            Self { mqtt, ws, api, grpc, raft, amqp }
         };
         Ok(ips.iter().map(place).collect())
     }
 
     #[cfg(test)]
     pub fn at(addr: SocketAddr) -> Self {
-        Self { mqtt: addr, ws: addr, api: addr, grpc: addr, raft: addr }
+        Self { mqtt: addr, ws: addr, api: addr, grpc: addr, raft: addr, amqp: addr }
     }
 }
 
@@ -73,7 +74,7 @@ pub fn configure(
     token: &str,
     command: &mut Command,
 ) -> anyhow::Result<()> {
-    let Place { mqtt, ws, api, grpc, .. } = places[node];
+    let Place { mqtt, ws, api, grpc, amqp, .. } = places[node];
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         fs::write(&path, text).map(|()| path)
@@ -92,6 +93,9 @@ pub fn configure(
                 "[mqtt]\ntcp_addr = \"{mqtt}\"\nws_addr = \"{ws}\"\n{nodelay}{more}[api]\naddr = \"{api}\"\n[db]\nurl = \"{scheme}://{}\"\n",
                 db.display()
             );
+            if setup.has_amqp {
+                text += &format!("[rabbitmq]\namqp_addr = \"{amqp}\"\n");
+            }
             if places.len() > 1 {
                 text += &of_cluster(places, node);
                 // 1.0 has none of these keys.

@@ -160,3 +160,19 @@ impl Online {
 pub fn secs_until(time: Instant) -> u32 {
     time.saturating_duration_since(Instant::now()).as_secs() as u32 + 1
 }
+
+/// Passes each payload to `handle`, and acknowledges it. It ends only with an error.
+pub async fn consume(mut connection: Connection, handle: impl Fn(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let mut pubacks = Vec::new();
+    loop {
+        let packet = connection.next().await.context("a subscriber has lost its connection")?;
+        ensure!(packet.kind() == mqtt::PUBLISH, "a subscriber got a packet of type {}", packet.kind());
+        let (id, payload) = packet.message()?;
+        handle(payload)?;
+        mqtt::acknowledge(mqtt::PUBACK, id.context("a message arrived at QoS 0")?, &mut pubacks);
+        if !connection.has_next() {
+            connection.send(&pubacks).await?;
+            pubacks.clear();
+        }
+    }
+}

@@ -3,7 +3,6 @@
 //! They also reconnect once to their old node, with as many messages waiting, so that the two login rates compare.
 
 use std::cell::RefCell;
-use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -14,10 +13,10 @@ use tokio::time::sleep;
 
 use super::backend::{Backend, FANOUT, Message, PAYLOAD_BYTES};
 use super::chat::Chat;
-use super::device::Device;
+use super::device::{Device, consume};
 use super::results::Results;
 use super::site::{DEVICES, MB, Site};
-use crate::mqtt::{self, ANSWER, Connection};
+use crate::mqtt::{ANSWER, Connection};
 
 /// Broadcasts in each step.
 const BATCH: u8 = 5;
@@ -37,7 +36,7 @@ struct Inboxes {
 
 struct Fleet {
     inboxes: Rc<RefCell<Inboxes>>,
-    connections: JoinSet<io::Result<()>>,
+    connections: JoinSet<anyhow::Result<()>>,
     backend: Backend,
     published: u8,
 }
@@ -173,20 +172,12 @@ impl Inboxes {
 }
 
 /// Counts and acknowledges broadcasts until the connection ends, which is an error.
-async fn receive(mut connection: Connection, device: usize, inboxes: Rc<RefCell<Inboxes>>) -> io::Result<()> {
-    let mut pubacks = Vec::new();
-    loop {
-        let packet = connection.next().await?;
-        let (Some(id), [broadcast, ..]) = packet.message()? else {
-            return Err(io::Error::other("a device got a packet that is no QoS 1 broadcast"));
-        };
-        inboxes.borrow_mut().add(device, *broadcast);
-        mqtt::acknowledge(mqtt::PUBACK, id, &mut pubacks);
-        if !connection.has_next() {
-            connection.send(&pubacks).await?;
-            pubacks.clear();
-        }
-    }
+async fn receive(connection: Connection, device: usize, inboxes: Rc<RefCell<Inboxes>>) -> anyhow::Result<()> {
+    let count = |payload: &[u8]| {
+        inboxes.borrow_mut().add(device, *payload.first().context("a broadcast is empty")?);
+        Ok(())
+    };
+    consume(connection, count).await
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! `cargo xtask perf-rehearsal`: a chat service with `configs/chat.toml` on three nodes, while much goes wrong.
 //!
-//! The backend and then the push worker are down, two users are greedy, and the leader is killed. The run fails if an
+//! The backend and then the push worker are down, three users are greedy, and the leader is killed. The run fails if an
 //! acknowledged message is lost.
 
+mod binder;
 mod greed;
 mod input;
 mod ledger;
@@ -43,7 +44,7 @@ pub struct Args {
     /// Messages a second, for all ordinary users together
     #[arg(long, default_value_t = 5000, value_parser = value_parser!(u32).range(1..))]
     rate: u32,
-    /// Messages that the user with the most subscriptions sends to itself
+    /// Messages that the users with the most subscriptions and bindings each send to themselves
     #[arg(long, default_value_t = 1000)]
     wide_messages: u16,
 }
@@ -54,7 +55,7 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
     let binary = args.binary.canonicalize().with_context(|| format!("cannot find `{}`", args.binary.display()))?;
     // The nodes' addresses are added in front of these settings.
     let (_, settings) = CHAT_CONFIG.split_once("\n[mqtt]\n").context("configs/chat.toml does not start with [mqtt]")?;
-    let setup = Setup { own: Some(binary), nodes: NODES, mqtt: settings.into(), ..Setup::of(0) };
+    let setup = Setup { own: Some(binary), nodes: NODES, mqtt: settings.into(), has_amqp: true, ..Setup::of(0) };
     let progress = bar(1)?;
     let mut results = Results::create(&args.out, "perf-rehearsal", progress.clone())?;
     let size = Size { sessions: args.users(), nodes: NODES };

@@ -1,9 +1,10 @@
-//! Two ordinary users who take all that they may.
+//! Three ordinary users who take all that they may.
 
 use std::cell::Cell;
 
 use anyhow::ensure;
 
+use super::binder::Binder;
 use super::{Args, text};
 use crate::mqtt::{self, ANSWER, Connection, Session, within};
 use crate::scale::backend::{Backend, Message};
@@ -12,25 +13,36 @@ use crate::scale::site::{Site, userid};
 use crate::transport::Transport;
 
 /// Their numbers follow those of the other users.
-pub const USERS: usize = 2;
+pub const USERS: usize = 3;
 /// The start of their messages.
 pub const LABEL: &str = "flood";
 const BATCH: usize = 100;
+/// The most that the broker allows an ordinary user.
+const QUEUES_PER_CONNECTION: usize = 16;
 /// A flood of this size must have been refused.
 const FLOOD_MAX: usize = 1_000_000;
 
-/// Runs both users at least until `is_done` is set. Returns the number of their acknowledged messages.
+/// Runs the users at least until `is_done` is set. Returns the number of their acknowledged messages.
 pub async fn run(args: &Args, site: &Site, is_done: &Cell<bool>, results: &Results) -> anyhow::Result<Greed> {
     let hoarder = args.users() + 1;
+    let binder = args.users() + 2;
+    let count = usize::from(args.wide_messages);
     let hoard = async {
         let subscriptions = subscribe_until_refused(site, hoarder).await?;
         results.note(&format!("one user has made {subscriptions} shared subscriptions"));
-        let count = usize::from(args.wide_messages);
         publish_until(site, hoarder, |sent, _| sent >= count).await
     };
+    let bind = async {
+        let (_connections, bindings) = bind_until_refused(site, binder).await?;
+        results.note(&format!("one user has made {bindings} bindings"));
+        publish_until(site, binder, |sent, _| sent >= count).await
+    };
     let flood = publish_until(site, args.users(), |_, refused| is_done.get() && refused > 0);
-    let (wide, flood) = tokio::try_join!(hoard, flood)?;
-    Ok(Greed { accepted: wide.accepted + flood.accepted, refused: wide.refused + flood.refused })
+    let all: [Greed; USERS] = tokio::try_join!(hoard, bind, flood)?.into();
+    Ok(Greed {
+        accepted: all.iter().map(|user| user.accepted).sum(),
+        refused: all.iter().map(|user| user.refused).sum(),
+    })
 }
 
 /// The results of their messages to the backend.
@@ -58,6 +70,25 @@ async fn subscribe_until_refused(site: &Site, user: usize) -> anyhow::Result<usi
         if count == before {
             ensure!(count > 0, "a user may join no group");
             return Ok(count);
+        }
+    }
+}
+
+/// Binds queues to the user's own messages until its account is full. Returns their connections and their number.
+async fn bind_until_refused(site: &Site, user: usize) -> anyhow::Result<(Vec<Binder>, usize)> {
+    let key = format!("*.{}.#", userid(user));
+    let mut connections = Vec::new();
+    let mut count = 0;
+    loop {
+        let mut connection = Binder::connect(site.broker.amqp_addr(2), &site.login(user)).await?;
+        let limit = count + QUEUES_PER_CONNECTION;
+        while count < limit && connection.declare_queue().await? && connection.bind(&key).await? {
+            count += 1;
+        }
+        connections.push(connection);
+        if count < limit {
+            ensure!(count > 0, "a user may bind no queue");
+            return Ok((connections, count));
         }
     }
 }

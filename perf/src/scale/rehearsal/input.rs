@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::ledger::{Ledger, consume, join_group, resume_worker, wait_for_all};
+use super::ledger::{Ledger, join_group, resume_worker, wait_for_all};
 use super::{Args, greed, text};
 use crate::mqtt::{self, ANSWER, within};
 use crate::scale::chat::beside;
-use crate::scale::device::Device;
+use crate::scale::device::{Device, consume};
 use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, PATIENCE, Site, userid};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use crate::mqtt::{self, ANSWER, Connection, Session};
+use crate::mqtt::{ANSWER, Connection, Session};
 use crate::scale::results::Results;
 use crate::scale::site::Site;
 use crate::transport::Transport;
@@ -72,22 +72,6 @@ pub async fn resume_worker(site: &Site, name: &str) -> anyhow::Result<Connection
     let login = Some(&site.backend);
     let worker = Connection::open_with(site.addr(2), Transport::Tcp, Session::Persistent, name, login).await;
     worker.with_context(|| format!("the worker `{name}` cannot log in"))
-}
-
-/// Passes each payload to `handle`, and acknowledges it. It ends only with an error.
-pub async fn consume(mut connection: Connection, handle: impl Fn(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let mut pubacks = Vec::new();
-    loop {
-        let packet = connection.next().await.context("a subscriber has lost its connection")?;
-        ensure!(packet.kind() == mqtt::PUBLISH, "a subscriber got a packet of type {}", packet.kind());
-        let (id, payload) = packet.message()?;
-        handle(payload)?;
-        mqtt::acknowledge(mqtt::PUBACK, id.context("a message arrived at QoS 0")?, &mut pubacks);
-        if !connection.has_next() {
-            connection.send(&pubacks).await?;
-            pubacks.clear();
-        }
-    }
 }
 
 #[cfg(test)]
