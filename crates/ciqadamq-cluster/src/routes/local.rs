@@ -227,3 +227,34 @@ impl Drop for Cursor<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add_and_remove(filters: &LocalFilters, numbers: std::ops::Range<usize>) {
+        for filter in numbers.map(|number| number.to_string()) {
+            filters.add(&filter);
+            filters.remove(&filter);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_too_far_behind_gets_the_whole_list_in_several_updates() {
+        let filters = LocalFilters::new(1);
+        filters.add("used");
+        let behind = filters.cursor(2);
+        add_and_remove(&filters, 0..2 * LINGERING_MAX + 2);
+        assert!(behind.next_update().is_none());
+
+        let cursor = filters.cursor(2);
+        let mut updates = vec![cursor.next_update().unwrap()];
+        while updates.last().unwrap().complete.is_none() {
+            updates.extend(cursor.next_update());
+        }
+        assert!(updates.len() > 1);
+        let announced: HashMap<_, _> = updates.into_iter().flat_map(|update| update.changes).collect();
+        assert_eq!(announced.len(), LINGERING_MAX + 1);
+        assert!(announced["used"].is_some());
+    }
+}

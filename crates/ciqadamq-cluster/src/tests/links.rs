@@ -54,6 +54,15 @@ async fn a_stuck_link_delays_publishers_once_and_keeps_what_it_accepted() {
 }
 
 #[tokio::test]
+async fn a_frame_may_be_longer_than_the_queue_but_not_than_any_packet() {
+    let (_network, one, two) = Network::pair().await;
+    assert!(!one.forwarding.send(2, vec![0; 301 << 20]).await);
+    assert_eq!(one.cluster.member.metrics.dropped.get(), 1);
+    assert!(one.forwarding.send(2, vec![0; 65 << 20]).await);
+    assert_eq!(two.received(1).await[0].len(), 65 << 20);
+}
+
+#[tokio::test]
 async fn a_node_misjudged_as_dead_loses_no_frames() {
     let (network, one, two) = Network::pair().await;
     two.subscribe("a").await;

@@ -213,3 +213,20 @@ fn invalid(reason: impl std::fmt::Display) -> ServiceError {
 fn unavailable(reason: impl ToString) -> ServiceError {
     ServiceError::Unavailable(reason.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_displaced_or_oversized_call_is_refused_and_can_be_sent_again() {
+        let mut parts = Parts::default();
+        for transfer in 0..=SPLIT_CALLS_MAX as u64 {
+            assert_eq!(parts.add(transfer, 0, 2, b"a").unwrap(), None);
+        }
+        assert!(parts.add(0, 1, 2, b"b").is_err());
+        assert_eq!(parts.add(1, 1, 2, b"b").unwrap().unwrap(), b"ab");
+        assert!(parts.add(0, 0, SPLIT_CALL_BYTES_MAX + 1, b"a").is_err());
+        assert_eq!(parts.add(0, 0, 2, b"ab").unwrap().unwrap(), b"ab");
+    }
+}

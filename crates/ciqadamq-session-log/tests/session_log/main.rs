@@ -14,3 +14,4 @@ mod repair;
 mod replication;
 mod single;
 mod storage;
+mod thresholds;
