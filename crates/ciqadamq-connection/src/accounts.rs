@@ -14,7 +14,7 @@ use ciqadamq_core::Principal;
 use parking_lot::Mutex;
 
 pub use self::trust::AccountOptions;
-use self::work::Debts;
+use self::work::DebtShards;
 
 /// Stands for a userid on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -26,7 +26,7 @@ pub(crate) struct Accounts {
     hasher: RandomState,
     /// The subscriptions of clean sessions, and those that are not committed yet. None is 0.
     unlogged_bytes: Mutex<HashMap<UserKey, u64>>,
-    debts: Debts,
+    debts: DebtShards,
 }
 
 /// One connection's access to its user's account. It gives back what it has added when it is dropped.

@@ -21,12 +21,29 @@ const COST_MAX: Duration = Duration::from_secs(5);
 /// A message is refused if the user's other connections keep it waiting for longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
+const SHARDS: usize = 1024;
+
+/// The debts of all users. A publisher takes a lock only while a user of its own shard has one.
+pub(super) struct DebtShards(Box<[Debts]>);
+
 /// When each user has paid for its work. It holds only users who have not.
 #[derive(Default)]
-pub(super) struct Debts {
+struct Debts {
     paid_at: Mutex<HashMap<UserKey, Instant>>,
     /// Spares most messages the lock.
     has_any: AtomicBool,
+}
+
+impl Default for DebtShards {
+    fn default() -> Self {
+        Self((0..SHARDS).map(|_| Debts::default()).collect())
+    }
+}
+
+impl DebtShards {
+    fn of(&self, user: UserKey) -> &Debts {
+        &self.0[user.0 as usize % SHARDS]
+    }
 }
 
 impl Debts {
@@ -50,13 +67,13 @@ impl Account {
     pub(crate) fn charge_work(&self, work: usize) {
         let rate = || self.accounts.options.get().map_or(0, |options| options.messages_per_sec);
         if work > FREE_WORK && rate() > 0 {
-            self.accounts.debts.charge(self.user, cost_of(work, rate()), Instant::now());
+            self.accounts.debts.of(self.user).charge(self.user, cost_of(work, rate()), Instant::now());
         }
     }
 
     /// When the user may publish again, if that is not now.
     pub(crate) fn paused_until(&self) -> Option<Instant> {
-        let debts = &self.accounts.debts;
+        let debts = self.accounts.debts.of(self.user);
         if debts.has_any.load(Ordering::Relaxed) { debts.paused_until(self.user, Instant::now()) } else { None }
     }
 
