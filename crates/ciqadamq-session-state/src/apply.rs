@@ -39,6 +39,7 @@ use self::events::PendingEvent;
 use self::legacy::LegacyDeadLetters;
 pub(crate) use self::legacy::LegacyRoom;
 use self::losses::Losses;
+use crate::accounts::Payer;
 use crate::event::EventTopic;
 use crate::session::Role;
 use crate::state::{Data, Index, Member};
@@ -138,6 +139,7 @@ impl State {
         let budget = self.data.policy.work_per_entry.max(1) as usize;
         let out = Output {
             origin: leader,
+            sequence: 0,
             effects: Effects::default(),
             woken: BTreeSet::new(),
             unused: Vec::new(),
@@ -161,6 +163,7 @@ impl State {
                 event_searches: budget,
             },
             requester: None,
+            deferred_sender: None,
             sender: None,
             changed_shares: BTreeSet::new(),
             departed_users: Vec::new(),
@@ -183,6 +186,8 @@ struct Apply<'a> {
     budgets: Budgets,
     /// The session whose request the current change is.
     requester: Option<SessionId>,
+    /// The user whose Will or delayed message the current change publishes.
+    deferred_sender: Option<Payer>,
     sender: Option<Sender>,
     /// Their events are published after the record, so that a takeover causes none.
     departed_users: Vec<Box<str>>,
@@ -208,6 +213,8 @@ struct Budgets {
 struct Output {
     /// The process that fires the hooks for the current record.
     origin: Process,
+    /// The sequence number of the current proposal.
+    sequence: u64,
     effects: Effects,
     woken: BTreeSet<(Process, ConnectionId)>,
     /// Payload references that end with the current record.
@@ -229,6 +236,7 @@ impl Apply<'_> {
         self.out.losses = self.reports_losses().then(Losses::default);
         change(self);
         self.requester = None;
+        self.deferred_sender = None;
         loop {
             for userid in std::mem::take(&mut self.departed_users) {
                 self.check_absence(&userid);
@@ -346,6 +354,7 @@ impl Apply<'_> {
         if let Some(member) = self.data.member_mut(process).filter(|member| sequence == member.sequence + 1) {
             (member.sequence, member.seen) = (sequence, self.now);
             self.out.origin = process;
+            self.out.sequence = sequence;
             let outcome = apply(self);
             self.out.tell(Effect::Reply(sequence, outcome));
         }

@@ -44,6 +44,8 @@ pub enum DiscardCause {
     InputQuota,
     /// A user's account or share of the store is full.
     AccountFull,
+    /// Its sender has too many delayed messages.
+    DelayedLimit,
     /// The queue has reached a limit of its declaration.
     LengthLimit,
     /// It has come back more often than the queue's declaration allows.
@@ -86,6 +88,7 @@ impl DiscardCause {
             Self::BackendFull => "backend_full",
             Self::InputQuota => "input_quota",
             Self::AccountFull => "account_full",
+            Self::DelayedLimit => "delayed_limit",
             Self::LengthLimit => "length_limit",
             Self::DeliveryLimit => "delivery_limit",
             Self::Expired => "expired",

@@ -60,6 +60,7 @@ impl State {
         awaited
             .by_ref()
             .chain(annotated)
+            .chain(self.data.deferred_senders.keys().copied())
             .find(|payload| !self.index.payloads.contains(*payload))
             .map_or(Ok(()), |id| Err(Violation::Dangling(id)))
     }

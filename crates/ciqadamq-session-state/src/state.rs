@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::accounts::{Accounts, Creation, Resource, RoutingHeaders};
+use crate::accounts::{Accounts, Creation, Payer, Resource, RoutingHeaders};
 use crate::dead_letters::DeadLetters;
 use crate::delayed::DelayedMessage;
 use crate::event::{EventTopic, Loss, Watch, WatchKey};
@@ -96,6 +96,9 @@ pub(crate) struct Data {
     pub(crate) creations: Table<Resource, Creation>,
     #[serde(skip)]
     pub(crate) input: Input,
+    /// The users behind due Wills and delayed messages, which can outlive their sessions.
+    #[serde(skip)]
+    pub(crate) deferred_senders: Table<PayloadId, Payer>,
     /// By message, for those that a queue may dead-letter.
     #[serde(skip)]
     pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,

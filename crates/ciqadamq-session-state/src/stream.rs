@@ -28,8 +28,8 @@ pub enum StreamNotice {
     Ended(u64, EndReason),
     /// From version 5 on: a queue of any kind has discarded messages. The other notices report them too.
     Discarded(crate::Discard),
-    /// From version 5 on: the limit that has caused a [`crate::Refusal`].
-    Refused(crate::Discard),
+    /// From version 5 on: the limit that has refused the proposal with this sequence number.
+    Refused(u64, crate::Discard),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,7 +34,7 @@ pub(crate) fn digest(notices: Vec<StreamNotice>, log: &SessionLog, metrics: &Met
             }
             StreamNotice::Ended(count, _) => metrics.count_dropped("session_ended", count),
             StreamNotice::Discarded(discard) => metrics.discards.note_discard(&discard),
-            StreamNotice::Refused(limit) => {
+            StreamNotice::Refused(_, limit) => {
                 metrics.discards.note_refusal(limit.holder.as_str(), &limit.name, limit.cause)
             }
             _ => {}

@@ -80,7 +80,9 @@ impl Publisher {
                     self.env.report_unstored(&routed.message, &failure);
                     match failure {
                         _ if is_best_effort => Outcome::Unstored(failure),
-                        Failure::Refused(Refusal::StoreFull | Refusal::TooManyRetained) => Outcome::Refused(failure),
+                        Failure::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Failure::UserLimit(_) => {
+                            Outcome::Refused(failure)
+                        }
                         _ => Outcome::Unknown(failure),
                     }
                 }

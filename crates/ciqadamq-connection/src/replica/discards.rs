@@ -66,12 +66,18 @@ fn is_routine(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::Expired | DiscardCause::Ended | DiscardCause::Purged | DiscardCause::Rejected)
 }
 
-fn setting_of(cause: DiscardCause) -> Option<&'static str> {
+/// Whether a refusal says something about one user, and nothing about the store.
+pub(super) fn is_user_limit(cause: DiscardCause) -> bool {
+    matches!(cause, DiscardCause::InputQuota | DiscardCause::AccountFull | DiscardCause::DelayedLimit)
+}
+
+pub(super) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
     Some(match cause {
         DiscardCause::QueueFull => "mqtt.max_mqueue_len, mqtt.max_mqueue_bytes",
         DiscardCause::StoreFull | DiscardCause::BackendFull => "mqtt.msg_max_bytes, mqtt.msg_max_msgs",
         DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
         DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
+        DiscardCause::DelayedLimit => "limits.delayed_per_user",
         _ => return None,
     })
 }

@@ -9,6 +9,8 @@ use ciqadamq_session_state::{
 };
 
 use super::content::Stored;
+use super::discards::is_user_limit;
+use super::failure::Failure;
 use super::{Attached, Committed, Inner, Published, Replica};
 use crate::engine::stream_hooks;
 use crate::replica::notices;
@@ -53,6 +55,13 @@ impl Driver for Replica {
     }
 
     fn streamed(&self, _: &State, notices: Vec<StreamNotice>) {
+        for notice in &notices {
+            if let StreamNotice::Refused(sequence, limit) = notice
+                && is_user_limit(limit.cause)
+            {
+                self.inner.lock().user_limits.insert(*sequence, limit.cause);
+            }
+        }
         let queued = stream_hooks::digest(notices, &self.log, &self.metrics);
         if self.fires_offline_message {
             self.broadcasts.extend(queued);
@@ -133,30 +142,27 @@ impl Replica {
         self.last_id.store(state.last_id(), Ordering::Release);
         self.applied.store(state.applied(), Ordering::Release);
         for (sequence, outcome) in replies {
+            // The released type of the refusal has one value for all limits.
+            let outcome = outcome.map_err(|refusal| match inner.user_limits.get(&sequence) {
+                Some(cause) if refusal == Refusal::StoreFull => Failure::UserLimit(*cause),
+                _ => Failure::Refused(refusal),
+            });
             match outcome {
                 Ok(Reply::Published(count)) => {
                     self.metrics.delivered.inc_by(count as u64);
                     self.metrics.stored.inc();
                 }
-                Err(Refusal::StoreFull) => self.metrics.refused.inc(),
+                Err(Failure::Refused(Refusal::StoreFull)) => self.metrics.refused.inc(),
                 _ => {}
             }
             inner.unawaited.pop_front_if(|(pending, _)| *pending == sequence);
             if let Some((_, waiter)) = inner.waiters.pop_front_if(|(pending, _)| *pending == sequence) {
-                drop(
-                    waiter.send(
-                        outcome
-                            .map(|reply| Committed {
-                                reply,
-                                index: state.applied(),
-                                version: state.version(),
-                                is_durable,
-                            })
-                            .map_err(Into::into),
-                    ),
-                );
+                let committed =
+                    |reply| Committed { reply, index: state.applied(), version: state.version(), is_durable };
+                drop(waiter.send(outcome.map(committed)));
             }
         }
+        inner.user_limits.clear();
         if inner.node.has_due_wills() {
             self.will_due.notify_one();
         }

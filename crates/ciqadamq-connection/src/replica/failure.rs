@@ -5,8 +5,10 @@ use std::time::Duration;
 use ciqadamq_core::OperationError;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Fault;
-use ciqadamq_session_state::Refusal;
+use ciqadamq_session_state::{DiscardCause, Refusal};
 use thiserror::Error;
+
+use super::discards::setting_of;
 
 /// The longest wait for the log.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);
@@ -28,6 +30,8 @@ pub(crate) enum Failure {
     OldVersion(u16),
     #[error("the user's messages have too many recipients for its publish rate")]
     TooMuchWork,
+    #[error("the user has reached a limit ({})", .0.as_str())]
+    UserLimit(DiscardCause),
     #[error("{0}")]
     Other(String),
 }
@@ -44,6 +48,7 @@ impl Failure {
                 "mqtt.msg_max_bytes, mqtt.msg_max_msgs, AMQP queues with x-overflow = reject-publish, and lines with \"limit reached\"",
             ),
             Self::TooMuchWork => Some("limits.publish_messages_per_sec"),
+            Self::UserLimit(cause) => setting_of(*cause),
             _ => None,
         }
     }
@@ -54,7 +59,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
                 code::QUOTA_EXCEEDED
             }
-            Self::TooMuchWork => code::QUOTA_EXCEEDED,
+            Self::TooMuchWork | Self::UserLimit(_) => code::QUOTA_EXCEEDED,
             Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
             _ => code::UNSPECIFIED_ERROR,
         }

@@ -68,16 +68,29 @@ impl Apply<'_> {
 
     /// The user who has published a message, unless that is the backend.
     pub(super) fn sender_of(&self, message: &Message, quota: Quota) -> Option<Sender> {
-        // A QoS 0 message for offline recipients arrives as a plugin's does.
-        let is_users = matches!(quota, Quota::Client | Quota::Will | Quota::Delayed { .. })
-            || quota == Quota::Plugin && message.qos == QoS::AtMostOnce;
-        if !is_users || !self.data.rules.limits_senders {
+        if !self.data.rules.limits_senders {
             return None;
         }
-        let id = self.requester.or_else(|| self.index.clients.get(&message.publisher).copied())?;
-        let sender = self.as_sender(self.data.sessions.get(&id)?.payer()?);
-        // A Will or a delayed message was accepted earlier.
-        Some(Sender { is_over_quota: sender.is_over_quota && quota.has_publisher(), ..sender })
+        let publisher = || {
+            let id = self.requester.or_else(|| self.index.clients.get(&message.publisher).copied())?;
+            self.data.sessions.get(&id)?.payer()
+        };
+        match quota {
+            Quota::Client => Some(self.as_sender(publisher()?)),
+            // A QoS 0 message for offline recipients arrives as a plugin's does.
+            Quota::Plugin if message.qos == QoS::AtMostOnce => Some(self.as_sender(publisher()?)),
+            Quota::Will => Some(self.as_sender(self.deferred_sender.clone()?)),
+            // It was acknowledged when it was stored, so it counts but is never refused.
+            Quota::Delayed { .. } => Some(Sender { payer: self.deferred_sender.clone()?, is_over_quota: false }),
+            Quota::Plugin | Quota::Event | Quota::Stored => None,
+        }
+    }
+
+    /// Records who pays for a Will or a delayed message when it is published.
+    pub(super) fn defer_sender(&mut self, payload: PayloadId, payer: Option<Payer>) {
+        if let Some(payer) = payer.filter(|_| self.data.rules.limits_senders) {
+            self.data.deferred_senders.insert(payload, payer);
+        }
     }
 
     pub(super) fn as_sender(&self, payer: Payer) -> Sender {

@@ -6,7 +6,7 @@ use super::admission::Demand;
 use super::{Apply, Outcome, Quota};
 use crate::delayed::DelayedMessage;
 use crate::types::after;
-use crate::{Delay, Delayed, Message, Owner, Refusal, Reply, Retain, Usage};
+use crate::{Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage};
 
 impl Apply<'_> {
     pub(super) fn delay(&mut self, Delay { message, secs, publisher }: &Delay) -> Outcome {
@@ -20,7 +20,10 @@ impl Apply<'_> {
         }
         let user = session.filter(|session| self.data.rules.owns_delayed && session.limited_user().is_some());
         let owner = user.map(|session| Box::new(session.owner.clone()));
-        if owner.as_ref().is_some_and(|owner| self.has_too_many_delayed(owner)) {
+        let payer = user.and_then(Session::payer);
+        if let Some(owner) = owner.as_ref().filter(|owner| self.has_too_many_delayed(owner)) {
+            let userid = owner.userid.as_deref().unwrap_or_default();
+            self.out.refuse(HolderKind::User, userid, DiscardCause::DelayedLimit);
             return Err(Refusal::StoreFull);
         }
         self.check_delayed_input(message)?;
@@ -29,6 +32,7 @@ impl Apply<'_> {
         let payload = self.store(&message.content, size);
         let delayed = Delayed { due_at: after(self.now, *secs), payload };
         self.add_delayed(delayed, DelayedMessage { topic: message.topic.clone(), size, owner });
+        self.defer_sender(payload, payer);
         self.out.unused.push(payload);
         if let Some((handle, Some(inbound))) = publisher
             && let Some(session) = self.data.sessions.get_mut(&handle.session)
@@ -54,6 +58,7 @@ impl Apply<'_> {
         let is_unretained = self.check_retained(message, quota).is_err();
         let message = if is_unretained { &Message { retain: Retain::FlagOnly, ..message.clone() } } else { message };
         let wills = self.out.effects.wills.len();
+        self.deferred_sender = self.data.deferred_senders.get(&delayed.payload).cloned();
         let outcome = self.publish(message, quota);
         if outcome != Err(Refusal::StoreFull) {
             self.remove_delayed(delayed);
@@ -69,6 +74,7 @@ impl Apply<'_> {
 
     pub(super) fn remove_delayed(&mut self, delayed: Delayed) {
         let Some(DelayedMessage { size, owner, .. }) = self.data.delayed.remove(&delayed) else { return };
+        self.data.deferred_senders.remove(&delayed.payload);
         self.out.unused.push(delayed.payload);
         let Some(owner) = owner else { return };
         self.index.disown(&owner.username, size);

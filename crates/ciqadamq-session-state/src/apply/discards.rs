@@ -85,7 +85,8 @@ impl Output {
     /// Tells the operator which limit has refused a request.
     pub(super) fn refuse(&mut self, holder: HolderKind, name: &str, cause: DiscardCause) {
         if self.traces_discards {
-            self.notify(StreamNotice::Refused(Discard { holder, name: name.into(), cause, count: 1 }));
+            let limit = Discard { holder, name: name.into(), cause, count: 1 };
+            self.notify(StreamNotice::Refused(self.sequence, limit));
         }
     }
 }

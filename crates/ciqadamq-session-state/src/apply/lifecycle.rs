@@ -194,9 +194,10 @@ impl Apply<'_> {
 
     /// A Will that the store refuses is cleared too, because it would otherwise lock its client out.
     pub(super) fn publish_will(&mut self, client_id: &str, epoch: Epoch, message: Option<&Message>) -> Outcome {
-        if self.data.wills.get(client_id).is_none_or(|will| will.epoch != epoch) {
+        let Some(will) = self.data.wills.get(client_id).filter(|will| will.epoch == epoch) else {
             return Ok(Reply::Duplicate);
-        }
+        };
+        self.deferred_sender = self.data.deferred_senders.get(&will.payload).cloned();
         self.clear_will(client_id);
         let Some(message) = message else { return Ok(Reply::Done) };
         self.data.last_will_index = self.data.applied;
@@ -220,6 +221,8 @@ impl Apply<'_> {
         self.index.schedule(session);
         let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: self.now };
         let client_id = session.client_id.clone();
+        let payer = session.payer();
+        self.defer_sender(payload, payer);
         self.data.wills.insert(client_id.clone(), will);
         self.ask_for_will(&client_id);
     }
@@ -235,6 +238,7 @@ impl Apply<'_> {
     pub(super) fn clear_will(&mut self, client_id: &str) {
         let Some(will) = self.data.wills.remove(client_id) else { return };
         self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        self.data.deferred_senders.remove(&will.payload);
         self.out.unused.push(will.payload);
         self.out.woken.extend(self.holder(client_id).and_then(Session::connection));
     }

@@ -148,7 +148,7 @@ fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
 
 fn version_5(data: &Data) -> impl Serialize {
     let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
-    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged)
+    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders)
 }
 
 fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
@@ -159,6 +159,7 @@ fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
     data.stubs = reader.next()?;
     data.dead_letters = reader.next()?;
     data.purged = reader.next()?;
+    data.deferred_senders = reader.next()?;
     Ok(())
 }
 

@@ -108,7 +108,7 @@ impl Rig {
             match notice {
                 StreamNotice::Dropped(count, DropReason::QueueFull) => self.overflows += count,
                 StreamNotice::Discarded(discard) => *self.discards.entry(trace(discard)).or_default() += discard.count,
-                StreamNotice::Refused(refusal) => self.refusals.push(trace(refusal)),
+                StreamNotice::Refused(_, refusal) => self.refusals.push(trace(refusal)),
                 _ => {}
             }
         }

@@ -40,6 +40,8 @@ fn a_flood_is_refused_at_its_sender_and_the_backend_gets_all_that_was_acknowledg
 
     wait_for_line(&broker, &["limit reached", "eve", "input_quota", "limits.input_messages_per_user"]);
     assert_eq!(broker.rest.metric("ciqadamq_session_store_limit_reached_total", &["input_quota"]), 1.0);
+    wait_for_line(&broker, &["message could not be stored", "the user has reached a limit"]);
+    assert_eq!(broker.rest.metric("ciqadamq_session_store_refused_total", &[]), 0.0);
     assert!(broker.rest.metric("ciqadamq_session_store_backend_ratio", &[]) > 0.0);
     assert_eq!(
         (&store(&broker)["accounts"][0]["userid"], &account(&broker, "ann")["input_messages"]),

@@ -57,6 +57,38 @@ fn the_quota_also_stops_qos_0_and_delayed_messages_and_counts_bytes() {
 }
 
 #[test]
+fn the_wills_of_ended_sessions_stop_at_the_quota() {
+    let mut rig = rig(Overflow::Refuse, CHAT);
+    rig.limit_accounts(|policy| policy.input_messages = 2);
+    rig.durable_queue("input", "chatsync.*");
+    for _ in 0..5 {
+        rig.connect(Attach { owner: owner("eve", 1), will: will("gone", 0), ..clean("tab") }, 1);
+        rig.node.detach(rig.connections["tab"], Detach { publish_will: true, ..Detach::default() });
+        rig.settle();
+        let epoch = rig.state().due_will("tab").unwrap().epoch;
+        let message = Some(Box::new(message("chatsync/eve", Q1, "gone")));
+        rig.node.propose(Command::PublishWill { client_id: "tab".into(), epoch, message }).unwrap();
+        rig.reply().unwrap();
+    }
+    assert_eq!((rig.ready("input"), rig.discarded("input", "input_quota")), (2, 3));
+}
+
+#[test]
+fn a_delayed_message_counts_against_its_sender_and_not_the_next_user_of_its_client_id() {
+    let mut rig = rig(Overflow::Refuse, CHAT);
+    rig.durable_queue("input", "chatsync.*");
+    let later = Message { publisher: "tab".into(), ..message("chatsync/eve", Q1, "later") };
+    rig.connect(Attach { owner: owner("eve", 1), ..clean("tab") }, 1);
+    rig.node.delay(rig.connections["tab"], later.clone(), 1, None).unwrap();
+    rig.reply().unwrap();
+    rig.disconnect("tab");
+    rig.connect(Attach { owner: owner("ann", 1), ..clean("tab") }, 1);
+    let (delayed, _) = rig.state().delayed_after(None).next().unwrap();
+    rig.operate(Operation::PublishDelayed(delayed, Some(Box::new(later)))).unwrap();
+    assert_eq!(["eve", "ann"].map(|user| rig.state().account(user).input.messages), [1, 0]);
+}
+
+#[test]
 fn by_default_one_login_may_have_a_quarter_of_the_store() {
     // A small store has a floor: 10,000 messages, or 64 MiB.
     for (store_messages, store_bytes, size, quota) in
