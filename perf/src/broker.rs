@@ -272,7 +272,18 @@ impl Broker {
 
     /// Starts a killed node with its old data, on the caller's cores, and waits until it takes clients.
     pub async fn restart(&mut self, node: usize) -> anyhow::Result<()> {
+        self.start_again(node)?;
+        self.wait_until_ready(node).await
+    }
+
+    /// Starts a killed node, and does not wait for it.
+    pub fn start_again(&mut self, node: usize) -> anyhow::Result<()> {
         self.running[node] = Started::new(&mut self.commands[node])?;
+        Ok(())
+    }
+
+    /// Waits until a node takes clients.
+    pub async fn wait_until_ready(&mut self, node: usize) -> anyhow::Result<()> {
         let place = self.places[node];
         self.wait(node, &place).await
     }

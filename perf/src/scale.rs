@@ -10,12 +10,14 @@ mod device;
 mod expiry;
 mod failover;
 mod fill;
+mod ledger;
 mod pauses;
 mod presence;
 pub mod rehearsal;
 mod restart;
 mod results;
 mod site;
+pub mod storage;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -103,3 +103,13 @@ fn a_small_rehearsal_loses_nothing_and_refuses_the_flood() {
     let figure = |name: &str| cell(rows.iter().find(|row| cell(row, "figure") == name).unwrap(), "value");
     assert_eq!(["greedy_accepted", "arrived", "reported"].map(figure), ["10000", "200", "200"]);
 }
+
+#[test]
+fn a_small_store_survives_an_absence_a_lost_disk_and_a_purge() {
+    let dir = tempfile::tempdir().unwrap();
+    measure("perf-storage", &["--stored-mb", "2", "--rate", "100", "--away-secs", "1"], dir.path());
+    let rows = rows(&dir.path().join("perf-storage.csv"));
+    let figure = |name: &str| cell(rows.iter().rfind(|row| cell(row, "figure") == name).unwrap(), "value");
+    assert!(figure("received_mb").parse::<f64>().unwrap() >= 2.0);
+    assert!(figure("arrived").parse::<usize>().unwrap() > 180);
+}

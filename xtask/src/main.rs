@@ -104,6 +104,9 @@ enum Task {
     /// Rehearse a chat service whose workers are down, with greedy users and the loss of a node
     #[command(disable_help_flag = true)]
     PerfRehearsal(perf::Args),
+    /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
+    #[command(disable_help_flag = true)]
+    PerfStorage(perf::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     #[command(disable_help_flag = true)]
     PerfSoak(perf::Args),
@@ -152,6 +155,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfStorms(args) => perf::run("perf-storms", &args),
         Task::PerfScale(args) => perf::run("perf-scale", &args),
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
+        Task::PerfStorage(args) => perf::run("perf-storage", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),
         Task::Flamegraph(args) => perf::run("flamegraph", &args),
     }

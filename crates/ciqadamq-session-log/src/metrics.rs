@@ -15,6 +15,7 @@ pub(crate) struct Counters {
     pub(crate) damaged: IntCounter,
     pub(crate) repaired: IntCounter,
     pub(crate) unreadable: IntCounter,
+    pub(crate) received_bytes: IntCounter,
     step_downs: IntCounterVec,
 }
 
@@ -47,6 +48,10 @@ impl Counters {
             unreadable: IntCounter::new(
                 "ciqadamq_sessions_unreadable_messages_total",
                 "Messages dropped because all their copies were damaged",
+            )?,
+            received_bytes: IntCounter::new(
+                "ciqadamq_sessions_received_bytes_total",
+                "Bytes of entries, snapshots and other calls that the session log has received from other nodes",
             )?,
             step_downs,
         })
@@ -81,6 +86,7 @@ pub(crate) fn register(group: &Arc<Group>, registry: &Registry) -> prometheus::R
         Box::new(counters.damaged.clone()),
         Box::new(counters.repaired.clone()),
         Box::new(counters.unreadable.clone()),
+        Box::new(counters.received_bytes.clone()),
         Box::new(counters.step_downs.clone()),
         Box::new(gauge("ciqadamq_sessions_cluster_version", "Version of the session log in force", |group| {
             group.replica.version().into()

@@ -6,10 +6,9 @@
 mod binder;
 mod greed;
 mod input;
-mod ledger;
 mod output;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -51,17 +50,30 @@ pub struct Args {
 
 /// Runs the rehearsal, and writes `perf-rehearsal.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    ensure!(cfg!(target_os = "linux"), "perf-rehearsal needs Linux");
-    let binary = args.binary.canonicalize().with_context(|| format!("cannot find `{}`", args.binary.display()))?;
+    let work = async |site: &mut Site, results: &mut Results| rehearse(args, site, results).await;
+    on_chat_cluster("perf-rehearsal", &args.binary, &args.out, args.users() + greed::USERS, work).await
+}
+
+/// Runs `work` on three nodes with `configs/chat.toml`, and writes `TASK.csv` to `out`.
+pub(super) async fn on_chat_cluster(
+    task: &str,
+    binary: &Path,
+    out: &Path,
+    users: usize,
+    work: impl AsyncFnOnce(&mut Site, &mut Results) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    ensure!(cfg!(target_os = "linux"), "{task} needs Linux");
+    let binary = binary.canonicalize().with_context(|| format!("cannot find `{}`", binary.display()))?;
     // The nodes' addresses are added in front of these settings.
     let (_, settings) = CHAT_CONFIG.split_once("\n[mqtt]\n").context("configs/chat.toml does not start with [mqtt]")?;
-    let setup = Setup { own: Some(binary), nodes: NODES, mqtt: settings.into(), has_amqp: true, ..Setup::of(0) };
+    let env = vec![("RUST_LOG".into(), "warn,ciqadamq_session_log=info".into())];
+    let setup = Setup { own: Some(binary), nodes: NODES, mqtt: settings.into(), has_amqp: true, env, ..Setup::of(0) };
     let progress = bar(1)?;
-    let mut results = Results::create(&args.out, "perf-rehearsal", progress.clone())?;
-    let size = Size { sessions: args.users(), nodes: NODES };
+    let mut results = Results::create(out, task, progress.clone())?;
+    let size = Size { sessions: users, nodes: NODES };
     results.begin(Subject { broker: "ciqadamq", version: String::new(), size });
-    let mut site = Site::start(&setup, (args.users() + greed::USERS) * DEVICES, &mut results).await?;
-    if let Err(error) = rehearse(args, &mut site, &mut results).await {
+    let mut site = Site::start(&setup, users * DEVICES, &mut results).await?;
+    if let Err(error) = work(&mut site, &mut results).await {
         results.print(&site.last_log_lines());
         results.fail(&error);
     }

@@ -171,6 +171,12 @@ impl Site {
         Ok(())
     }
 
+    /// The node that leads the session log.
+    pub async fn leader(&self) -> anyhow::Result<usize> {
+        let roles = self.metrics().await?.values("ciqadamq_sessions_raft_role{role=\"leader\"}")?;
+        roles.iter().position(|role| *role > 0.0).context("the session log has no leader")
+    }
+
     pub async fn metrics(&self) -> anyhow::Result<Metrics> {
         self.metrics_of_first(self.nodes()).await
     }

@@ -41,6 +41,7 @@ impl InternalService for Service {
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
         let group = self.group.upgrade().ok_or_else(|| unavailable("the session log is closed"))?;
         let Envelope { from, to, mut call } = decode(Call::VERSION, &body).map_err(invalid)?;
+        group.counters.received_bytes.inc_by(body.len() as u64);
         drop(body);
         let store = group.store();
         if to.is_some_and(|to| to != (group.config.node, store.identity().incarnation)) {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::ledger::{Ledger, join_group, resume_worker, wait_for_all};
 use super::{Args, greed, text};
 use crate::mqtt::{self, ANSWER, within};
 use crate::scale::chat::beside;
 use crate::scale::device::{Device, consume};
+use crate::scale::ledger::{Ledger, join_group, resume_worker, wait_for_all};
 use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, PATIENCE, Site, userid};
 
@@ -63,8 +63,7 @@ async fn kill_the_leader_during(
     users: Range<usize>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let roles = site.metrics().await?.values("ciqadamq_sessions_raft_role{role=\"leader\"}")?;
-    let leader = roles.iter().position(|role| *role > 0.0).context("the session log has no leader")?;
+    let leader = site.leader().await?;
     let delay = args.time_for(users.len() * usize::from(args.messages) / 4);
     let visits = Visits { patience: PATIENCE, ..Visits::new(args, site, users) };
     let kill = async {

@@ -7,11 +7,11 @@ use anyhow::{Context as _, ensure};
 use futures_util::future;
 use serde_json::Value;
 
-use super::ledger::{Ledger, join_group, resume_worker, wait_for_all};
 use super::{Args, text};
 use crate::scale::backend::{Backend, Message};
 use crate::scale::chat::beside;
 use crate::scale::device::{Device, consume};
+use crate::scale::ledger::{Ledger, join_group, resume_worker, wait_for_all};
 use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, Site, userid};
 

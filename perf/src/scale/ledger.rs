@@ -68,6 +68,7 @@ pub async fn join_group(site: &Site, name: &str, filter: &str) -> anyhow::Result
     Ok(worker)
 }
 
+/// Logs in at the third node.
 pub async fn resume_worker(site: &Site, name: &str) -> anyhow::Result<Connection> {
     let login = Some(&site.backend);
     let worker = Connection::open_with(site.addr(2), Transport::Tcp, Session::Persistent, name, login).await;
