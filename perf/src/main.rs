@@ -134,6 +134,7 @@ impl Common {
             nodes: self.nodes,
             mqtt: lines(&self.mqtt),
             cluster: String::new(),
+            has_amqp: false,
             transport: self.transport(),
         }
     }

@@ -48,17 +48,16 @@ fn a_repair_takes_as_many_calls_as_it_needs() {
 
 #[test]
 fn lost_payloads_are_dropped_and_counted_over_several_entries() {
-    let dir = TempDir::new().unwrap();
-    let node = Node::single(config(1, dir.path()));
-    propose_numbers(&node, 0..10_100, b"text");
-    node.put("last", b"text");
-    // The first checkpoint may have begun before the last message.
-    (0..2).for_each(|_| node.checkpoint());
-    drop(node);
-    fs::remove_dir_all(dir.path().join("raft/payloads")).unwrap();
-    let node = Node::single(config(1, dir.path()));
-    eventually(|| node.damage_counts()[2] > 10_100 && retained(&node) <= 1);
-    assert!(node.put("new", b"text"));
+    let mut cluster = Cluster::new(3, Fsync);
+    propose_numbers(&cluster[1], 0..10_100, b"text");
+    cluster.store(&["the last message"]);
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).for_each(|id| fs::remove_dir_all(cluster.payload_dir(id)).unwrap());
+    (1..=3).for_each(|id| cluster.start(id));
+    eventually(|| cluster.nodes.values().map(|node| node.damage_counts()[2]).sum::<u64>() > 10_100);
+    // The last filler may still be in the log.
+    eventually(|| retained(&cluster[1]) <= 1);
+    assert!(cluster[1].put("new", b"text"));
 }
 
 #[test]
