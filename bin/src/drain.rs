@@ -20,6 +20,10 @@ use crate::certificates::Certificates;
 
 /// How long clients may take to go.
 const CLIENTS: Duration = Duration::from_secs(5);
+/// Each connection adds this much, up to [`CLIENTS_MAX`].
+const PER_CLIENT: Duration = Duration::from_micros(50);
+/// Leaves time to close the logs before a service manager kills the process.
+const CLIENTS_MAX: Duration = Duration::from_secs(15);
 /// How long the gate may take to forward what is on its way.
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.
@@ -55,7 +59,8 @@ impl Running {
         if let Some(gate) = &self.gate {
             gate.stop_accepting();
         }
-        if !self.connections.drain(CLIENTS).await {
+        let limit: Duration = CLIENTS + PER_CLIENT.mul_f64(self.connections.count() as f64);
+        if !self.connections.drain(limit.min(CLIENTS_MAX)).await {
             warn!("some clients did not disconnect in time");
         }
         if let Some(gate) = &self.gate {

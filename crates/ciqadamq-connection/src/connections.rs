@@ -9,7 +9,7 @@ use ciqadamq_core::{
     Admission, FilterCache, Forwarding, FrameHandler, Health, OperationError, Principal, Principals, QueueConnector,
     RetainedQuota, UserDirectory,
 };
-use ciqadamq_gate::{Gate, GateHandle};
+use ciqadamq_gate::{Gate, GateHandle, Handler};
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
 use ciqadamq_session_store::migration::OldStore;
 use parking_lot::Mutex;
@@ -41,6 +41,7 @@ use crate::publish::retention::{RetainedBy, Retention};
 use crate::replica::Replica;
 use crate::send_sync::impl_send_sync;
 use crate::sessions::Sessions;
+use crate::sessions::close::Close;
 use crate::sessions::maintenance::{LogWatch, Maintenance};
 use crate::store;
 use crate::store::import::{Importer, Rebuilt};
@@ -213,8 +214,18 @@ impl Connections {
     pub fn serve(&self, mut gate: Gate) -> GateHandle {
         let closed = self.env.metrics().closed_before_connect.clone();
         gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
-        let restored = self.restored.clone();
-        gate.serve_with(Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted)))
+        gate.serve_with(self.handler())
+    }
+
+    /// The handler that [`Self::serve`] gives to the gate. Call it within a tokio runtime.
+    pub fn handler(&self) -> Handler {
+        let restored: Restored = self.restored.clone();
+        Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted))
+    }
+
+    /// The number of this node's connections that have a session.
+    pub fn count(&self) -> usize {
+        self.sessions.table().len()
     }
 
     /// Gives sessions to the clients of the plugin that speaks AMQP.
@@ -228,6 +239,7 @@ impl Connections {
     pub async fn drain(&self, limit: Duration) -> bool {
         self.sessions.begin_drain();
         let all_closed = async {
+            self.sessions.close_in_batches().await;
             while self.env.scx().connections.count() > 0 {
                 sleep(DRAIN_POLL).await;
             }
@@ -240,6 +252,8 @@ impl Connections {
             }
         };
         let is_drained = timeout(limit, all_closed).await.is_ok();
+        // The time may have ended before the last batch.
+        self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
         self.tasks.lock().abort_all();
         is_drained
     }

@@ -7,12 +7,14 @@ pub(crate) mod maintenance;
 pub(crate) mod parked;
 pub(crate) mod replay;
 pub(crate) mod session;
+mod shards;
 pub(crate) mod subscriptions;
 pub(crate) mod table;
 pub(crate) mod view;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use ciqadamq_core::Principals;
 use ciqadamq_session_state::{self as state, NodeId, Operation, Owner, Refusal, Reply, Request, State, Totals};
@@ -20,7 +22,7 @@ use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
 use rmqtt::types::{ConnectInfo, DisconnectInfo};
 use tokio::task::unconstrained;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::env::Env;
 use crate::replica::content::Contents;
@@ -31,6 +33,11 @@ use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};
 use crate::sessions::view::View;
+
+/// Connections that a drain closes at once.
+const CLOSE_BATCH: usize = 2048;
+/// The longest wait for them before the next batch.
+const CLOSE_BATCH_WAIT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Sessions {
     env: Arc<Env>,
@@ -75,10 +82,27 @@ impl Sessions {
         &self.principals
     }
 
-    /// Asks every connection to close. No login is accepted afterwards.
+    /// No login is accepted afterwards.
     pub(crate) fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::SeqCst);
-        self.table.all().iter().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
+    }
+
+    /// Asks every connection to close. If all woke at once, the tasks of the logs and the API would wait behind them.
+    pub(crate) async fn close_in_batches(&self) {
+        let mut batch: Vec<Arc<Session>> = Vec::new();
+        for session in self.table.all() {
+            session.mailbox.request_close(Close::shutting_down());
+            batch.push(session);
+            if batch.len() == CLOSE_BATCH {
+                let all_gone = async {
+                    for session in batch.drain(..) {
+                        session.gone.wait().await;
+                    }
+                };
+                // A slow hook must not hold up the other connections.
+                timeout(CLOSE_BATCH_WAIT, all_gone).await.ok();
+            }
+        }
     }
 
     pub(crate) fn is_draining(&self) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use rand::seq::IndexedRandom as _;
+use rand::seq::IteratorRandom as _;
 use rmqtt::Result;
 use rmqtt::grpc::GrpcClients;
 use rmqtt::shared::{Entry, RetainLoadCallback, Shared};

@@ -56,7 +56,7 @@ impl LogWatch {
             if is_cut_off && !was_cut_off {
                 // Unlike an MQTT client, a consumer gets nothing without the log, and should move to another node.
                 let all = self.sessions.table().all();
-                let amqp = all.iter().filter(|session| session.engine.id.lid == AMQP_LISTENER);
+                let amqp = all.filter(|session| session.engine.id.lid == AMQP_LISTENER);
                 amqp.for_each(|session| session.mailbox.request_close(Failure::NoQuorum.into()));
             }
             was_cut_off = is_cut_off;
@@ -64,7 +64,6 @@ impl LogWatch {
                 self.sessions
                     .table()
                     .all()
-                    .iter()
                     .for_each(|session| session.mailbox.request_close(Close::by_log(CloseReason::NodeDown)));
             }
             if self.has_store_plugin.load(Ordering::Relaxed) || log.fault().is_some() {

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::delivery::mailbox::Mailbox;
 use crate::sessions::session::Session;
+use crate::sessions::shards::Shards;
 
 /// The longest wait for a Client Identifier, and for a connection to detach.
 pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(5);
@@ -18,7 +19,7 @@ pub(crate) const DISCONNECT_GRACE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Table {
-    sessions: DashMap<ClientId, Arc<Session>>,
+    sessions: Shards<Arc<Session>>,
     /// An entry exists only while a task holds it or waits for it.
     locks: DashMap<ClientId, Arc<Mutex<()>>>,
     next_serial: AtomicU64,
@@ -33,29 +34,33 @@ pub(crate) struct ClientLock<'a> {
 
 impl Table {
     pub(crate) fn get(&self, client_id: &str) -> Option<Arc<Session>> {
-        self.sessions.get(client_id).map(|session| session.value().clone())
+        self.sessions.of(client_id).read().get(client_id).cloned()
     }
 
     /// The mailbox of a session that is numbered below `horizon`.
     pub(crate) fn mailbox_before(&self, client_id: &str, horizon: u64) -> Option<Arc<Mailbox>> {
-        self.sessions.get(client_id).filter(|session| session.serial < horizon).map(|session| session.mailbox.clone())
+        let shard = self.sessions.of(client_id).read();
+        shard.get(client_id).filter(|session| session.serial < horizon).map(|session| session.mailbox.clone())
     }
 
     /// Adds a session with the next number. The caller holds the lock, and the previous connection is gone.
     pub(crate) fn insert(&self, build: impl FnOnce(u64) -> Session) -> Arc<Session> {
         let session = Arc::new(build(self.next_serial.fetch_add(1, Ordering::AcqRel)));
-        self.sessions.insert(session.engine.id.client_id.clone(), session.clone());
+        let client_id: &ClientId = &session.engine.id.client_id;
+        self.sessions.of(client_id).write().insert(client_id.clone(), session.clone());
         session
     }
 
     /// Only the session's connection calls this, and only once.
     pub(crate) fn remove(&self, session: Arc<Session>) {
-        self.sessions.remove(&session.engine.id.client_id);
+        let client_id: &ClientId = &session.engine.id.client_id;
+        self.sessions.of(client_id).write().remove(client_id);
         session.gone.set(()).ok();
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Session>> {
-        self.sessions.iter().map(|session| session.value().clone()).collect()
+    /// Yields every session that stays connected meanwhile, and holds no lock between two.
+    pub(crate) fn all(&self) -> impl Iterator<Item = Arc<Session>> + Send {
+        self.sessions.values()
     }
 
     pub(crate) fn len(&self) -> usize {
