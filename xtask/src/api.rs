@@ -140,7 +140,8 @@ fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Resul
     let target = work.join("rustdoc");
     // No file of the other side, or of an earlier run, may be left.
     recreate(&target)?;
-    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq-tests"])?;
+    let mut doc =
+        cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq", "--exclude=ciqadamq-tests"])?;
     // Cargo checks the dependencies of every crate that it documents, and the internal crates have the most.
     for entry in fs::read_dir(workspace.join("crates"))? {
         let entry = entry?;

@@ -101,6 +101,9 @@ enum Task {
     /// Broadcasts, pauses, memory and restarts with up to a million sessions, and the loss of a node
     #[command(disable_help_flag = true)]
     PerfScale(perf::Args),
+    /// Memory, logins, broadcasts and pauses with up to a million online connections, over in-memory streams
+    #[command(disable_help_flag = true)]
+    PerfMillion(perf::Args),
     /// Rehearse a chat service whose workers are down, with greedy users and the loss of a node
     #[command(disable_help_flag = true)]
     PerfRehearsal(perf::Args),
@@ -154,6 +157,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfConnects(args) => perf::run("perf-connects", &args),
         Task::PerfStorms(args) => perf::run("perf-storms", &args),
         Task::PerfScale(args) => perf::run("perf-scale", &args),
+        Task::PerfMillion(args) => perf::run_million(&args),
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
         Task::PerfStorage(args) => perf::run("perf-storage", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),

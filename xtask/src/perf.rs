@@ -36,6 +36,12 @@ pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
     execute(&mut measure)
 }
 
+/// Runs the benchmark that has the node in its own process. It shares the optimised crates with the other measurements.
+pub fn run_million(args: &Args) -> anyhow::Result<()> {
+    let mut measure: Command = cargo(&["run", "--locked", "--profile=benchmark", "--package=ciqadamq"])?;
+    execute(measure.args(["--example=million", "--"]).args(&args.rest))
+}
+
 /// The command that builds and runs the load generator's own tests, which measure the development broker.
 pub fn tests() -> anyhow::Result<Command> {
     let mut tests = cargo(&["test", "--locked"])?;

@@ -170,7 +170,7 @@ mod tests {
             assert!(compat.args().any(|it| it == arg), "{arg}");
             assert!(!shipped.args().any(|it| it == arg), "{arg}");
         }
-        assert!(compat.args().any(|it| it == "--bin=ciqadamq"));
+        assert!(compat.args().any(|it| it == "--lib"));
         assert!(!compat.args().any(|it| it == "--test=e2e"));
         Ok(())
     }

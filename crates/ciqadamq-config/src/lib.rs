@@ -28,6 +28,11 @@ pub fn load_values(overrides: &Overrides) -> Result<Loaded, Problems> {
     values::load_values(overrides, &official::names())
 }
 
+/// Reads and checks a text, which no environment variable overrides.
+pub fn from_text(text: &str) -> Result<Config, Problems> {
+    values::from_text(text, &official::names())
+}
+
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/writing-a-plugin.md")]
 struct WritingAPlugin;

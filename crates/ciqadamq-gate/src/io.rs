@@ -10,23 +10,27 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
+use crate::Duplex;
+
 /// How long a client may take to receive the last bytes of a connection that failed before CONNECT.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// How much of what it still sends is read meanwhile.
 const LAST_READ_BYTES_MAX: usize = 64 * 1024;
 
 /// A client's byte stream. TLS state is boxed: it is large, and plain connections should not carry its size.
-#[derive(Debug)]
 pub(crate) enum ClientIo {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    /// See [`Stream::without_socket`](crate::Stream::without_socket).
+    Other(Box<dyn Duplex + Sync>),
 }
 
 impl ClientIo {
-    pub(crate) fn tcp(&self) -> &TcpStream {
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
-            Self::Plain(tcp) => tcp,
-            Self::Tls(tls) => tls.get_ref().0,
+            Self::Plain(tcp) => Some(tcp),
+            Self::Tls(tls) => Some(tls.get_ref().0),
+            Self::Other(_) => None,
         }
     }
 
@@ -40,7 +44,7 @@ impl ClientIo {
         };
         let mut bytes: libc::c_int = 0;
         // SAFETY: the socket is open while `self` is borrowed, and both requests (SIOCOUTQ, SIOCINQ) write one int.
-        let result = unsafe { libc::ioctl(self.tcp().as_raw_fd(), request, &raw mut bytes) };
+        let result = unsafe { libc::ioctl(self.tcp()?.as_raw_fd(), request, &raw mut bytes) };
         usize::try_from(bytes).ok().filter(|_| result == 0)
     }
 
@@ -55,7 +59,7 @@ impl ClientIo {
 
         let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
         let len = size_of_val(&value) as libc::socklen_t;
-        let socket = self.tcp().as_raw_fd();
+        let socket = self.tcp().ok_or(io::ErrorKind::Unsupported)?.as_raw_fd();
         // SAFETY: the socket is open while `self` is borrowed, and the option reads one int.
         let result = unsafe {
             libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, (&raw const value).cast(), len)
@@ -98,6 +102,7 @@ impl AsyncRead for ClientIo {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
+            Self::Other(other) => Pin::new(other).poll_read(cx, buf),
             Self::Tls(tls) => match Pin::new(tls).poll_read(cx, buf) {
                 // Many clients close without a close_notify. MQTT packets carry their length, so truncation still shows.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -111,6 +116,7 @@ impl AsyncWrite for ClientIo {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
+            Self::Other(other) => Pin::new(other).poll_write(cx, buf),
             Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
         }
     }
@@ -122,6 +128,7 @@ impl AsyncWrite for ClientIo {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
+            Self::Other(other) => Pin::new(other).poll_write_vectored(cx, bufs),
             Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
         }
     }
@@ -133,6 +140,7 @@ impl AsyncWrite for ClientIo {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
+            Self::Other(other) => Pin::new(other).poll_flush(cx),
             Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
         }
     }
@@ -140,6 +148,7 @@ impl AsyncWrite for ClientIo {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
+            Self::Other(other) => Pin::new(other).poll_shutdown(cx),
             Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
         }
     }

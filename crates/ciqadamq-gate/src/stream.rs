@@ -8,6 +8,7 @@ use std::{fmt, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::Duplex;
 use crate::config::Transport;
 use crate::io::{ClientIo, KernelQueue};
 use crate::metrics::OpenGuard;
@@ -65,12 +66,17 @@ pub struct Stream {
     io: ClientIo,
     websocket: Option<Box<WebSocket>>,
     pending: Option<Box<Permit>>,
-    _open: OpenGuard,
+    _open: Option<OpenGuard>,
 }
 
 impl Stream {
     pub(crate) fn new(io: ClientIo, websocket: Option<Box<WebSocket>>, open: OpenGuard) -> Self {
-        Self { io, websocket, pending: None, _open: open }
+        Self { io, websocket, pending: None, _open: Some(open) }
+    }
+
+    /// A stream that no listener has accepted, for benchmarks. It has no kernel queues, and counts in no metric of the gate.
+    pub fn without_socket(io: impl Duplex + Sync + 'static) -> Self {
+        Self { io: ClientIo::Other(Box::new(io)), websocket: None, pending: None, _open: None }
     }
 
     /// Says that the client of a [diverted](crate::Gate::divert) listener has sent its credentials.
@@ -133,7 +139,7 @@ impl Stream {
 
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stream").field("socket", self.io.tcp()).finish_non_exhaustive()
+        f.debug_struct("Stream").field("socket", &self.io.tcp()).finish_non_exhaustive()
     }
 }
 

@@ -83,7 +83,6 @@ pub fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, P
 }
 
 /// Reads and checks a text alone: no environment, no command line, no disk.
-#[allow(dead_code, reason = "for the fuzz target, which takes this module in as a file")]
 pub fn from_text(text: &str, official: &[&str]) -> Result<Config, Problems> {
     let mut reading = Reading::default();
     reading.file(Path::new("c.toml"), text);

@@ -1,0 +1,81 @@
+//! The launcher: parses the command line, reads the configuration, registers the plugins, runs, drains.
+//!
+//! No MQTT logic lives here; it is in the plugin crates, and the rules behind them in `ciqadamq-core`.
+//! This is a library so that a benchmark can start the same node. Its API is internal.
+
+mod banner;
+mod certificates;
+mod drain;
+mod embedded;
+mod engine;
+mod limits;
+mod logging;
+mod lost;
+mod reload;
+mod restart;
+mod serve;
+mod signals;
+mod start;
+
+use std::process::ExitCode;
+
+use ciqadamq_cli::{Global, NO_SECRET, Request, failed};
+use ciqadamq_secrets::StartError;
+
+pub use crate::embedded::EmbeddedNode;
+
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (engine rmqtt 0.24.0)");
+
+/// Does what the command line asks for.
+pub fn run() -> ExitCode {
+    match ciqadamq_cli::parse(VERSION) {
+        Request::Serve(global) => serve(&global),
+        Request::Tool(tool) => tool.run(),
+    }
+}
+
+fn serve(global: &Global) -> ExitCode {
+    let loaded = match ciqadamq_config::load(&global.overrides()) {
+        Ok(loaded) => loaded,
+        Err(problems) => return failed(&problems),
+    };
+    if let Err(error) = logging::init(&loaded.config.log, global.log_format) {
+        return failed(&error);
+    }
+    limits::raise_open_files();
+    banner::print(&loaded);
+    let runtime = match runtime() {
+        Ok(runtime) => runtime,
+        Err(error) => return failed(&format!("runtime cannot be started: {error}")),
+    };
+    // A reload must read the same file, and must not fall back to the defaults if that is missing.
+    let global = Global { config: loaded.source.path().map(Into::into), ..global.clone() };
+    let result = runtime.block_on(serve::serve(&global, loaded.config));
+    // Everything that has to be finished is. The stores of official plugins have threads that never end by themselves,
+    // which dropping the runtime would wait for.
+    runtime.shutdown_background();
+    let result = match result {
+        Ok(serve::End::Asked) => Ok(()),
+        Ok(serve::End::Restart(why)) => match restart::now(&why) {
+            restart::Stays::AskedToEnd => Ok(()),
+            restart::Stays::Failed(error) => Err(error),
+        },
+        Err(error) => Err(error),
+    };
+    restart::off();
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!(error = format!("{error:#}"), "stopped");
+            if error.is::<StartError>() { ExitCode::from(NO_SECRET) } else { ExitCode::FAILURE }
+        }
+    }
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // A burst wakes more subscribers than a worker's run queue holds. The rest wait in the global queue while
+    // publishers run ahead. Visiting it more often halves the p99 latency at saturation; see docs/performance.md.
+    builder.global_queue_interval(5).event_interval(16);
+    builder.enable_all().build()
+}
