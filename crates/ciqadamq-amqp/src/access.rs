@@ -235,8 +235,12 @@ impl Access {
         let binding = request.binding();
         let is_bind = matches!(request, QueueRequest::Bind(_) | QueueRequest::BindTo(_));
         match (request, self.own.get_mut(queue)) {
-            (QueueRequest::DeclareWith(_), _) => return Err(denied("a native user may not use dead-lettering")),
-            (QueueRequest::Declare(settings), known) if settings.is_exclusive => {
+            (QueueRequest::DeclareWith(_) | QueueRequest::DeclareFully(_, Some(_), _), _) => {
+                return Err(denied("a native user may not use dead-lettering"));
+            }
+            (QueueRequest::Declare(settings) | QueueRequest::DeclareFully(settings, ..), known)
+                if settings.is_exclusive =>
+            {
                 if known.is_none() && !has_room {
                     return Err(denied(format!("a native user may declare {OWN_QUEUES_MAX} queues on a connection")));
                 }
@@ -247,7 +251,7 @@ impl Access {
                 self.own.entry(queue.into()).or_default();
             }
             (QueueRequest::Cancel, None) => {}
-            (QueueRequest::Declare(_), _) | (_, None) => {
+            (QueueRequest::Declare(_) | QueueRequest::DeclareFully(..), _) | (_, None) => {
                 return Err(denied("a native user that is not a superuser may use only its own exclusive queues"));
             }
             (QueueRequest::Delete { if_unused: false, if_empty: false }, Some(_)) => drop(self.own.remove(queue)),

@@ -301,9 +301,10 @@ impl Client {
             {
                 routing = mapping::routing(&published, exchanges)?;
             }
+            let priority: u8 = published.properties.priority().unwrap_or(0);
             let publication = mapping::to_mqtt(published, &routing)?;
             self.access.check_publish(&**session, &publication, &routing).await?;
-            session.publish_routed(publication, routing).await
+            session.publish_with_priority(publication, routing, priority).await
         };
         match publishing.await {
             Ok(()) => self.server.metrics.published.inc(),

@@ -135,11 +135,20 @@ impl QueueConnection<Publish> for QueueClient {
             may_enter_mqtt: !publication.is_direct,
             body_bytes: publication.message.payload.len().try_into().unwrap_or(u32::MAX),
         };
-        self.stage(publication, routing).await
+        self.stage(publication, routing, 0).await
     }
 
     async fn publish_routed(&mut self, publication: Publication<Publish>, routing: Routing) -> Result<(), QueueError> {
-        self.stage(publication, routing).await
+        self.stage(publication, routing, 0).await
+    }
+
+    async fn publish_with_priority(
+        &mut self,
+        publication: Publication<Publish>,
+        routing: Routing,
+        priority: u8,
+    ) -> Result<(), QueueError> {
+        self.stage(publication, routing, priority).await
     }
 
     async fn change_exchange(&mut self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {

@@ -129,8 +129,8 @@ pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions
 pub use queues::{
     AMQP_PROTOCOL, Assignment, ConsumerRank, DeadLettering, Death, DeathReason, Provenance, Publication,
     PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError,
-    QueueLogin, QueueLoginRefusal, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus, Queues,
-    RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
+    QueueLogin, QueueLoginRefusal, QueueOptions, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus,
+    Queues, RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

@@ -5,6 +5,7 @@
 
 mod connection;
 mod dead_letters;
+mod options;
 mod settings;
 
 use async_trait::async_trait;
@@ -16,6 +17,7 @@ pub use self::connection::{
     QueueLoginRefusal, QueueProgress, Routing, Settlement, StoredMessage,
 };
 pub use self::dead_letters::{DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
+pub use self::options::QueueOptions;
 pub use self::settings::{QueueArgument, QueueSettings};
 use crate::{Binding, Exchanges, Page};
 
@@ -84,6 +86,8 @@ pub enum QueueRequest {
     BindTo(Binding),
     /// Removes such a binding.
     UnbindFrom(Binding),
+    /// [`Self::DeclareWith`] with options. It needs cluster version 5.
+    DeclareFully(QueueSettings, Option<Box<DeadLettering>>, QueueOptions),
 }
 
 impl QueueRequest {
@@ -111,13 +115,20 @@ impl QueueRequest {
         match self {
             Self::Declare(settings) => Some(QueueDeclaration::new(settings.clone(), None)),
             Self::DeclareWith(declaration) => Some(QueueDeclaration::clone(declaration)),
+            Self::DeclareFully(settings, target, options) => {
+                Some(QueueDeclaration::new(settings.clone(), target.as_deref().cloned()).with_options(*options))
+            }
             _ => None,
         }
     }
 
     /// The first cluster version that has this request.
     pub fn version(&self) -> u16 {
-        if matches!(self, Self::DeclareWith(_) | Self::BindTo(_) | Self::UnbindFrom(_)) { 4 } else { 3 }
+        match self {
+            Self::DeclareFully(..) => 5,
+            Self::DeclareWith(_) | Self::BindTo(_) | Self::UnbindFrom(_) => 4,
+            _ => 3,
+        }
     }
 }
 
@@ -157,12 +168,14 @@ pub struct QueueStatus {
     pub bindings: usize,
     /// Where it sends the messages that it gives up.
     pub dead_lettering: Option<DeadLettering>,
+    /// Its other arguments.
+    pub options: QueueOptions,
 }
 
 impl QueueStatus {
     /// All that it was declared with.
     pub fn declaration(&self) -> QueueDeclaration {
-        QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone())
+        QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone()).with_options(self.options)
     }
 }
 

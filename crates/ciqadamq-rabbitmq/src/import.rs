@@ -151,6 +151,7 @@ async fn import_queue<E>(
             settings: entry.settings.clone(),
             dead_letter_exchange: entry.dead_letter_exchange.clone(),
             dead_letter_key: entry.dead_letter_key.clone(),
+            options: entry.options,
             bindings,
         };
         let step = Step::Queue { dry_run: options.dry_run, vhost: options.vhost.clone(), queue };

@@ -6,8 +6,8 @@ mod settings;
 use std::collections::BTreeSet;
 
 use ciqadamq_core::{
-    AUDIT, DeadLettering, QueueArgument, QueueDeclaration, QueueError, QueueRequest, QueueSettings, QueueStatus,
-    Queues, SessionControl,
+    AUDIT, DeadLettering, QueueArgument, QueueDeclaration, QueueError, QueueOptions, QueueRequest, QueueSettings,
+    QueueStatus, Queues, SessionControl,
 };
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ pub(crate) struct QueueEntry {
     pub(crate) settings: Option<QueueSettings>,
     pub(crate) dead_letter_exchange: Option<String>,
     pub(crate) dead_letter_key: Option<String>,
+    #[serde(default)]
+    pub(crate) options: QueueOptions,
     /// The keys of its plain bindings to the MQTT exchange.
     pub(crate) bindings: BTreeSet<String>,
 }
@@ -42,12 +44,14 @@ impl QueueEntry {
             settings: None,
             dead_letter_exchange: None,
             dead_letter_key: None,
+            options: QueueOptions::default(),
             bindings: BTreeSet::new(),
         }
     }
 
     fn set_declaration(&mut self, declaration: QueueDeclaration) {
         self.settings = Some(declaration.settings);
+        self.options = declaration.options;
         if let Some(DeadLettering { exchange, key }) = declaration.dead_lettering {
             self.dead_letter_exchange = Some(exchange.as_str().into());
             self.dead_letter_key = key.map(Into::into);
@@ -62,7 +66,8 @@ impl QueueEntry {
         ];
         let arguments =
             texts.into_iter().filter_map(|(name, text)| Some((name, QueueArgument::Text(text.as_deref()?))));
-        Ok(Some(QueueDeclaration::new(settings.clone(), QueueDeclaration::from_arguments(arguments)?.dead_lettering)))
+        let target: Option<DeadLettering> = QueueDeclaration::from_arguments(arguments)?.dead_lettering;
+        Ok(Some(QueueDeclaration::new(settings.clone(), target).with_options(self.options)))
     }
 }
 
@@ -144,7 +149,7 @@ impl App {
         }
         let binding = request.binding();
         let action = match &request {
-            QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) => "declare",
+            QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) | QueueRequest::DeclareFully(..) => "declare",
             QueueRequest::Bind(_) | QueueRequest::BindTo(_) => "bind",
             QueueRequest::Unbind(_) | QueueRequest::UnbindFrom(_) => "unbind",
             QueueRequest::Purge => "purge",

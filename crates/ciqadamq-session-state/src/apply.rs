@@ -273,7 +273,7 @@ impl Apply<'_> {
         }
         let Data { input, shares, .. } = &mut *self.data;
         if input.has_work() {
-            let first_in = |id| Some(shares.get(&id)?.backlog.items().front()?.place().0);
+            let first_in = |id| Some(shares.get(&id)?.backlog.items().front()?.order());
             input.forget_taken(&mut self.budgets.releases, first_in);
         }
     }

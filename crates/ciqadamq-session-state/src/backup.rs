@@ -5,9 +5,12 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{Binding, Destination, ExchangeName, ExchangeSettings, QueueDeclaration, QueueSettings};
+use ciqadamq_core::{
+    Binding, Destination, ExchangeName, ExchangeSettings, QueueDeclaration, QueueOptions, QueueSettings,
+};
 use serde::{Deserialize, Serialize};
 
+use crate::named_queue::NamedQueue;
 use crate::paged::PagedMap;
 use crate::session::{Role, Share};
 use crate::state::Data;
@@ -80,6 +83,8 @@ pub enum SavedExtra {
     RoutingHeaders(PayloadId, RoutingHeaders),
     /// Messages that may cause a receipt, each with its stub.
     Stubs(Vec<(PayloadId, Delivery)>),
+    /// [`Self::Declaration`] with its options.
+    FullDeclaration(Box<str>, QueueDeclaration, QueueOptions),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -268,7 +273,7 @@ impl SavedExtra {
             Self::Stream(_, broadcasts) => broadcasts.iter_mut().map(|broadcast| &mut broadcast.delivery).collect(),
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
-            Self::Creations(_) | Self::RoutingHeaders(..) => Vec::new(),
+            Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
             Self::Queue(.., messages) => messages.iter_mut().collect(),
@@ -288,9 +293,15 @@ impl SavedExtra {
             Self::Cursors(_) | Self::Delayed(..) => None,
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
-            Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) => return 5,
+            Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
         };
         of_messages.unwrap_or(0).max(3)
+    }
+}
+
+impl NamedQueue {
+    fn needs_full_declaration(&self) -> bool {
+        self.extension.options != QueueOptions::default()
     }
 }
 
@@ -301,7 +312,8 @@ fn is_system(topic: &str) -> bool {
 
 /// It precedes the queues' messages, which may expire during the restore and must then find their way.
 fn save_topology(data: &Data) -> Vec<SavedExtra> {
-    if data.exchanges.is_empty() && data.queues().all(|(_, queue)| queue.dead_lettering.is_none()) {
+    let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !queue.needs_full_declaration();
+    if data.exchanges.is_empty() && data.queues().all(|(_, queue)| is_plain(queue)) {
         return Vec::new();
     }
     let mut items = Vec::new();
@@ -310,8 +322,13 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
     }
     for share in data.shares.values() {
         let Some(queue) = &share.queue else { continue };
-        let declaration = QueueDeclaration::new(queue.settings.clone(), queue.dead_lettering.clone());
-        items.push(SavedExtra::Declaration(share.key.filter.clone(), declaration));
+        let name: Box<str> = share.key.filter.clone();
+        let declaration: QueueDeclaration = queue.declaration();
+        let options: QueueOptions = declaration.options;
+        items.push(match queue.needs_full_declaration() {
+            true => SavedExtra::FullDeclaration(name, declaration, options),
+            false => SavedExtra::Declaration(name, declaration),
+        });
     }
     for (destination, bindings) in data.exchanges.bindings.iter() {
         let all: Vec<_> = bindings.iter().cloned().collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::named_queue::Trail;
+use crate::named_queue::{Marks, Trail};
 use crate::{MessageEvent, Millis, PayloadId, QoS, Recipient, ShareId};
 
 /// A message on its way to one session or group.
@@ -77,7 +77,16 @@ impl Delivery {
 
     /// The first cluster version that can encode it.
     pub fn version(&self) -> u16 {
-        if self.needs_long_encoding() { 4 } else { 1 }
+        match self.marks() {
+            Some(_) => 5,
+            None if self.needs_long_encoding() => 4,
+            None => 1,
+        }
+    }
+
+    /// `None` if they are empty.
+    fn marks(&self) -> Option<&Marks> {
+        self.trail().map(|trail| &trail.marks).filter(|marks| **marks != Marks::default())
     }
 
     fn needs_long_encoding(&self) -> bool {
@@ -204,6 +213,14 @@ enum EncodedExtra<'a> {
         event: Option<Cow<'a, MessageEvent>>,
         trail: Option<Cow<'a, Trail>>,
     },
+    Version5 {
+        ids: Cow<'a, [u32]>,
+        source: Option<Source>,
+        is_fanout: bool,
+        event: Option<Cow<'a, MessageEvent>>,
+        trail: Cow<'a, Trail>,
+        marks: Cow<'a, Marks>,
+    },
 }
 
 impl Serialize for Delivery {
@@ -211,8 +228,18 @@ impl Serialize for Delivery {
         let Self { payload, size, expires_at, qos, retain, is_fanout, .. } = *self;
         let ids = Cow::Borrowed(self.subscription_ids());
         let source = self.source();
-        let extra = if self.needs_long_encoding() {
-            let event = self.event().map(Cow::Borrowed);
+        let event = self.event().map(Cow::Borrowed);
+        let extra = if let Some((trail, marks)) = self.trail().zip(self.marks()) {
+            // Only named queues keep a trail, and they have no affinity.
+            EncodedExtra::Version5 {
+                ids,
+                source,
+                is_fanout,
+                event,
+                trail: Cow::Borrowed(trail),
+                marks: Cow::Borrowed(marks),
+            }
+        } else if self.needs_long_encoding() {
             let trail = self.trail().map(Cow::Borrowed);
             EncodedExtra::Version4 { ids, source, is_fanout, affinity: self.affinity(), event, trail }
         } else if self.extra.is_some() {
@@ -237,6 +264,12 @@ impl<'de> Deserialize<'de> for Delivery {
                 let event = event.map(|event| Arc::new(event.into_owned()));
                 let trail = trail.map(|trail| Arc::new(trail.into_owned()));
                 Self { is_fanout, extra: Extra::boxed(ids.into(), source, affinity, event), ..plain }.with_trail(trail)
+            }
+            EncodedExtra::Version5 { ids, source, is_fanout, event, trail, marks } => {
+                let event = event.map(|event| Arc::new(event.into_owned()));
+                let trail = Arc::new(Trail { marks: marks.into_owned(), ..trail.into_owned() });
+                Self { is_fanout, extra: Extra::boxed(ids.into(), source, None, event), ..plain }
+                    .with_trail(Some(trail))
             }
         })
     }

@@ -1,6 +1,6 @@
 //! Who has sent the messages that wait in the backend's queues. The order of fields is part of the format.
 //!
-//! A queue hands out its messages in order. A message has therefore left when the queue's first one is newer.
+//! A queue hands out its messages in order. A message has therefore left when the queue's first one comes after it.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
@@ -8,12 +8,13 @@ use std::ops::Bound::Included;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::Payer;
+use crate::named_queue::Order;
 use crate::paged::PagedMap;
 use crate::table::Table;
-use crate::{PayloadId, ShareId, Usage};
+use crate::{ShareId, Usage};
 
 /// A queue, and the place of a message in it.
-type Key = (ShareId, PayloadId);
+type Key = (ShareId, Order);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Input {
@@ -80,7 +81,7 @@ impl Input {
     /// Forgets the messages that have left their queues, each for one unit of `budget`.
     ///
     /// `first_in` gives the place of a queue's first message.
-    pub(crate) fn forget_taken(&mut self, budget: &mut usize, first_in: impl Fn(ShareId) -> Option<PayloadId>) {
+    pub(crate) fn forget_taken(&mut self, budget: &mut usize, first_in: impl Fn(ShareId) -> Option<Order>) {
         while let Some(&queue) = self.changed.first() {
             let first = first_in(queue);
             while let Some(taken) = self.oldest_in(queue).filter(|oldest| first.is_none_or(|first| *oldest < first)) {
@@ -104,8 +105,8 @@ impl Input {
         self.loads().eq(sums)
     }
 
-    fn oldest_in(&self, queue: ShareId) -> Option<PayloadId> {
-        let ((found, place), _) = self.messages.range_from(Included(&(queue, PayloadId(0)))).next()?;
+    fn oldest_in(&self, queue: ShareId) -> Option<Order> {
+        let ((found, place), _) = self.messages.range_from(Included(&(queue, Order::FIRST))).next()?;
         (*found == queue).then_some(*place)
     }
 }

@@ -1,6 +1,7 @@
 //! Checks what must hold after every entry. Tests call it, and applying an entry does not.
 
 use std::borrow::Borrow;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ciqadamq_core::Destination;
@@ -33,6 +34,8 @@ pub enum Violation {
     Overcharged(String),
     #[error("the resources of {0:?} take more than its account allows")]
     AccountOverLimit(String),
+    #[error("the queue {0:?} is not in the order of its priorities")]
+    Disordered(String),
 }
 
 impl State {
@@ -156,6 +159,9 @@ fn check_share(share: &Share, limits: &Limits) -> Result<(), Violation> {
     let has_dead_lettering = share.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
     if has_dead_lettering && !share.backlog.items().iter().all(has_address) {
         return Err(Violation::Unaddressed(share.key.filter.to_string()));
+    }
+    if !share.backlog.items().iter().is_sorted_by_key(|queued| Reverse(queued.level())) {
+        return Err(Violation::Disordered(share.key.filter.to_string()));
     }
     let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
     ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use ciqadamq_core::{
-    ConsumerRank, DeadLettering, DeathReason, Destination, QueueError, QueueRequest, QueueSettings, QueueStatus,
+    ConsumerRank, DeadLettering, DeathReason, Destination, QueueDeclaration, QueueError, QueueOptions, QueueRequest,
+    QueueSettings, QueueStatus,
 };
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::bindings::Bindings;
-pub(crate) use self::trail::{Place, Trail};
+pub(crate) use self::trail::{Marks, Order, Trail};
 pub(crate) use self::turns::Turns;
 use crate::queue::Backlog;
 use crate::state::Data;
@@ -94,6 +95,15 @@ pub(crate) struct NamedQueue {
     /// The key of its creator, unless that is trusted. It is derived from [`Data::creations`].
     #[serde(skip)]
     pub(crate) user: Option<u64>,
+    /// Version 5 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) extension: Extension,
+}
+
+/// The part of a [`NamedQueue`] that version 5 adds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    pub(crate) options: QueueOptions,
 }
 
 /// One session's use of a queue.
@@ -108,6 +118,10 @@ pub(crate) struct Consumption {
 }
 
 impl NamedQueue {
+    pub(crate) fn declaration(&self) -> QueueDeclaration {
+        QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone()).with_options(self.extension.options)
+    }
+
     pub(crate) fn consumers(&self) -> u32 {
         self.members.values().map(|member| member.consumers).sum()
     }
@@ -136,7 +150,7 @@ pub fn queue_result(
         (Ok(Reply::Existed(false)), _) => QueueError::NotFound,
         (Ok(_), _) => return Ok(0),
         (Err(Refusal::NotOwner), _) => QueueError::Locked,
-        (Err(Refusal::Conflict), QueueRequest::Declare(wanted)) => {
+        (Err(Refusal::Conflict), QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..)) => {
             QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"))
         }
         (Err(Refusal::Conflict), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
@@ -206,6 +220,7 @@ impl State {
         let other_bindings = self.data.exchanges.bindings.get(&Destination::Queue(share.key.filter.clone()));
         status.bindings = queue.bindings.len() + other_bindings.map_or(0, BTreeSet::len);
         status.dead_lettering.clone_from(&queue.dead_lettering);
+        status.options = queue.extension.options;
         Some(status)
     }
 }

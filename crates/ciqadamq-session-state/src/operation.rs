@@ -51,6 +51,8 @@ pub enum Operation {
     PublishRouted(Handle, Box<RoutedMessage>),
     /// [`Self::Flow`] with rejections and the priorities of consumers.
     QueueFlow(Handle, Box<QueueFlow>),
+    /// [`Self::PublishRouted`] with a priority above 0. This and the following operations need version 5.
+    PublishWithPriority(Handle, Box<RoutedMessage>, u8),
 }
 
 /// What the state must know about a client, apart from [`Attach`].
@@ -109,6 +111,7 @@ impl Operation {
             Self::Yield(handle, ..) | Self::Purge(handle) => Some(*handle),
             Self::PublishKeyed(handle, _) | Self::Flow(handle, _) => Some(*handle),
             Self::PublishRouted(handle, _) | Self::QueueFlow(handle, _) => Some(*handle),
+            Self::PublishWithPriority(handle, ..) => Some(*handle),
             Self::Queue(command) => command.session,
             Self::Exchange(command) => command.session,
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
@@ -129,6 +132,7 @@ impl Operation {
             Self::Exchange(_) | Self::PublishRouted(..) | Self::QueueFlow(..) => 4,
             Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
             Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
+            Self::PublishWithPriority(..) => 5,
         }
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use self::chunk::{CHUNK_LEN, Chunk};
 use crate::delivery::Class;
 use crate::exact::Exact;
-use crate::named_queue::Place;
+use crate::named_queue::Order;
 use crate::{Delivery, PayloadId, Usage};
 
 /// The encoding is that of a `Vec`.
@@ -28,8 +28,8 @@ pub(crate) struct Packed {
     /// The others. A snapshot shares the chunks that have not changed since. None is empty.
     chunks: VecDeque<Arc<Chunk>>,
     by_class: [u32; 3],
-    /// No message is newer.
-    newest: Place,
+    /// No message comes later.
+    newest: Order,
     /// `None` while no message has had a part in them.
     sums: Option<Box<Sums>>,
 }
@@ -59,7 +59,7 @@ impl Sums {
 
 impl Packed {
     pub(crate) const fn new() -> Self {
-        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: (PayloadId(0), 0), sums: None }
+        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: Order::FIRST, sums: None }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -94,7 +94,7 @@ impl Packed {
 
     /// The positions of the events about a message, if they stand at that message's place in the order.
     pub(crate) fn events_about(&self, payload: PayloadId) -> Range<usize> {
-        let start = self.position_for((payload, 0));
+        let start = self.position_for(Order::new(0, (payload, 0)));
         let events = self.iter_from(start).take_while(|queued| queued.payload == payload && queued.event().is_some());
         start..start + events.count()
     }
@@ -107,19 +107,19 @@ impl Packed {
         self.position(|chunk| chunk.may_have(class), |delivery| delivery.class() == class)
     }
 
-    /// The position of the first message that is not older than this one, or the end.
-    pub(crate) fn position_for(&self, place: Place) -> usize {
+    /// The position of the first message that does not come before this place, or the end.
+    pub(crate) fn position_for(&self, place: Order) -> usize {
         if place > self.newest {
             return self.len();
         }
-        self.position(|chunk| chunk.newest() >= place, |delivery| delivery.place() >= place).unwrap_or(self.len())
+        self.position(|chunk| chunk.newest() >= place, |delivery| delivery.order() >= place).unwrap_or(self.len())
     }
 
     /// A position beyond the end appends.
     pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
         let is_last = at >= self.len();
         self.by_class[delivery.class() as usize] += 1;
-        self.newest = self.newest.max(delivery.place());
+        self.newest = self.newest.max(delivery.order());
         if let Some(added) = Sums::of(&delivery) {
             let sums = self.sums.get_or_insert_default();
             sums.envelope_bytes += added.envelope_bytes;

@@ -95,9 +95,9 @@ impl Backlog {
         waiting.items.insert(at, delivery);
     }
 
-    /// Inserts a message before the first one that is not older, regardless of the limit.
+    /// Inserts a message at its place in the order, regardless of the limit.
     pub(crate) fn insert_in_order(&mut self, delivery: Delivery) {
-        self.insert(self.items().position_for(delivery.place()), delivery);
+        self.insert(self.items().position_for(delivery.order()), delivery);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {

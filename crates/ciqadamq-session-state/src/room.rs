@@ -118,7 +118,7 @@ impl Room {
         self
     }
 
-    /// Appends a message, and returns what was dropped, which may include that message.
+    /// Adds a message behind those of its priority, and returns what was dropped, which may include that message.
     ///
     /// A queue can be over its limit, because the limit varies. It then keeps its size and does not grow.
     pub(crate) fn push(&self, backlog: &mut Backlog, delivery: Delivery, kind: QueueKind) -> Vec<Delivery> {
@@ -137,7 +137,11 @@ impl Room {
             };
             dropped.push(older);
         }
-        backlog.insert(backlog.items().len(), delivery);
+        if delivery.level() > 0 {
+            backlog.insert_in_order(delivery);
+        } else {
+            backlog.insert(backlog.items().len(), delivery);
+        }
         dropped
     }
 

@@ -278,7 +278,7 @@ impl Link {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Share {
     pub(crate) key: SubscriptionKey,
-    /// In the order of publication.
+    /// By priority, and then in the order of publication.
     pub(crate) backlog: Backlog,
     pub(crate) last_served: SessionId,
     /// `Millis::MAX` while it has members.

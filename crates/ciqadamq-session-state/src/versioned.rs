@@ -82,6 +82,7 @@ impl Change {
                 operation,
                 Operation::PublishKeyed(..)
                     | Operation::PublishRouted(..)
+                    | Operation::PublishWithPriority(..)
                     | Operation::Flow(..)
                     | Operation::QueueFlow(..)
             ),

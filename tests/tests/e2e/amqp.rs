@@ -54,6 +54,7 @@ mod listener;
 pub mod native;
 mod native_users;
 mod permissions;
+mod priorities;
 mod properties;
 mod queue_limits;
 mod queues;
@@ -65,7 +66,7 @@ pub mod site;
 /// A case and its name.
 pub type Case = (&'static str, fn(&site::Site));
 
-pub const SHARED_CASES: [&[Case]; 12] = [
+pub const SHARED_CASES: [&[Case]; 13] = [
     routing::CASES,
     properties::CASES,
     delivery::CASES,
@@ -77,5 +78,6 @@ pub const SHARED_CASES: [&[Case]; 12] = [
     dead_letters::CASES,
     replies::CASES,
     consumers::CASES,
+    priorities::CASES,
     libraries::CASES,
 ];

@@ -28,7 +28,10 @@ impl Service<'_> {
         }
         let access = match request {
             QueueRequest::Inspect | QueueRequest::Cancel => return Ok(()),
-            QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) | QueueRequest::Delete { .. } => Configure,
+            QueueRequest::Declare(_)
+            | QueueRequest::DeclareWith(_)
+            | QueueRequest::DeclareFully(..)
+            | QueueRequest::Delete { .. } => Configure,
             QueueRequest::Purge | QueueRequest::Consume { .. } | QueueRequest::Get => Read,
             _ => return Err(denied("this request is not known")),
         };

@@ -21,10 +21,10 @@ impl QueueClient {
         match request {
             QueueRequest::Bind(key) => self.check_binding_key(&Binding::to_mqtt(key)),
             QueueRequest::BindTo(binding) => self.check_binding_key(binding),
-            QueueRequest::DeclareWith(declaration) => {
+            _ => {
+                let declaration = request.declaration().unwrap_or_default();
                 declaration.event_key().map_or(Ok(()), |key| self.check_routing_key(key))
             }
-            _ => Ok(()),
         }
     }
 

@@ -21,6 +21,7 @@ impl QueueClient {
         &mut self,
         publication: Publication<Publish>,
         routing: Routing,
+        priority: u8,
     ) -> Result<(), QueueError> {
         self.check_routing_key(&routing.address.key)?;
         let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed, .. } = publication;
@@ -41,7 +42,7 @@ impl QueueClient {
         if reaches_mqtt {
             self.authorize(&message, addressee).await?;
         }
-        let envelope = Box::new(Envelope { reaches_mqtt, routing, expiry_millis, annex, is_confirmed });
+        let envelope = Box::new(Envelope { reaches_mqtt, routing, priority, expiry_millis, annex, is_confirmed });
         let origin = Origin::Amqp {
             engine: &self.session.engine,
             connection: self.session.connection,

@@ -47,13 +47,13 @@ pub(crate) fn within_version(replica: &Replica, request: QueueRequest) -> Result
         binding.validate()?;
     }
     match request {
-        _ if request.version() < 4 || replica.version() >= 4 => Ok(request),
+        _ if request.version() < 4 || replica.version() >= request.version() => Ok(request),
         // Version 3 ignores the arguments of a binding.
         QueueRequest::BindTo(binding) if binding.source == ExchangeName::Mqtt => Ok(QueueRequest::Bind(binding.key)),
         QueueRequest::UnbindFrom(binding) if binding.source == ExchangeName::Mqtt => {
             Ok(QueueRequest::Unbind(binding.key))
         }
-        _ => Err(unavailable(Failure::OldVersion(4))),
+        _ => Err(unavailable(Failure::OldVersion(request.version()))),
     }
 }
 

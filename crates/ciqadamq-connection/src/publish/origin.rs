@@ -34,6 +34,7 @@ pub(crate) struct Envelope {
     /// Whether it also goes to the subscribers of its topic.
     pub(crate) reaches_mqtt: bool,
     pub(crate) routing: Routing,
+    pub(crate) priority: u8,
     pub(crate) expiry_millis: Option<u64>,
     /// See [`ciqadamq_codec::message_annex`].
     pub(crate) annex: Vec<u8>,

@@ -200,12 +200,18 @@ impl Publisher {
         &self,
         connection: ConnectionId,
         message: state::Message,
-        Envelope { reaches_mqtt: reaches_sessions, routing, expiry_millis, .. }: Envelope,
+        Envelope { reaches_mqtt: reaches_sessions, routing, priority, expiry_millis, .. }: Envelope,
         addressee: Option<SessionIdentity>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
         if self.replica.version() >= 4 {
             let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
+            if priority > 0 && self.replica.version() >= 5 {
+                return self
+                    .replica
+                    .submit(flush, |node| node.publish_with_priority(connection, routed, addressee, priority))
+                    .await;
+            }
             return self.replica.submit(flush, |node| node.publish_routed(connection, routed, addressee)).await;
         }
         let is_direct = match routing.address.exchange {

@@ -31,6 +31,9 @@ impl Permissions {
             QueueRequest::DeclareWith(declaration) => {
                 self.declaration(queue, declaration.dead_lettering.as_ref().map(|target| &target.exchange))
             }
+            QueueRequest::DeclareFully(_, target, _) => {
+                self.declaration(queue, target.as_ref().map(|target| &target.exchange))
+            }
             QueueRequest::Purge | QueueRequest::Consume { .. } | QueueRequest::Get => on_queue(ResourceAccess::Read),
             QueueRequest::Bind(key) | QueueRequest::Unbind(key) => {
                 self.binding(subject, &Destination::Queue(queue.into()), &Binding::to_mqtt(key))

@@ -102,6 +102,19 @@ pub trait QueueConnection<M>: Send + Sync {
         }
     }
 
+    /// [`Self::publish_routed`] for a message with the property `priority`.
+    async fn publish_with_priority(
+        &mut self,
+        publication: Publication<M>,
+        routing: Routing,
+        _priority: u8,
+    ) -> Result<(), QueueError>
+    where
+        M: Send + 'async_trait,
+    {
+        self.publish_routed(publication, routing).await
+    }
+
     /// Changes an exchange after the connection's earlier messages.
     async fn change_exchange(&mut self, _name: &ExchangeName, _request: ExchangeRequest) -> Result<(), QueueError> {
         Err(QueueError::Unsupported("exchanges"))

@@ -4,7 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QueueArgument, QueueError, QueueRequest, QueueSettings};
+use super::options::PRIORITY_ARGUMENT;
+use super::{QueueArgument, QueueError, QueueOptions, QueueRequest, QueueSettings};
 use crate::{ExchangeName, QUEUE_NAME_BYTES_MAX, names_event};
 
 const EXCHANGE_ARGUMENT: &str = "x-dead-letter-exchange";
@@ -18,6 +19,9 @@ pub struct QueueDeclaration {
     pub settings: QueueSettings,
     /// Needs cluster version 4.
     pub dead_lettering: Option<DeadLettering>,
+    /// Needs cluster version 5, which encodes it apart from the other fields.
+    #[serde(skip)]
+    pub options: QueueOptions,
 }
 
 /// Where a queue sends rejected, expired and overflowing messages.
@@ -80,10 +84,13 @@ impl QueueDeclaration {
         arguments: impl IntoIterator<Item = (&'a str, QueueArgument<'a>)>,
     ) -> Result<Self, QueueError> {
         let mut settings = QueueSettings::default();
+        let mut options = QueueOptions::default();
         let mut exchange = None;
         let mut key = None;
         for (name, value) in arguments {
+            options.set_argument(name, value)?;
             match (name, value) {
+                (PRIORITY_ARGUMENT, _) => {}
                 (EXCHANGE_ARGUMENT, _) => exchange = Some(ExchangeName::new(short_text(name, value)?)),
                 (KEY_ARGUMENT, _) => key = Some(short_text(name, value)?.into()),
                 ("x-overflow", QueueArgument::Text("reject-publish-dlx")) => {
@@ -101,16 +108,25 @@ impl QueueDeclaration {
             }
             None => None,
         };
-        Ok(Self { settings, dead_lettering })
+        Ok(Self { settings, dead_lettering, options })
     }
 
     /// Joins the two parts.
     pub fn new(settings: QueueSettings, dead_lettering: Option<DeadLettering>) -> Self {
-        Self { settings, dead_lettering }
+        Self { settings, dead_lettering, options: QueueOptions::default() }
+    }
+
+    /// Replaces its options.
+    #[must_use]
+    pub fn with_options(self, options: QueueOptions) -> Self {
+        Self { options, ..self }
     }
 
     /// The request of the lowest cluster version that declares this.
     pub fn into_request(self) -> QueueRequest {
+        if self.options != QueueOptions::default() {
+            return QueueRequest::DeclareFully(self.settings, self.dead_lettering.map(Box::new), self.options);
+        }
         match self.dead_lettering {
             Some(_) => QueueRequest::DeclareWith(Box::new(self)),
             None => QueueRequest::Declare(self.settings),
@@ -120,6 +136,7 @@ impl QueueDeclaration {
     /// The arguments that declare this.
     pub fn arguments(&self) -> Vec<(&'static str, QueueArgument<'_>)> {
         let mut arguments = self.settings.arguments();
+        arguments.extend(self.options.arguments());
         if let Some(DeadLettering { exchange, key }) = &self.dead_lettering {
             arguments.push((EXCHANGE_ARGUMENT, QueueArgument::Text(exchange.as_str())));
             arguments.extend(key.as_deref().map(|key| (KEY_ARGUMENT, QueueArgument::Text(key))));
@@ -134,6 +151,9 @@ impl QueueDeclaration {
 
     /// The name of the first flag or argument that has another value in `other`.
     pub fn difference(&self, other: &Self) -> Option<&'static str> {
+        if self.options.priority_max != other.options.priority_max {
+            return Some(PRIORITY_ARGUMENT);
+        }
         self.settings.difference(&other.settings).or(match (&self.dead_lettering, &other.dead_lettering) {
             (own, other) if own == other => None,
             (Some(own), Some(other)) if own.exchange == other.exchange => Some(KEY_ARGUMENT),

@@ -46,7 +46,7 @@ pub enum QueueArgument<'a> {
 impl QueueSettings {
     /// Applies one queue argument. Those that would change nothing here are ignored, as are unknown ones.
     ///
-    /// It refuses the arguments for dead-lettering, which [`super::QueueDeclaration`] takes.
+    /// It refuses the arguments for dead-lettering and priorities, which [`super::QueueDeclaration`] takes.
     pub fn set_argument(&mut self, name: &str, value: QueueArgument<'_>) -> Result<(), QueueError> {
         use QueueArgument::{Flag, Number, Text};
         let invalid = |expected: &str| QueueError::Invalid(format!("the argument '{name}' must be {expected}"));

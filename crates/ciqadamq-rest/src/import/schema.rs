@@ -62,6 +62,8 @@ struct Queue {
     dead_letter_exchange: Option<String>,
     /// `x-dead-letter-routing-key`
     dead_letter_key: Option<String>,
+    #[salvo(schema(required = false))]
+    options: QueueOptions,
     /// binding keys for the MQTT exchange
     #[salvo(schema(max_items = 64))]
     bindings: Vec<String>,
@@ -121,6 +123,14 @@ struct Binding {
     /// the same for the destination
     #[salvo(schema(required = false))]
     is_destination_in_file: bool,
+}
+
+/// The arguments that need cluster version 5.
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportQueueOptions))]
+struct QueueOptions {
+    /// `x-max-priority`
+    priority_max: u8,
 }
 
 /// What the queue is declared with. Without this, the queue must exist.

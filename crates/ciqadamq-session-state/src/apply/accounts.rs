@@ -113,7 +113,7 @@ impl Apply<'_> {
         let Some(sender) = &self.sender else { return };
         let Some(share) = self.data.shares.get(&id).filter(|share| share.kind().is_backend) else { return };
         if share.online.is_empty() || !share.backlog.items().is_empty() {
-            self.data.input.insert((id, delivery.place().0), &sender.payer, delivery.size);
+            self.data.input.insert((id, delivery.order()), &sender.payer, delivery.size);
         }
     }
 

@@ -15,7 +15,7 @@ impl Apply<'_> {
         let mut count = 0;
         for delivery in all {
             count += 1;
-            self.data.input.remove((id, delivery.place().0));
+            self.data.input.remove((id, delivery.order()));
             self.out.discard(None, [delivery], reason);
         }
         self.trace_shared(id, cause, count);

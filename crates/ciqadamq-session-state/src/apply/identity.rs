@@ -17,7 +17,9 @@ impl Apply<'_> {
         });
         let is_mismatch = is_mismatch
             || differs(meant.addressee, || match operation {
-                Operation::PublishRouted(_, routed) => self.addressee_of(&routed.message),
+                Operation::PublishRouted(_, routed) | Operation::PublishWithPriority(_, routed, _) => {
+                    self.addressee_of(&routed.message)
+                }
                 _ => None,
             });
         self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))

@@ -28,7 +28,8 @@ impl Apply<'_> {
             Operation::Queue(command) => return self.queue_command(command),
             Operation::PublishKeyed(_, keyed) => return self.publish_keyed(keyed),
             Operation::Exchange(command) => return self.exchange_command(command),
-            Operation::PublishRouted(_, routed) => return self.publish_routed(routed),
+            Operation::PublishRouted(_, routed) => return self.publish_routed(routed, 0),
+            Operation::PublishWithPriority(_, routed, priority) => return self.publish_routed(routed, *priority),
             Operation::QueueFlow(handle, flow) => self.apply_queue_flow(handle.session, flow),
             Operation::Yield(handle, detach, unsent) => {
                 let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };

@@ -67,19 +67,19 @@ impl Apply<'_> {
         // It was proposed before the upgrade.
         let address = Address::new(if *is_direct { ExchangeName::Default } else { ExchangeName::Mqtt }, key);
         let reach = self.index.reach(&address, true);
-        let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None };
+        let route = queue_messages::Route { address: &address, reach: &reach, body_bytes: None, priority: 0 };
         matches.queues = reach.queues.keys().copied().collect();
         self.distribute(message, None, Quota::Client, matches, Entering { route: Some(&route), ..entering })
     }
 
-    pub(super) fn publish_routed(&mut self, routed: &RoutedMessage) -> Outcome {
+    pub(super) fn publish_routed(&mut self, routed: &RoutedMessage, priority: u8) -> Outcome {
         let RoutedMessage { message, reaches_sessions, routing, expiry_millis } = routed;
         let detached = self.detach_stub(message);
         let (message, stub) = detached.as_ref().map_or((message, None), |(message, stub)| (message, Some(stub)));
         let mut matches = self.session_recipients(message, *reaches_sessions)?;
         let address = &routing.address;
         let reach = self.index.reach(address, routing.may_enter_mqtt);
-        let route = queue_messages::Route { address, reach: &reach, body_bytes: Some(routing.body_bytes) };
+        let route = queue_messages::Route { address, reach: &reach, body_bytes: Some(routing.body_bytes), priority };
         matches.queues = reach.queues.keys().copied().collect();
         let entering = Entering {
             expiry_millis: *expiry_millis,

@@ -10,7 +10,7 @@ use super::Apply;
 use super::dead_letters::cause_of;
 use crate::accounts::RoutingHeaders;
 use crate::exchange::{Reach, Via, address_of};
-use crate::named_queue::Trail;
+use crate::named_queue::{Marks, Trail};
 use crate::room::Room;
 use crate::session::Share;
 use crate::types::after_millis;
@@ -33,6 +33,7 @@ pub(super) struct Route<'a> {
     pub(super) address: &'a Address,
     pub(super) reach: &'a Reach,
     pub(super) body_bytes: Option<u32>,
+    pub(super) priority: u8,
 }
 
 impl Apply<'_> {
@@ -49,7 +50,7 @@ impl Apply<'_> {
             let mut address = address_of(topic);
             let reach = self.index.reach(&address, true);
             address.key = address.key[..address.key.floor_char_boundary(QUEUE_NAME_BYTES_MAX)].into();
-            let route = Route { address: &address, reach: &reach, body_bytes: None };
+            let route = Route { address: &address, reach: &reach, body_bytes: None, priority: 0 };
             return self.enqueue_all(queues, delivery, topic, Entering { route: Some(&route), ..entering }, room);
         }
         if let Some(headers) = self.routing_headers_to_keep(queues, entering) {
@@ -94,8 +95,9 @@ impl Apply<'_> {
         let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
         // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
         let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
-        let is_needed = via == Via::Relay || address.is_some() || counts_bodies || names_exchange;
-        is_needed.then(|| Trail { via, body_bytes: route.body_bytes, address, ..Trail::default() })
+        let marks = Marks { priority: route.priority, level: route.priority.min(queue.extension.options.priority_max) };
+        let is_needed = via == Via::Relay || address.is_some() || counts_bodies || names_exchange || marks.level > 0;
+        is_needed.then(|| Trail { via, body_bytes: route.body_bytes, address, marks, ..Trail::default() })
     }
 
     pub(super) fn has_dead_lettering(&self, id: ShareId) -> bool {
@@ -111,6 +113,7 @@ impl Apply<'_> {
         let lifetime = ttl.into_iter().chain(expiry_millis).min().map(|millis| millis.max(lifetime_min));
         let copy =
             Delivery { expires_at: after_millis(self.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
+        let copy = copy.with_level_up_to(share.queue.as_ref().map_or(0, |queue| queue.extension.options.priority_max));
         self.index.payloads.hold(copy.payload, copy.size);
         if let Some(cause) = self.obstacle(share, &copy, room) {
             return self.discard_shared(id, [copy], cause);

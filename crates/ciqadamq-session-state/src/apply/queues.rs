@@ -37,7 +37,9 @@ impl Apply<'_> {
             self.renew_creation(Resource::Queue(name.clone()));
         }
         match (request, session) {
-            (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_), _) => self.renew_queue(id),
+            (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) | QueueRequest::DeclareFully(..), _) => {
+                self.renew_queue(id)
+            }
             (QueueRequest::Inspect, Some(_)) if self.data.rules.inspection_renews_queue => self.renew_queue(id),
             (QueueRequest::Inspect, _) => {}
             (QueueRequest::Bind(key), _) => self.bind_queue(id, key)?,
@@ -71,8 +73,7 @@ impl Apply<'_> {
                 wanted.settings.is_durable = queue.settings.is_durable;
             }
         }
-        let is_same = wanted.settings == queue.settings && wanted.dead_lettering == queue.dead_lettering;
-        if is_same { Ok(()) } else { Err(Refusal::Conflict) }
+        if queue.declaration().difference(&wanted).is_none() { Ok(()) } else { Err(Refusal::Conflict) }
     }
 
     pub(super) fn declare_queue(
@@ -87,6 +88,7 @@ impl Apply<'_> {
         self.record_creation(Resource::Queue(name.into()), cost);
         if let Some(queue) = self.data.queue_mut(id) {
             queue.dead_lettering.clone_from(&declaration.dead_lettering);
+            queue.extension.options = declaration.options;
         }
         Ok(id)
     }

@@ -78,6 +78,9 @@ impl Apply<'_> {
             SavedExtra::Creations(all) => all.into_iter().for_each(|saved| self.restore_creation(saved)),
             SavedExtra::Exchange(name, settings) => self.create_exchange(&name, &settings)?,
             SavedExtra::Declaration(name, declaration) => drop(self.declare_queue(&name, &declaration, None)?),
+            SavedExtra::FullDeclaration(name, declaration, options) => {
+                self.declare_queue(&name, &declaration.with_options(options), None)?;
+            }
             // A queue may have expired meanwhile.
             SavedExtra::Bindings(Destination::Queue(name), _) if !self.index.queues.contains_key(&name) => {}
             SavedExtra::Bindings(destination, bindings) => self.restore_bindings(&destination, &bindings)?,
@@ -142,7 +145,8 @@ impl Apply<'_> {
             self.index.payloads.hold(delivery.payload, delivery.size);
             if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
                 // Its old place means nothing among the new identifiers.
-                let (anchor, offset) = share.backlog.items().back().map(|last| last.place()).unwrap_or_default();
+                let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
+                let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
                 let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
                 delivery = delivery.with_trail(Some(Arc::new(trail)));
             }

@@ -24,7 +24,7 @@ impl Apply<'_> {
             let Some(share) = self.data.shares.get_mut(&id) else { continue };
             let dropped = share.backlog.extract(is_lost);
             self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
-            dropped.iter().for_each(|delivery| self.data.input.remove((id, delivery.place().0)));
+            dropped.iter().for_each(|delivery| self.data.input.remove((id, delivery.order())));
             self.changed_shares.insert(id);
         }
         self.drop_from_unfinished_work(&lost);

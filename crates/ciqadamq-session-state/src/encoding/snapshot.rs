@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 
 use super::streams::Input;
 use super::{EncodingError, SNAPSHOT, Tag, check_header};
-use crate::named_queue::NamedQueue;
+use crate::named_queue::{Extension, NamedQueue};
 use crate::rules::Rules;
 use crate::session::Standing;
 use crate::state::Data;
@@ -148,7 +148,8 @@ fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
 
 fn version_5(data: &Data) -> impl Serialize {
     let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
-    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders)
+    let queues: Vec<(ShareId, &Extension)> = data.queues().map(|(id, queue)| (id, &queue.extension)).collect();
+    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, queues)
 }
 
 fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
@@ -160,6 +161,10 @@ fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
     data.dead_letters = reader.next()?;
     data.purged = reader.next()?;
     data.deferred_senders = reader.next()?;
+    for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
+        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        queue.extension = extension;
+    }
     Ok(())
 }
 

@@ -2,14 +2,33 @@
 //!
 //! The state cannot read a message's content, so it keeps here what it needs to route the message again.
 
+use std::sync::Arc;
+
 use ciqadamq_core::{Address, DeadLettering, Death, DeathReason, Provenance};
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::Via;
 use crate::{Delivery, Millis, PayloadId};
 
-/// Orders the messages of a queue. A new message has its payload and 0.
+/// Orders the messages of one priority. A new message has its payload and 0.
 pub(crate) type Place = (PayloadId, u32);
+
+/// Orders the messages of a queue: the highest priority first, and then by [`Place`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// 0 for the highest priority.
+    rank: u8,
+    anchor: PayloadId,
+    offset: u32,
+}
+
+impl Order {
+    pub(crate) const FIRST: Self = Self { rank: 0, anchor: PayloadId(0), offset: 0 };
+
+    pub(crate) fn new(level: u8, (anchor, offset): Place) -> Self {
+        Self { rank: u8::MAX - level, anchor, offset }
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trail {
@@ -22,6 +41,18 @@ pub(crate) struct Trail {
     pub(crate) deaths: Vec<Death>,
     /// Set for a dead letter, whose payload is older than its place.
     pub(crate) place: Option<Place>,
+    /// Version 5 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) marks: Marks,
+}
+
+/// The part of a [`Trail`] that version 5 adds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marks {
+    /// The priority that it was published with.
+    pub(crate) priority: u8,
+    /// Its priority in its current queue.
+    pub(crate) level: u8,
 }
 
 impl Trail {
@@ -53,7 +84,8 @@ impl Trail {
             deaths.remove(deaths.iter().rposition(|death| !death.is_first)?);
         }
         let via = if self.via == Via::Other { Via::Other } else { Via::Relay };
-        Some(Self { via, body_bytes: self.body_bytes, address: Some(address), deaths, place: None })
+        let marks = Marks { level: 0, ..self.marks.clone() };
+        Some(Self { via, body_bytes: self.body_bytes, address: Some(address), deaths, place: None, marks })
     }
 
     /// Whether the dead letter could circle for ever without a client's help, if it entered this queue.
@@ -88,6 +120,27 @@ impl Delivery {
 
     pub(crate) fn place(&self) -> Place {
         self.trail().and_then(|trail| trail.place).unwrap_or((self.payload, 0))
+    }
+
+    pub(crate) fn order(&self) -> Order {
+        Order::new(self.level(), self.place())
+    }
+
+    /// See [`Marks::level`].
+    pub(crate) fn level(&self) -> u8 {
+        self.trail().map_or(0, |trail| trail.marks.level)
+    }
+
+    /// The message as it enters a queue with this `x-max-priority`.
+    pub(crate) fn with_level_up_to(self, priority_max: u8) -> Self {
+        let level: u8 = self.trail().map_or(0, |trail| trail.marks.priority.min(priority_max));
+        if level == self.level() { self } else { self.with_changed_trail(|trail| trail.marks.level = level) }
+    }
+
+    pub(crate) fn with_changed_trail(self, change: impl FnOnce(&mut Trail)) -> Self {
+        let mut trail: Trail = self.trail().cloned().unwrap_or_default();
+        change(&mut trail);
+        self.with_trail(Some(Arc::new(trail)))
     }
 
     /// The part of its size that does not count against `x-max-length-bytes`.

@@ -32,6 +32,17 @@ impl Node {
         self.operate_for(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
     }
 
+    /// [`Self::publish_routed`] for a message with a priority. Needs version 5.
+    pub fn publish_with_priority(
+        &mut self,
+        id: ConnectionId,
+        message: RoutedMessage,
+        addressee: Option<SessionIdentity>,
+        priority: u8,
+    ) -> Result<u64, ProposeError> {
+        self.operate_for(id, addressee, |handle| Operation::PublishWithPriority(handle, Box::new(message), priority))
+    }
+
     /// Proposes a change after the connection's settlements, and returns its sequence number. Needs version 4.
     pub fn request_exchange(
         &mut self,

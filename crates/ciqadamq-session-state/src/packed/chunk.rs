@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::delivery::{Class, Extra};
-use crate::named_queue::Place;
+use crate::named_queue::Order;
 use crate::sparse::{Sparse, impl_empty};
 use crate::{Delivery, PayloadId, QoS};
 
@@ -34,7 +34,7 @@ pub(super) struct Chunk {
     /// One bit for each class.
     classes: u8,
     has_had_event: bool,
-    newest: Place,
+    newest: Order,
     before_first: Base,
     last: Base,
     /// Those that hold more than Subscription Identifiers, in order.
@@ -77,8 +77,8 @@ impl Chunk {
         self.has_had_event
     }
 
-    /// No message is newer.
-    pub(super) fn newest(&self) -> Place {
+    /// No message comes later.
+    pub(super) fn newest(&self) -> Order {
         self.newest
     }
 
@@ -98,7 +98,7 @@ impl Chunk {
         self.pushed += 1;
         self.classes |= 1 << delivery.class() as u8;
         self.has_had_event |= delivery.event().is_some();
-        self.newest = self.newest.max(delivery.place());
+        self.newest = self.newest.max(delivery.order());
         let base = Base::of(&delivery);
         let ids = delivery.extra.as_deref().map(Extra::only_ids);
         self.bytes.push(flags(&delivery, ids.map(|ids| ids.is_some())));

@@ -29,7 +29,7 @@ fn it_behaves_as_a_plain_queue_and_leaves_its_copies_alone() {
             let delivery = any_delivery(&mut random);
             let at = [0, plain.len(), random.random_range(0..=plain.len())][random.random_range(0..3)];
             let place = plain.iter().position(|queued: &Delivery| queued.payload >= delivery.payload);
-            assert_eq!(packed.position_for(delivery.place()), place.unwrap_or(plain.len()));
+            assert_eq!(packed.position_for(delivery.order()), place.unwrap_or(plain.len()));
             let class = delivery.class();
             assert_eq!(packed.first_of(class), plain.iter().position(|queued| queued.class() == class));
             if random.random_ratio(if step < 600 { 3 } else { 1 }, 4) {

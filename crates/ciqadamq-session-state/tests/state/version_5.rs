@@ -4,6 +4,7 @@ mod accounts;
 mod backend;
 mod dead_letters;
 mod events;
+mod priorities;
 mod thresholds;
 
 use ciqadamq_core::{

@@ -153,7 +153,11 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
         ("transaction", method::TX_SELECT, Fields::new()),
         ("dead letters for the mqtt", method::QUEUE_DECLARE, queue("x-dead-letter-exchange", TOPIC.into())),
         ("reject-publish-dlx", method::QUEUE_DECLARE, queue("x-overflow", "reject-publish-dlx".into())),
-        ("priority", method::QUEUE_DECLARE, queue("x-max-priority", 5.into())),
+        (
+            "single active",
+            method::QUEUE_DECLARE,
+            queue("x-single-active-consumer", ciqadamq_tests::amqp::Value::Bool(true)),
+        ),
         ("stream", method::QUEUE_DECLARE, queue("x-queue-type", "stream".into())),
     ] {
         let mut backend = node.backend();

@@ -85,7 +85,7 @@ fn the_report_names_what_a_queue_loses() {
     let queues = [
         queue("changed", json!({"x-max-length": 6})),
         queue("retries", json!({"x-dead-letter-exchange": "amq.topic"})),
-        queue("urgent", json!({"x-max-priority": 5})),
+        queue("serial", json!({"x-single-active-consumer": true})),
         queue("history", json!({"x-queue-type": "stream"})),
         queue("amq.gen-1", json!({})),
         queue("orders", json!({})),
@@ -119,7 +119,7 @@ fn the_report_names_what_a_queue_loses() {
     for (queue, finding) in [
         ("changed", "notice: exists on the broker with another value of x-max-length"),
         ("retries", "skipped: depends on dead letters for the MQTT exchange"),
-        ("urgent", "skipped: depends on priority queues"),
+        ("serial", "skipped: depends on single active consumers"),
         ("history", "skipped: depends on streams"),
         ("amq.gen-1", "skipped: has a name that RabbitMQ generated"),
         ("temporary", "skipped: is auto-delete"),
@@ -192,9 +192,9 @@ fn definitions_carry_queues_to_another_broker() {
     let (source, source_api) = start();
     let status = queue("status", json!({"x-queue-type": "classic", "x-max-length": 5, "x-overflow": "reject-publish"}));
     let bindings = [binding("amq.topic", "status", "status.#"), binding("amq.topic", "status", "$events.#")];
-    let queues = [status.clone(), queue("urgent", json!({"x-max-priority": 5}))];
+    let queues = [status.clone(), queue("serial", json!({"x-single-active-consumer": true}))];
     source_api.ok("POST", "definitions", &file(&queues, &bindings));
-    eventually("the log names the skipped queue", || source.log().contains("priority queues").then_some(()));
+    eventually("the log names the skipped queue", || source.log().contains("single active consumers").then_some(()));
     let export = source_api.ok("GET", "definitions", &Value::Null);
     assert_eq!(export["queues"], json!([status]));
     assert_eq!(export["bindings"], json!([bindings[0]]));
@@ -219,7 +219,7 @@ fn any_node_declares_binds_purges_and_deletes_a_queue() {
     for (path, body) in [
         (QUEUE, json!({})),
         ("queues/%2F/amq.mine", json!({})),
-        ("queues/%2F/urgent", json!({"arguments": {"x-max-priority": 5}})),
+        ("queues/%2F/serial", json!({"arguments": {"x-single-active-consumer": true}})),
     ] {
         assert_eq!(second.call("PUT", path, &body).status, 400, "{path}");
     }
