@@ -5,14 +5,18 @@
 # The cache mount needs BuildKit, which is the default since Docker 23, or Buildah. `cargo xtask image` uses either.
 #
 # Without a registry, pass local base images. They need:
-#   BUILD_IMAGE    Rust (see rust-version in Cargo.toml), a C and a C++ compiler, make, perl, pkg-config
+#   BUILD_IMAGE    Rust (see rust-version in Cargo.toml), a C and a C++ compiler, make, perl, pkg-config, and cmake or apt-get
 #   RUNTIME_IMAGE  the build image's glibc or a newer one, and libgcc; neither a shell nor a package manager
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
+# For librdkafka.
+RUN command -v cmake || { apt-get update && apt-get install -y --no-install-recommends cmake; }
 # "dev" builds in a third of the time, for trying things out.
 ARG PROFILE=release
+# Cargo features besides the default ones and bridge-kafka, separated by commas.
+ARG FEATURES=""
 WORKDIR /src
 COPY . .
 # The cache keeps the downloaded and the compiled dependencies between builds.
@@ -26,8 +30,10 @@ RUN --mount=type=cache,id=ciqadamq,target=/cache,sharing=locked \
     && { command -v protoc >/dev/null || install "$(find "$cargo_home/registry/" -type f -path \
         "*/protoc-bin-vendored-linux-$(uname -m | sed s/aarch64/aarch_64/)-*/bin/protoc" | sort | tail -n 1)" /usr/local/bin/protoc; } \
     # Cargo compares modification times, and the cache may hold a newer build of other sources.
-    && find bin crates -name '*.rs' -exec touch {} + \
-    && cargo build --locked --profile "$PROFILE" --package ciqadamq --target-dir /cache/target \
+    && find bin crates xtask -name '*.rs' -exec touch {} + \
+    && cargo build --locked --profile "$PROFILE" --package ciqadamq --features "bridge-kafka,$FEATURES" --target-dir /cache/target \
+    && CARGO_TARGET_DIR=/cache/target cargo xtask notices --features "$FEATURES" > THIRD-PARTY-NOTICES \
+    && install -D -m 644 -t /image/usr/local/share/doc/ciqadamq LICENSE-* THIRD-PARTY-NOTICES \
     && install -D "/cache/target/$(echo "$PROFILE" | sed 's/^dev$/debug/')/ciqadamq" /image/usr/local/bin/ciqadamq
 RUN install -D -m 644 deploy/ciqadamq.toml /image/etc/ciqadamq/ciqadamq.toml \
     && mkdir -p /data /image/etc/ssl/certs \

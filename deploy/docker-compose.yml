@@ -48,6 +48,7 @@ services:
         BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
         PROFILE: ${PROFILE:-release}
+        FEATURES: ${FEATURES:-}
     environment: {<<: *environment, NODE_ID: 1}
     ports:
       - ${PUBLISH_ADDR:-0.0.0.0}:1883:1883

@@ -5,6 +5,8 @@
 //! them. And some write their whole configuration, tokens and passwords included, when they start: those records are
 //! suppressed at every level.
 
+mod kafka;
+
 use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 
@@ -89,7 +91,7 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> anyhow::Result<()> {
         }
     }
     .context("logger cannot be installed")?;
-    log::set_boxed_logger(Box::new(LogTracer::new())).context("logger cannot be installed")?;
+    log::set_boxed_logger(Box::new(kafka::Redacting(LogTracer::new()))).context("logger cannot be installed")?;
     log::set_max_level(LevelFilter::current().as_log());
     Ok(())
 }

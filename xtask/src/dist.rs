@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, execute, locate, portable_cargo, root};
-use crate::tools;
+use crate::{notices, tools};
 
 /// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
 const DOCUMENTATION: &[&str] =
@@ -26,6 +26,8 @@ pub struct Args {
     /// Package this binary instead of making a release build; it must run on this machine
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    #[command(flatten)]
+    features: Features,
     /// Build only the tarball
     #[arg(long)]
     no_deb: bool,
@@ -37,6 +39,21 @@ pub struct Args {
     out: Option<PathBuf>,
 }
 
+/// The Cargo features of a package or an image.
+#[derive(Debug, clap::Args)]
+pub struct Features {
+    /// Cargo features besides the default ones and bridge-kafka, separated by commas
+    #[arg(long = "features", value_name = "LIST", default_value = "", hide_default_value = true)]
+    pub further: String,
+}
+
+impl Features {
+    /// The argument for cargo. `deploy/Dockerfile` names the same features.
+    pub fn argument(&self) -> String {
+        format!("--features=bridge-kafka,{}", self.further)
+    }
+}
+
 /// Builds the packages and prints their paths.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     // Without it, cargo-deb only warns and omits the package's library dependencies.
@@ -46,7 +63,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let binary = match &args.binary {
         Some(binary) => path::absolute(binary)?,
         None => {
-            execute(&mut portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?)?;
+            ensure!(locate("cmake").is_some(), "the Kafka bridges need cmake; install it");
+            let mut build: Command = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
+            execute(build.arg(args.features.argument()))?;
             broker_binary(true)?
         }
     };
@@ -60,6 +79,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())?;
     }
     fill(&stage.join("tree"), &binary, &documents)?;
+    write(&stage.join("tree/share/doc/ciqadamq/THIRD-PARTY-NOTICES"), &notices::text(&args.features)?)?;
     let out = path::absolute(args.out.clone().unwrap_or_else(|| root().join("target/dist")))?;
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     tarball(&stage, version, &out, args.fast)?;

@@ -12,6 +12,7 @@ use std::process::Command;
 use anyhow::ensure;
 
 use crate::cargo::{execute, is_there, locate, root};
+use crate::dist::Features;
 use crate::e2e;
 
 /// What to build.
@@ -23,6 +24,8 @@ pub struct Args {
     /// The cargo profile; `dev` builds faster
     #[arg(long, env = "PROFILE", default_value = "release")]
     profile: String,
+    #[command(flatten)]
+    features: Features,
     /// Make the base images with debootstrap and this machine's Rust toolchain, instead of pulling them; needs root
     #[arg(long)]
     local_bases: bool,
@@ -64,6 +67,7 @@ fn build(engine: Engine, args: &Args) -> anyhow::Result<()> {
     };
     build.args(["--file", "deploy/Dockerfile", "--tag", &args.tag]);
     build.args(["--build-arg", &format!("PROFILE={}", args.profile)]);
+    build.args(["--build-arg", &format!("FEATURES={}", args.features.further)]);
     for base in &bases::ALL {
         let name = if args.local_bases { Some(base.provide(engine)?) } else { env::var(base.argument).ok() };
         if let Some(name) = name {

@@ -21,7 +21,7 @@ pub fn check() -> anyhow::Result<()> {
         let metadata = metadata(args)?;
         Ok(metadata["packages"].as_array().into_iter().flatten().filter_map(Package::read).collect())
     };
-    let packages = read(&["--locked"])?;
+    let packages = read(&["--locked", "--features=ciqadamq/bridge-kafka"])?;
     let mut problems: Vec<String> =
         policy.licences(&packages).into_iter().chain(policy.duplicates(&packages)).collect();
     // A workspace of its own; nothing of it goes into the broker.

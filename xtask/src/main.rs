@@ -17,6 +17,7 @@ mod haproxy;
 mod image;
 mod licences;
 mod lint;
+mod notices;
 mod perf;
 mod phases;
 mod process;
@@ -52,6 +53,8 @@ enum Task {
     Test(test::Args),
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
+    /// Print the licences and notices of the third-party code in the packages and the image
+    Notices(dist::Features),
     /// Build the container image, with Docker or Buildah
     Image(image::Args),
     /// Run the session log and the user directory under simulated faults
@@ -135,6 +138,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Chat => chat::run(),
         Task::Test(args) => test::run(&args),
         Task::Dist(args) => dist::run(&args),
+        Task::Notices(features) => notices::run(&features),
         Task::Image(args) => image::run(&args),
         Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),

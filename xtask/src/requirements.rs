@@ -97,7 +97,7 @@ pub const KAFKA_TESTS: &str = "official_plugins::kafka::";
 /// The same as [`REQUIREMENTS`], for the long checks only.
 const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::KAFKA_CLIENT), &[KAFKA_TESTS]),
-    (Requirement::Programs(&["cmake"]), &[KAFKA_TESTS]),
+    (Requirement::Programs(&["cmake", "openssl"]), &[KAFKA_TESTS]),
     (Requirement::Probe(procfs), &["listings::page_cost_"]),
 ];
 

@@ -27,7 +27,7 @@ pub(super) const ALL: [Base; 2] = [
     Base {
         argument: "BUILD_IMAGE",
         name: "localhost/ciqadamq-base-build",
-        packages: "ca-certificates,g++,make,perl,pkg-config",
+        packages: "ca-certificates,cmake,g++,make,perl,pkg-config",
         has_toolchain: true,
     },
     Base {

@@ -1,0 +1,69 @@
+//! `cargo xtask notices`: the licences and notices of the crates that the broker is built from, and of the C libraries in them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use crate::cargo::{cargo, metadata, output};
+use crate::dist::Features;
+
+/// How the names of licence files start, in upper case.
+const FILE_NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
+/// A bundled library has its licence at most this many directories below the root of its crate.
+const DEPTH_MAX: usize = 2;
+const HEADING: &str = "ciqadamq is built from the following crates, whose sources are at https://crates.io.\n\
+    Their licence files and notices follow the list.\n\n";
+
+/// Prints the notices.
+pub fn run(features: &Features) -> anyhow::Result<()> {
+    Ok(io::stdout().write_all(text(features)?.as_bytes())?)
+}
+
+/// Lists each crate with its licence, and then each distinct licence file once.
+pub fn text(features: &Features) -> anyhow::Result<String> {
+    let selection: [&str; 3] = ["--locked", "--manifest-path=bin/Cargo.toml", &features.argument()];
+    // OpenSSL's source is a build dependency.
+    let tree: String = output(cargo(&["tree", "--edges=normal,build", "--prefix=none"])?.args(selection))?;
+    let used: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(" (").next()).collect();
+    let described: Value = metadata(&selection)?;
+    let mut notices: String = HEADING.into();
+    let mut files_by_content: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for package in described["packages"].as_array().context("cargo metadata names no packages")? {
+        let field = |name: &str| package[name].as_str().unwrap_or_default();
+        let name: String = format!("{} v{}", field("name"), field("version"));
+        if package["source"].is_null() || !used.contains(name.as_str()) {
+            continue;
+        }
+        notices += &format!("{name}: {} {}\n", field("license"), field("repository"));
+        let dir: &Path = Path::new(field("manifest_path")).parent().context("a package has no directory")?;
+        for file in licence_files(dir, DEPTH_MAX).with_context(|| dir.display().to_string())? {
+            let content: Vec<u8> = fs::read(&file).with_context(|| file.display().to_string())?;
+            let content: String = String::from_utf8_lossy(&content).trim().into();
+            let label: String = format!("{name}: {}\n", file.strip_prefix(dir)?.display());
+            files_by_content.entry(content).or_default().insert(label);
+        }
+    }
+    for (content, files) in files_by_content {
+        notices += &format!("\n{}\n{}\n{content}\n", "=".repeat(80), String::from_iter(files));
+    }
+    Ok(notices)
+}
+
+fn licence_files(dir: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {
+    let mut files: Vec<PathBuf> = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry: fs::DirEntry = entry?;
+        let name: String = entry.file_name().to_string_lossy().to_uppercase();
+        let is_licence: bool = FILE_NAMES.iter().any(|start| name.starts_with(start)) && !name.ends_with(".RS");
+        match entry.file_type()?.is_dir() {
+            true if depth > 0 => files.extend(licence_files(&entry.path(), depth - 1)?),
+            false if is_licence => files.push(entry.path()),
+            _ => {}
+        }
+    }
+    Ok(files)
+}
