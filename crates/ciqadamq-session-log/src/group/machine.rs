@@ -40,7 +40,10 @@ impl RaftStateMachine<Types> for Machine {
         let replies = vec![(); entries.len()];
         let bytes = entries.iter().map(weight).sum();
         let _lap = self.replica.applies.start(bytes);
+        // Even an empty entry may continue a broadcast, and wake thousands of connections. After work on another thread
+        // this task resumes behind them, so that the log cannot fill the run queue faster than they empty it.
         if bytes <= INLINE_BYTES_MAX
+            && !self.replica.has_work()
             && let Some(mut position) = self.replica.position.try_lock()
         {
             return self.replica.apply(&mut position, &self.store, entries).map(|()| replies).map_err(failed);
