@@ -376,6 +376,7 @@ impl Connections {
         tasks.spawn(self.events.clone().sweep());
         tasks.spawn(self.surveys.timeline().clone().record());
         tasks.spawn(maintenance.clone().beat());
+        tasks.spawn(maintenance.clone().pace_losses());
         tasks.spawn(maintenance.clone().sweep_mailboxes());
         tasks.spawn(maintenance.update_gauges());
     }

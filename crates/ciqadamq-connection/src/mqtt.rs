@@ -105,6 +105,9 @@ pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
         let ended = AssertUnwindSafe(unconstrained(client.run())).catch_unwind().await;
         let close =
             ended.unwrap_or_else(|_| Close::new(code::UNSPECIFIED_ERROR, Reason::from_static("internal error")));
+        if close.is_loss() {
+            Box::pin(client.wait_for_turn_to_end()).await;
+        }
         Box::pin(client.finish(close)).await;
     });
 }

@@ -3,6 +3,7 @@
 //! This part needs no other plugin, so it serves the API while the node starts.
 
 pub(crate) mod close;
+pub(crate) mod losses;
 pub(crate) mod maintenance;
 pub(crate) mod parked;
 pub(crate) mod replay;
@@ -30,6 +31,7 @@ use crate::replica::failure::Failure;
 use crate::replica::{Flush, Replica};
 use crate::send_sync::impl_send_sync;
 use crate::sessions::close::Close;
+use crate::sessions::losses::Losses;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};
 use crate::sessions::view::View;
@@ -43,6 +45,7 @@ pub(crate) struct Sessions {
     env: Arc<Env>,
     replica: Arc<Replica>,
     table: Table,
+    losses: Losses,
     contents: Contents,
     principals: Arc<Principals>,
     /// The context of the objects that stand for offline sessions. It keeps them out of gauges and session storage.
@@ -50,7 +53,7 @@ pub(crate) struct Sessions {
     is_draining: AtomicBool,
 }
 
-impl_send_sync!(Sessions: env, replica, table, contents, principals, scratch, is_draining);
+impl_send_sync!(Sessions: env, replica, table, losses, contents, principals, scratch, is_draining);
 
 impl Sessions {
     pub(crate) async fn new(env: Arc<Env>, replica: Arc<Replica>, principals: Arc<Principals>) -> Self {
@@ -59,6 +62,7 @@ impl Sessions {
             env,
             replica,
             table: Table::default(),
+            losses: Losses::default(),
             contents: Contents::default(),
             principals,
             scratch,
@@ -72,6 +76,10 @@ impl Sessions {
 
     pub(crate) fn table(&self) -> &Table {
         &self.table
+    }
+
+    pub(crate) fn losses(&self) -> &Losses {
+        &self.losses
     }
 
     pub(crate) fn contents(&self) -> &Contents {

@@ -1,5 +1,8 @@
 //! The end of a connection: its last messages, its Will, detaching, and the hooks.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use ciqadamq_core::AUDIT;
 use ciqadamq_session_state::Detach;
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
@@ -15,6 +18,21 @@ use crate::sessions::close::Close;
 const IDLE_MILLIS_MIN: u64 = 100;
 
 impl Client {
+    /// Until then the node acts as if it had not noticed the loss. A takeover, a revocation or a drain ends the wait.
+    pub(super) async fn wait_for_turn_to_end(&mut self) {
+        let close_requested = poll_fn(|cx| {
+            self.session.mailbox.with(|state| {
+                state.waker = Some(cx.waker().clone());
+                if state.close.is_some() { Poll::Ready(()) } else { Poll::Pending }
+            })
+        });
+        tokio::select! {
+            biased;
+            () = self.broker.sessions().losses().turn() => {}
+            () = close_requested => {}
+        }
+    }
+
     /// The session is free before this waits for the socket.
     pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
         let (broker, session) = (self.broker.clone(), self.session.clone());

@@ -72,7 +72,13 @@ impl Client {
             Event::Received(packet_id) => self.on_received(packet_id),
             Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
             Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
-            Event::Ping => self.respond(None, Response::Pong),
+            Event::Ping => {
+                // The client is probably idle, and need not keep room for its next message.
+                if self.logged.in_flight.is_empty() {
+                    self.logged.in_flight.shrink_to_fit();
+                }
+                self.respond(None, Response::Pong);
+            }
             Event::Disconnect { packet, publish_will } => {
                 let packet = packet.map_or(Disconnect::V3, |packet| Disconnect::V5(*packet));
                 return Err(Box::new(Close {

@@ -55,6 +55,14 @@ impl Close {
         Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
     }
 
+    /// Whether the network may have caused it, and so may have ended all other connections too.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(
+            self.reason,
+            Reason::ConnectRemoteClose | Reason::ConnectReadWriteError | Reason::ConnectKeepaliveTimeout
+        )
+    }
+
     /// Plugins put the reason's text into their events, and rmqtt prints a DISCONNECT packet as Rust debug text.
     /// The session still has the packet.
     pub(crate) fn reason_for_hooks(&self) -> Reason {

@@ -115,6 +115,13 @@ impl Maintenance {
         }
     }
 
+    /// Lets lost connections end as fast as the log commits their ends.
+    pub(crate) async fn pace_losses(self: Arc<Self>) {
+        loop {
+            self.sessions.losses().open_next_batch(self.sessions.replica().catch_up()).await;
+        }
+    }
+
     /// Frees expired direct messages without waiting for their clients to take them.
     pub(crate) async fn sweep_mailboxes(self: Arc<Self>) {
         let interval =
