@@ -116,6 +116,19 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     is_unencrypted(url).then(|| "auth_http.user_path: passwords cross the network unencrypted; use https".into())
 }
 
+/// The broker cannot tell a backend from a device if another plugin decides on both.
+pub(super) fn unnamed_backend(config: &Config) -> Option<String> {
+    let mut plugins = OTHER_AUTHENTICATION.iter().chain([&AUTH_HTTP_PLUGIN]);
+    let plugin = plugins.find(|plugin| config.plugins.starts(plugin, false))?;
+    let has_amqp = config.rabbitmq.amqp_listeners().next().is_some();
+    (has_amqp && config.limits.trusted_users.is_empty()).then(|| {
+        format!(
+            "limits.trusted_users is empty, so an AMQP backend that logs in through `{plugin}` has a device's limits, \
+             and its queues can drop messages; add its user name"
+        )
+    })
+}
+
 /// Whether a request to this URL leaves the machine without TLS.
 pub(super) fn is_unencrypted(url: &str) -> bool {
     parse_address(url).is_ok_and(|url| {

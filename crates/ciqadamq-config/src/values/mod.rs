@@ -198,6 +198,7 @@ fn odd(reading: &Reading) -> Vec<String> {
     );
     warnings.extend(early_expiry(&config.mqtt));
     warnings.extend(auth_http::warning(config));
+    warnings.extend(auth_http::unnamed_backend(config));
     warnings
 }
 

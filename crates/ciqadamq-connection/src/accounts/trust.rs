@@ -2,14 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{Permissions, ResourceAccess};
-
 use super::Accounts;
 use crate::env::AMQP_LISTENER;
 use crate::login::attach::Login;
-
-/// Names that have nothing in common. A regex that allows them all is taken to allow any name.
-const UNRELATED_NAMES: [&str; 3] = ["q", "Z9.x-y_z", "0:~"];
 
 /// The settings for [`crate::Connections::set_account_options`].
 #[derive(Debug, Clone, Default)]
@@ -24,22 +19,21 @@ pub struct AccountOptions {
 }
 
 impl Accounts {
-    /// An AMQP login that may delete every queue is trusted, because that gives it no further power over others. So is one
-    /// whose rights another plugin or a service decides.
+    /// A built-in user's AMQP login that may delete every queue is trusted, because that gives it no further power over
+    /// others. The broker cannot tell that of a login whose rights another plugin or a service decides.
     pub(crate) fn is_trusted(&self, login: &Login) -> bool {
         let options = self.options.get();
-        let is_amqp = login.info.id().lid == AMQP_LISTENER;
-        let Some(principal) = login.principal.as_deref() else { return login.is_superuser || is_amqp };
-        let is_named = options.is_some_and(|options| options.trusted_users.contains(&principal.username));
+        let id = login.info.id();
+        let is_named = |name: &str| options.is_some_and(|options| options.trusted_users.contains(name));
+        if login.is_superuser || id.username.as_deref().is_some_and(is_named) {
+            return true;
+        }
+        let Some(principal) = login.principal.as_deref() else { return false };
         let may_delete_every_queue = || {
             options.is_none_or(|options| !options.has_acl)
-                || principal.service().is_some()
-                || principal.permissions().is_some_and(|permissions| may_configure_all(&permissions))
+                || principal.permissions().is_some_and(|permissions| permissions.may_configure_all())
         };
-        login.is_superuser || principal.subject().superuser || is_named || is_amqp && may_delete_every_queue()
+        let is_built_in_amqp = id.lid == AMQP_LISTENER && !principal.login.is_external();
+        principal.subject().superuser || is_built_in_amqp && may_delete_every_queue()
     }
-}
-
-fn may_configure_all(permissions: &Permissions) -> bool {
-    UNRELATED_NAMES.iter().all(|name| permissions.resource(ResourceAccess::Configure, name).allowed)
 }

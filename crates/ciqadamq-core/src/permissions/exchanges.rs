@@ -6,10 +6,15 @@ use crate::{
     Binding, Destination, ExchangeName, ExchangeRequest, QueueRequest, Subject, TopicPermissions, swap_mqtt_exchange,
 };
 
-/// The usual ways to write a regex that allows every key.
-const UNLIMITED: [&str; 3] = [ANYTHING, "^.*", "^.*$"];
+/// The usual ways to write a regex that allows every key or name. `.+` is not one, because a key may be empty.
+const UNLIMITED: [&str; 7] = [ANYTHING, "^.*", ".*$", "^.*$", "(.*)", "^(.*)$", "^"];
 
 impl Permissions {
+    /// Whether the user is known to have the configure permission on every queue and exchange.
+    pub fn may_configure_all(&self) -> bool {
+        self.profile.resources.as_ref().is_some_and(|own| UNLIMITED.contains(&&*own.configure))
+    }
+
     /// Judges a publish to an exchange.
     pub fn write_to(&self, subject: &Subject<'_>, exchange: &ExchangeName, key: &str) -> Ruling<'_> {
         if *exchange == ExchangeName::Mqtt {

@@ -5,6 +5,7 @@ use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Login, Message, Queue, TOP
 
 use super::Site;
 use crate::amqp::site::closes_channel;
+use crate::secrets::text;
 
 #[test]
 fn the_service_decides_on_logins_queues_and_keys() {
@@ -80,5 +81,24 @@ fn a_request_without_a_verdict_closes_the_connection() {
     assert_eq!(site.connect_amqp("ann").unwrap().declare(&Queue::durable("inbox")).err(), unavailable);
     for message in [Message::new("ann.x", ""), Message::direct("inbox", "")] {
         assert_eq!(site.connect_amqp("ann").unwrap().publish(&message).err(), unavailable);
+    }
+}
+
+#[test]
+fn only_a_named_service_user_is_trusted() {
+    let mut site = Site::start(BrokerOptions::new().set("limits.account_bytes", 5000));
+    let warns = |site: &Site| {
+        text(&site.broker.run(&["--config", "ciqadamq.toml", "check-config"])).contains("limits.trusted_users is empty")
+    };
+    assert!(warns(&site));
+    site.broker.set("limits.trusted_users", ["backend"]);
+    assert!(!warns(&site));
+    site.broker.restart();
+
+    site.service.allow_all();
+    for (name, outcome) in [("backend", Ok(())), ("ann", Err(Closed::Channel(406)))] {
+        let mut user = site.connect_amqp(name).unwrap();
+        user.declare(&Queue::durable(name)).unwrap();
+        assert_eq!(user.bind(name, &"a.".repeat(20)), outcome);
     }
 }

@@ -106,7 +106,7 @@ fn a_waiting_receipt_keeps_no_photo() {
 fn only_the_queues_of_trusted_logins_are_the_backends() {
     let options = BrokerOptions::new().set("limits.trusted_users", ciqadamq_tests::Toml(r#"["named"]"#.into()));
     let (broker, site) = Site::start(options.set("limits.account_bytes", 5000));
-    for (name, configure) in [("broad", ".*"), ("named", "^named"), ("own", "^own")] {
+    for (name, configure) in [("broad", ".*"), ("named", "^named"), ("own", "^(?!broad|named)")] {
         site.create_user(name, [configure, ".*", ".*"]);
         let mut user = site.log_in(name).unwrap();
         let queue = user.declare_bound(&Queue::durable(name).with("x-max-length", 1), &[]);
