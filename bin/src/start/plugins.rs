@@ -111,7 +111,7 @@ impl Node<'_> {
         let auth = ciqadamq_auth::register_admission(&self.scx, &self.auth, deps, &self.metrics).await?;
         if let Some(settings) = settings::auth_http(self.config) {
             let service = ciqadamq_auth_http::register(&self.scx, settings, &self.metrics).await;
-            auth.use_service(service.context("ciqadamq-auth-http")?);
+            auth.use_service_for(service.context("ciqadamq-auth-http")?, self.config.auth_http.backends);
         }
         if self.config.cluster.enabled {
             auth.share_verifiers(self.peers.clone(), &self.internal);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ciqadamq_auth::HttpLogins;
+use ciqadamq_config::settings;
 use ciqadamq_core::{Pattern, SessionControl};
 use ciqadamq_gate::ProxyProtocol;
 use ciqadamq_rabbitmq::{ManagementListener, NodeFacts, RabbitmqConfig, RabbitmqDeps};
@@ -59,6 +60,7 @@ impl Node<'_> {
         let config = self.config;
         let certificates = [&config.mqtt.tls_cert, &config.api.tls_cert, &config.rabbitmq.management_tls_cert];
         let mut facts = NodeFacts::default();
+        facts.auth_backends = settings::auth_http(config).map(|_| config.auth_http.backends);
         facts.certificates = certificates.into_iter().flatten().cloned().collect();
         facts.connections_max = config.mqtt.max_connections;
         facts.has_quorum_default = config.rabbitmq.default_queue_type == "quorum";

@@ -30,6 +30,9 @@ pub struct AuthHttpConfig {
     pub cache_ttl: Duration,
     /// Cached permissions of all connections. The least recently used one makes room.
     pub cache_entries_max: u64,
+    /// How long a login that the service has allowed may be repeated without it. Zero turns this cache off.
+    /// It has up to `cache_entries_max` entries of its own, two for each login.
+    pub login_cache_ttl: Duration,
 }
 
 /// The four endpoints of the protocol. None may have a query.
@@ -69,6 +72,7 @@ impl AuthHttpConfig {
             requests_max: 64,
             cache_ttl: Duration::from_secs(60),
             cache_entries_max: 100_000,
+            login_cache_ttl: Duration::ZERO,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Logins, and the cache of what the service has allowed each of them.
+//! Logins, and the checks of their actions.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,17 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use ciqadamq_core::{LoginService, ServiceAction, ServiceRefusal, ServiceRights};
-use moka::policy::EvictionPolicy;
-use moka::sync::Cache;
-use sha2::{Digest as _, Sha256};
 
+use crate::cache::{Allowed, Slot};
 use crate::client::{Client, SetupError, Turn};
 use crate::config::AuthHttpConfig;
 use crate::metrics::Metrics;
-use crate::protocol::{Caller, Path, Request};
-
-/// A login's number, and the digest of a request. With the number, a new login relies on no earlier response.
-type CacheKey = (u64, [u8; 32]);
+use crate::protocol::{Caller, Request};
 
 pub(crate) struct HttpLogins {
     shared: Arc<Shared>,
@@ -25,8 +20,7 @@ pub(crate) struct HttpLogins {
 
 struct Shared {
     client: Client,
-    /// The allowed requests. `None` if the cache is off.
-    allowed: Option<Cache<CacheKey, ()>>,
+    allowed: Allowed,
     metrics: Arc<Metrics>,
 }
 
@@ -40,16 +34,23 @@ struct Rights {
 
 impl HttpLogins {
     pub(crate) fn new(config: AuthHttpConfig, metrics: Metrics) -> Result<Self, SetupError> {
-        let allowed = (!config.cache_ttl.is_zero()).then(|| {
-            Cache::builder()
-                .max_capacity(config.cache_entries_max)
-                .eviction_policy(EvictionPolicy::lru())
-                .time_to_live(config.cache_ttl)
-                .build()
-        });
+        let allowed = Allowed::new(&config);
         let metrics = Arc::new(metrics);
         let client = Client::new(config, metrics.clone())?;
         Ok(Self { shared: Arc::new(Shared { client, allowed, metrics }), next_number: AtomicU64::new(0) })
+    }
+
+    fn begin(&self, username: &str, client_id: Option<&str>) -> Rights {
+        let config = self.shared.client.config();
+        let caller = Caller {
+            username: username.into(),
+            client_id: client_id.map(Into::into),
+            vhost: config.vhost.clone(),
+            exchange: config.exchange.clone(),
+            tags: String::new(),
+        };
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        Rights { shared: self.shared.clone(), number, caller, login_turn: Mutex::default() }
     }
 }
 
@@ -61,19 +62,25 @@ impl LoginService for HttpLogins {
         password: &[u8],
         client_id: Option<&str>,
     ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal> {
-        let client = &self.shared.client;
-        let mut caller = Caller {
-            username: username.into(),
-            client_id: client_id.map(Into::into),
-            vhost: client.config().vhost.clone(),
-            exchange: client.config().exchange.clone(),
-            tags: String::new(),
-        };
-        let request = caller.login(password);
-        let mut turn = None;
-        caller.tags = client.ask(&request, &mut turn).await?;
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(Rights { shared: self.shared.clone(), number, caller, login_turn: Mutex::new(turn) }))
+        let mut rights = self.begin(username, client_id);
+        rights.caller.tags = rights.check_password(password).await?;
+        Ok(Arc::new(rights))
+    }
+
+    async fn authorize(
+        &self,
+        username: &str,
+        password: Option<&[u8]>,
+        client_id: Option<&str>,
+        tags: &[String],
+    ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal> {
+        let mut rights = self.begin(username, client_id);
+        // RabbitMQ sends the password even to a service that only authorizes, and ignores the tags of its response.
+        if let Some(password) = password {
+            rights.check_password(password).await?;
+        }
+        rights.caller.tags = tags.join(" ");
+        Ok(Arc::new(rights))
     }
 }
 
@@ -89,20 +96,28 @@ impl ServiceRights for Rights {
 }
 
 impl Rights {
-    async fn require(&self, request: &Request, turn: &mut Option<Turn>) -> Result<(), ServiceRefusal> {
+    /// Returns the user's tags.
+    async fn check_password(&mut self, password: &[u8]) -> Result<String, ServiceRefusal> {
+        let request = self.caller.login(password);
+        let mut turn = None;
+        let tags = self.require(&request, &mut turn).await?;
+        self.login_turn = Mutex::new(turn);
+        Ok(tags)
+    }
+
+    /// Returns the tags of the response.
+    async fn require(&self, request: &Request, turn: &mut Option<Turn>) -> Result<String, ServiceRefusal> {
         let Shared { client, allowed, metrics } = &*self.shared;
-        // A login asks about its virtual host only once.
-        let Some(allowed) = allowed.as_ref().filter(|_| request.path != Path::Vhost) else {
-            return client.ask(request, turn).await.map(drop);
-        };
-        let key: CacheKey = (self.number, Sha256::digest(&request.form).into());
-        if allowed.get(&key).is_some() {
+        let slot = allowed.slot(request, self.number);
+        if let Some(tags) = slot.as_ref().and_then(Slot::tags) {
             metrics.cache_hits.inc();
-            return Ok(());
+            return Ok(tags);
         }
-        client.ask(request, turn).await?;
-        allowed.insert(key, ());
-        Ok(())
+        let tags = client.ask(request, turn).await?;
+        if let Some(slot) = slot {
+            slot.fill(&tags);
+        }
+        Ok(tags)
     }
 }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LogBudget, LoginService,
-    LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal, SessionOwners,
-    Subject, UserChange, UserObserver, excerpt,
+    AUDIT, AccessRules, Account, Admission, AuthBackends, Claim, FilterPrefix, Identity, InternalServices, LogBudget,
+    LoginService, LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal,
+    SessionOwners, Subject, UserChange, UserObserver, excerpt,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -68,7 +68,12 @@ impl Authenticator {
     /// Has `service` decide on the names that are not built-in users', and on all their actions. It needs the ACL plugin,
     /// and `defer_unknown` must be off. Call it once, before clients connect.
     pub fn use_service(&self, service: Arc<dyn LoginService>) {
-        self.judge.use_service(service);
+        self.use_service_for(service, AuthBackends::default());
+    }
+
+    /// Like [`Self::use_service`], but `backends` says which checks the service makes. All nodes need the same value.
+    pub fn use_service_for(&self, service: Arc<dyn LoginService>, backends: AuthBackends) {
+        self.judge.use_service(service, backends);
     }
 
     /// Records a login, and returns the signal that its client has left.
@@ -224,6 +229,9 @@ impl Admission for Authenticator {
             }
             (Some(principal), _) => allows(&principal.subject(), principal.permissions().as_deref()),
             // The built-in user of that name can resume the session.
+            (None, Ok(Some(user))) if self.judge.backends().delegates_permissions(&user) => {
+                rules.screen_filter(&Subject::of(&user, &owner.client_id), prefix, filter).is_ok()
+            }
             (None, Ok(Some(user))) => allows(&Subject::of(&user, &owner.client_id), user.permissions().as_ref()),
             // Another plugin decides for its own users.
             (None, _) => true,
@@ -254,10 +262,13 @@ impl Admission for Authenticator {
     }
 
     fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
-        let own = account.permissions();
-        let allows =
-            |rules: &AccessRules| rules.may_publish_with(&Subject::of(account, client_id), own.as_ref(), topic);
-        self.rules.as_deref().is_none_or(|rules| allows(rules).is_ok())
+        let Some(rules) = &self.rules else { return true };
+        let subject = Subject::of(account, client_id);
+        // The service was asked when the message was accepted.
+        if self.judge.backends().delegates_permissions(account) {
+            return rules.screen_topic(&subject, topic).is_ok();
+        }
+        rules.may_publish_with(&subject, account.permissions().as_ref(), topic).is_ok()
     }
 
     fn may_read(&self, principal: &Principal, topic: &str) -> bool {

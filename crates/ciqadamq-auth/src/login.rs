@@ -12,9 +12,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
-    AUDIT, AccessRules, Account, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget, LoginService,
-    PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, USER_PROPERTIES_MAX, User,
-    UserDirectory, Username, excerpt, host_key,
+    AUDIT, AccessRules, Account, AuthBackends, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget,
+    LoginService, PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, ServiceRights,
+    USER_PROPERTIES_MAX, User, UserDirectory, Username, excerpt, host_key,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -147,8 +147,8 @@ pub struct Judge {
     addresses: Brake,
     rejected: Rejected,
     options: LoginOptions,
-    /// Decides on the names that are not in the directory.
-    service: OnceLock<Arc<dyn LoginService>>,
+    /// The service, and its share of the checks.
+    service: OnceLock<(Arc<dyn LoginService>, AuthBackends)>,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -256,10 +256,11 @@ impl Judge {
             return Err(Refusal::InvalidClientId);
         }
         let (vhost, username) = self.split_vhost(username)?;
-        if let Some(service) = self.service.get()
+        if let Some((_, backends)) = self.service.get()
+            && backends.delegates_unknown_names()
             && self.look_up(username).await?.1.is_none()
         {
-            let principal = Box::pin(self.ask_service(&**service, login, vhost, username)).await?;
+            let principal = Box::pin(self.ask_service(login, vhost, username)).await?;
             return self.authorize(principal, login, is_foreign).await;
         }
         // A name that cannot exist and a password that cannot have been set tell a guesser nothing: no need to hash.
@@ -270,15 +271,36 @@ impl Judge {
             return Err(Refusal::WrongPassword);
         }
         let (revision, user) = self.look_up(username).await?;
-        let user = self.authenticate(username, user, &Secret::new(password), login).await?;
+        let (user, rights) = match user {
+            Some(user) if self.backends().delegates_password(&user) => {
+                (user, Some(Box::pin(self.ask_about_password(login, username)).await?))
+            }
+            user => (self.authenticate(username, user, &Secret::new(password), login).await?, None),
+        };
+        let principal = self.enter(&user, revision, login, vhost, rights).await?;
+        self.authorize(principal, login, is_foreign).await
+    }
+
+    /// Checks that an authenticated built-in user may connect. It has `rights` if the service has checked its password.
+    async fn enter(
+        &self,
+        user: &Account,
+        revision: Revision,
+        login: &Login<'_>,
+        vhost: Option<&str>,
+        rights: Option<Arc<dyn ServiceRights>>,
+    ) -> Result<Principal, Refusal> {
         if user.disabled {
             return Err(Refusal::Disabled);
         }
-        let principal = admit(&user, login, revision);
-        if !self.may_enter(&principal, vhost, login.address) {
+        let principal = admit(user, login, revision);
+        if !self.may_enter(user, vhost, login) {
             return Err(Refusal::NoVhostAccess);
         }
-        self.authorize(principal, login, is_foreign).await
+        if self.backends().delegates_permissions(user) {
+            return Box::pin(self.delegate(principal, user, login, rights)).await;
+        }
+        Ok(principal)
     }
 
     /// Checks the Will and the client id of an authenticated login.
@@ -455,6 +477,10 @@ impl Judge {
         let user = || self.directory.account(&principal.username);
         let mut now = user()?;
         loop {
+            // A principal that was rebuilt from a stored session does not know this yet.
+            if now.as_ref().is_some_and(|user| self.backends().delegates_permissions(user)) {
+                principal.delegate();
+            }
             if !principal.follow_account(now.as_ref()) {
                 return Ok(false);
             }

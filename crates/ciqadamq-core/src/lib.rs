@@ -114,7 +114,7 @@ pub use internal::{
     INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers, Reachability,
     ServiceError,
 };
-pub use login_service::{LoginService, ServiceAction, ServiceRefusal, ServiceRights};
+pub use login_service::{AuthBackends, LoginService, ServiceAction, ServiceRefusal, ServiceRights};
 pub use meter::{Meter, Rate};
 pub use operations::{
     ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,

@@ -1,6 +1,7 @@
 //! The contract with a service outside the broker that checks passwords, and then every action of its users.
 //!
-//! Such a *service user* has no record in the directory. The service replaces the configured ACL for it.
+//! The service replaces the configured ACL for such a *service user*, which has no record in the directory unless
+//! [`AuthBackends`] passes imported users to the service.
 
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -10,7 +11,47 @@ use async_trait::async_trait;
 use thiserror::Error;
 
 use crate::permissions::is_system;
-use crate::{AccessRules, FilterPrefix, PublishRefusal, ResourceAccess, Subject, SubscribeRefusal, names_event};
+use crate::{
+    AccessRules, Account, FilterPrefix, PublishRefusal, ResourceAccess, Subject, SubscribeRefusal, names_event,
+};
+
+/// How the broker and the service share the checks, like RabbitMQ's `auth_backends`.
+///
+/// The broker alone checks native users and superusers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AuthBackends {
+    /// The broker checks imported users, and the service all unknown names.
+    #[default]
+    InternalThenService,
+    /// The service checks imported users and unknown names.
+    Service,
+    /// Only imported users log in. The broker checks their passwords, and the service their permissions.
+    ServicePermissions,
+    /// Only imported users log in. The service checks their passwords, and the broker their permissions.
+    ServicePasswords,
+}
+
+impl AuthBackends {
+    /// Whether the service decides on names that are not in the directory.
+    pub fn delegates_unknown_names(self) -> bool {
+        matches!(self, Self::InternalThenService | Self::Service)
+    }
+
+    /// Whether the service replaces this user's stored password.
+    pub fn delegates_password(self, user: &Account) -> bool {
+        matches!(self, Self::Service | Self::ServicePasswords) && can_be_delegated(user)
+    }
+
+    /// Whether the service replaces this user's stored permissions.
+    pub fn delegates_permissions(self, user: &Account) -> bool {
+        matches!(self, Self::Service | Self::ServicePermissions) && can_be_delegated(user)
+    }
+}
+
+fn can_be_delegated(user: &Account) -> bool {
+    !user.is_native() && !user.superuser
+}
 
 /// Checks the passwords of names that are not in the directory.
 #[async_trait]
@@ -22,6 +63,18 @@ pub trait LoginService: Send + Sync {
         password: &[u8],
         client_id: Option<&str>,
     ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal>;
+
+    /// Returns the rights of a user whom the broker has authenticated, and whose stored tags are `tags`.
+    /// An anonymous login has no password. The default denies.
+    async fn authorize(
+        &self,
+        _username: &str,
+        _password: Option<&[u8]>,
+        _client_id: Option<&str>,
+        _tags: &[String],
+    ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal> {
+        Err(ServiceRefusal::Denied)
+    }
 }
 
 /// The rights of one login.

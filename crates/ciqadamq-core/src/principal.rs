@@ -37,6 +37,8 @@ pub struct Principal {
     permissions: OnceLock<Mutex<Arc<Permissions>>>,
     /// The wrapper keeps the auto traits that this type was released with.
     service: Option<AssertUnwindSafe<Arc<dyn ServiceRights>>>,
+    /// A service decides on its actions.
+    is_delegated: AtomicBool,
     discards_will: bool,
     superuser: AtomicBool,
     admin: AtomicBool,
@@ -66,6 +68,7 @@ impl Principal {
             since: Instant::now(),
             permissions: OnceLock::new(),
             service: None,
+            is_delegated: AtomicBool::new(login == Revision::SERVICE),
             discards_will: false,
             superuser: AtomicBool::new(superuser),
             admin: AtomicBool::new(admin),
@@ -88,10 +91,15 @@ impl Principal {
         self
     }
 
-    /// Adds the rights of a login with the revision [`Revision::SERVICE`].
+    /// Adds the rights of a login with the revision [`Revision::SERVICE`], or of one that is [delegated](Self::delegate).
     #[must_use]
     pub fn with_service(self, rights: Arc<dyn ServiceRights>) -> Self {
         Self { service: Some(AssertUnwindSafe(rights)), ..self }
+    }
+
+    /// Has a service replace the permissions of a built-in user, whose changes still revoke this login.
+    pub fn delegate(&self) {
+        self.is_delegated.store(true, Ordering::Release);
     }
 
     /// Marks a login that is accepted, but whose Will is not.
@@ -109,7 +117,7 @@ impl Principal {
     ///
     /// A principal that was rebuilt from a stored session has rights that allow nothing.
     pub fn service(&self) -> Option<&dyn ServiceRights> {
-        if self.login != Revision::SERVICE {
+        if !self.is_delegated.load(Ordering::Acquire) || self.superuser.load(Ordering::Relaxed) {
             return None;
         }
         match &self.service {
@@ -154,9 +162,14 @@ impl Principal {
         }
     }
 
-    /// The permissions of a RabbitMQ user, as of the last [`Self::follow_account`]. `None` for a native user.
+    /// The permissions of a RabbitMQ user, as of the last [`Self::follow_account`]. `None` for a native user or a service user.
     pub fn permissions(&self) -> Option<Arc<Permissions>> {
-        self.permissions.get().map(|current| current.lock().clone())
+        self.permissions.get().filter(|_| self.service().is_none()).map(|current| current.lock().clone())
+    }
+
+    /// The `max-connections` limit of a RabbitMQ user. `None` means no limit.
+    pub fn connections_max(&self) -> Option<usize> {
+        self.permissions.get()?.lock().profile().connections_max()
     }
 
     /// Whether this login may read all that was queued for `other`, a different user name with the same userid.

@@ -66,6 +66,8 @@ struct Entry {
 struct Status {
     compatible: bool,
     default_vhost: String,
+    /// What the import means for the node's authentication service.
+    service_note: Option<String>,
     /// The next page of the RabbitMQ users that the broker has. Empty at the end.
     users: Vec<String>,
 }
@@ -123,6 +125,7 @@ impl Plan {
         let page = |after| Step::Status { after, mqtt_exchange: Some(mqtt_exchange().into()) };
         let mut status: Status = call(post, &page(None)).await?;
         self.report.notes.extend(notes::on_settings(&status, &self.options.vhost));
+        self.report.notes.extend(status.service_note.take());
         while !status.users.is_empty() {
             for name in &status.users {
                 if self.entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AccessRules, ClusterParts, Health, InternalServices, PasswordHashing, PasswordLogins, Pattern,
+    AccessRules, AuthBackends, ClusterParts, Health, InternalServices, PasswordHashing, PasswordLogins, Pattern,
     RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory,
 };
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
@@ -73,6 +73,8 @@ pub struct NodeFacts {
     pub certificates: Vec<PathBuf>,
     /// `mqtt.max_connections`; 0 is no limit.
     pub connections_max: usize,
+    /// `auth_http.backends`. `None` without an authentication service.
+    pub auth_backends: Option<AuthBackends>,
     /// The number of configured nodes.
     pub cluster_size: usize,
     /// The process's limit on file descriptors.

@@ -1,9 +1,11 @@
 //! ciqadamq-auth-http with a mock service.
 
 mod amqp;
+pub mod chains;
 mod failures;
 mod logins;
 pub mod requests;
+pub mod responses;
 pub mod service;
 mod sessions;
 mod topics;
@@ -46,7 +48,7 @@ impl Site {
     }
 }
 
-fn asking(service: &Service, options: BrokerOptions) -> BrokerOptions {
+pub fn asking(service: &Service, options: BrokerOptions) -> BrokerOptions {
     let options = options.set("plugins.enable", ["ciqadamq-auth-http"]);
     service.urls().into_iter().fold(options, |options, (key, url)| options.set(&key, url))
 }

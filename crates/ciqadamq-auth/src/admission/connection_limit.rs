@@ -27,7 +27,7 @@ impl Authenticator {
             Some(LoginVerdict::Accepted(principal)) => principal.clone(),
             _ => return true,
         };
-        let Some(max) = principal.permissions().and_then(|own| own.profile().connections_max()) else { return true };
+        let Some(max) = principal.connections_max() else { return true };
         if self.reserve(&principal, max) {
             return true;
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordLogins, Principal, Profile, Secret, User,
-    UserChange, UserDirectory, UserObserver, Username,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordLogins, Profile, Secret, User, UserChange,
+    UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;
 use tokio::sync::Notify;
@@ -29,13 +29,16 @@ impl Judge {
     }
 
     /// Whether a user may connect to the virtual host that it named, or else to the default one.
-    pub(super) fn may_enter(&self, principal: &Principal, vhost: Option<&str>, address: Option<IpAddr>) -> bool {
+    pub(super) fn may_enter(&self, user: &Account, vhost: Option<&str>, login: &Login<'_>) -> bool {
         let default = self.options.rabbitmq_vhost.as_deref();
-        let Some(permissions) = principal.permissions() else { return vhost.is_none() || vhost == default };
-        let profile = permissions.profile();
-        profile.resources.is_some()
+        let is_default = vhost.is_none() || vhost == default;
+        let Some(profile) = user.profile() else { return is_default };
+        // The service is asked only about the default virtual host.
+        let has_access =
+            if self.backends().delegates_permissions(user) { is_default } else { profile.resources.is_some() };
+        has_access
             && vhost.or(default).is_none_or(|vhost| vhost == profile.vhost)
-            && Profile::accepts_login(&principal.username, address)
+            && Profile::accepts_login(user.username.as_str(), login.address)
     }
 }
 

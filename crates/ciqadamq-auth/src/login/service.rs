@@ -1,10 +1,10 @@
-//! Logins whose password and rights a [`LoginService`] checks.
+//! Logins whose password or rights a [`LoginService`] checks.
 
 use std::sync::Arc;
 
 use ciqadamq_core::{
-    AUDIT, LoginService, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal, ServiceRights, UserId,
-    excerpt,
+    AUDIT, Account, AuthBackends, LoginService, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal,
+    ServiceRights, UserId, excerpt,
 };
 use sha2::{Digest as _, Sha256};
 use tracing::warn;
@@ -15,15 +15,19 @@ use super::{Judge, Login, Refusal, WillOf};
 const USERNAME_BYTES_MAX: usize = 256;
 
 impl Judge {
-    /// Has `service` decide on the names that are not in the directory. A second call changes nothing.
-    pub(crate) fn use_service(&self, service: Arc<dyn LoginService>) {
-        self.service.get_or_init(|| service);
+    /// Gives `service` its share of the checks. A second call changes nothing.
+    pub(crate) fn use_service(&self, service: Arc<dyn LoginService>, backends: AuthBackends) {
+        self.service.get_or_init(|| (service, backends));
+    }
+
+    /// Without a service, this delegates nothing of a built-in user.
+    pub(crate) fn backends(&self) -> AuthBackends {
+        self.service.get().map(|(_, backends)| *backends).unwrap_or_default()
     }
 
     /// Asks the service about the password, the virtual host and the Will. `username` is without the virtual host.
     pub(super) async fn ask_service(
         &self,
-        service: &dyn LoginService,
         login: &Login<'_>,
         vhost: Option<&str>,
         username: &str,
@@ -34,16 +38,56 @@ impl Judge {
         if vhost.is_some() && vhost != self.options.rabbitmq_vhost.as_deref() {
             return Err(Refusal::NoVhostAccess);
         }
-        let client_id = (!login.is_amqp).then_some(login.client_id);
-        let check = service.log_in(username, login.password.unwrap_or_default(), client_id);
-        let rights = self.ask(login, username, check, Refusal::WrongPassword).await?;
-        require(&*rights, ServiceAction::Connect(login.address), Refusal::NoVhostAccess).await?;
+        let rights = self.ask_about_password(login, username).await?;
         let userid = userid_of(username)?;
         if self.has_disabled_user(&userid).map_err(|_| Refusal::DirectoryUnavailable)? {
             return Err(Refusal::Disabled);
         }
-        let principal = Principal::new(username, userid, login.client_id, login.tag, Revision::SERVICE, false, false)
-            .with_service(rights.clone());
+        let principal = Principal::new(username, userid, login.client_id, login.tag, Revision::SERVICE, false, false);
+        self.ask_about_connection(principal, login, rights).await
+    }
+
+    /// Wrong passwords are throttled.
+    pub(super) async fn ask_about_password(
+        &self,
+        login: &Login<'_>,
+        username: &str,
+    ) -> Result<Arc<dyn ServiceRights>, Refusal> {
+        let (service, _) = self.service.get().ok_or(Refusal::Busy)?;
+        let check = service.log_in(username, login.password.unwrap_or_default(), login.mqtt_client_id());
+        self.ask(login, username, check, Refusal::WrongPassword).await
+    }
+
+    /// Puts an imported user's login under the service. It has `rights` already if the service has checked its password.
+    pub(super) async fn delegate(
+        &self,
+        principal: Principal,
+        user: &Account,
+        login: &Login<'_>,
+        rights: Option<Arc<dyn ServiceRights>>,
+    ) -> Result<Principal, Refusal> {
+        let rights = match rights {
+            Some(rights) => rights,
+            None => {
+                let (service, _) = self.service.get().ok_or(Refusal::Busy)?;
+                let tags = user.profile().map(|profile| profile.tags.as_slice()).unwrap_or_default();
+                let rights = service.authorize(&principal.username, login.password, login.mqtt_client_id(), tags).await;
+                rights.map_err(|refusal| refusal_of(refusal, Refusal::WrongPassword))?
+            }
+        };
+        principal.delegate();
+        self.ask_about_connection(principal, login, rights).await
+    }
+
+    /// Asks about the virtual host and the Will.
+    async fn ask_about_connection(
+        &self,
+        principal: Principal,
+        login: &Login<'_>,
+        rights: Arc<dyn ServiceRights>,
+    ) -> Result<Principal, Refusal> {
+        require(&*rights, ServiceAction::Connect(login.address), Refusal::NoVhostAccess).await?;
+        let principal = principal.with_service(rights.clone());
         let Some(will) = login.will else { return Ok(principal) };
         match self.ask_about_will(&principal, &*rights, will).await {
             Err(Refusal::Will(refusal)) if self.options.rabbitmq_vhost.is_some() => {
@@ -83,11 +127,22 @@ impl Judge {
     }
 }
 
+impl Login<'_> {
+    /// The Client Identifier that the service is told.
+    fn mqtt_client_id(&self) -> Option<&str> {
+        (!self.is_amqp).then_some(self.client_id)
+    }
+}
+
 async fn require(rights: &dyn ServiceRights, action: ServiceAction<'_>, denial: Refusal) -> Result<(), Refusal> {
-    rights.check(action).await.map_err(|refusal| match refusal {
+    rights.check(action).await.map_err(|refusal| refusal_of(refusal, denial))
+}
+
+fn refusal_of(refusal: ServiceRefusal, denial: Refusal) -> Refusal {
+    match refusal {
         ServiceRefusal::Denied => denial,
         ServiceRefusal::Unavailable => Refusal::Busy,
-    })
+    }
 }
 
 /// People may choose their own names in the service, so a name must not be able to spell another user's userid.

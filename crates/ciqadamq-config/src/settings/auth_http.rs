@@ -32,6 +32,7 @@ pub fn auth_http(config: &Config) -> Option<AuthHttpConfig> {
     settings.requests_max = section.max_requests;
     settings.cache_ttl = Duration::from_secs(section.cache_ttl_secs);
     settings.cache_entries_max = section.cache_entries;
+    settings.login_cache_ttl = Duration::from_secs(section.login_cache_ttl_secs);
     Some(settings)
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use ciqadamq_core::Secret;
+use ciqadamq_core::{AuthBackends, Secret};
 use ciqadamq_secrets::parse_address;
 
 use super::checks::OTHER_AUTHENTICATION;
@@ -39,6 +39,10 @@ pub struct AuthHttp {
     pub cache_ttl_secs: u64,
     /// Cached permissions of all connections.
     pub cache_entries: u64,
+    /// How long an allowed login is cached. Seconds; 0 = not at all.
+    pub login_cache_ttl_secs: u64,
+    /// Which checks the service makes.
+    pub backends: AuthBackends,
 }
 
 /// `auth_http.http_method`
@@ -64,6 +68,8 @@ impl Default for AuthHttp {
             max_requests: 64,
             cache_ttl_secs: 60,
             cache_entries: 100_000,
+            login_cache_ttl_secs: 0,
+            backends: AuthBackends::default(),
         }
     }
 }
@@ -82,6 +88,11 @@ impl AuthHttp {
 pub(super) fn check(reading: &mut Reading) {
     let config = &reading.config;
     if !config.plugins.starts_own(AUTH_HTTP_PLUGIN) {
+        if config.auth_http.backends != AuthBackends::default() {
+            let text =
+                format!("needs `{AUTH_HTTP_PLUGIN}` in plugins.enable, or imported users would bypass the service");
+            reading.complain("auth_http.backends", text);
+        }
         return;
     }
     let mut found = Vec::new();

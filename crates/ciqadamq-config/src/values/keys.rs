@@ -5,7 +5,7 @@
 
 use std::any::Any;
 
-use ciqadamq_core::Secret;
+use ciqadamq_core::{AuthBackends, Secret};
 use ciqadamq_secrets::value::{PEPPER_BYTES_MIN, PEPPER_PLACEHOLDERS, TOKEN_BYTES_MIN, TOKEN_PLACEHOLDERS};
 use ciqadamq_session_state::Overflow;
 
@@ -197,6 +197,13 @@ keys! {
     auth_http.max_requests = Int::<usize>(1, 10_000);
     auth_http.cache_ttl_secs = Secs::<u64>(0, 86_400);
     auth_http.cache_entries = Int::<u64>(1, 100_000_000);
+    auth_http.login_cache_ttl_secs = Secs::<u64>(0, 86_400);
+    auth_http.backends = Choice(&[
+        ("internal,http", AuthBackends::InternalThenService),
+        ("http", AuthBackends::Service),
+        ("authn=internal,authz=http", AuthBackends::ServicePermissions),
+        ("authn=http,authz=internal", AuthBackends::ServicePasswords),
+    ]);
 
     secrets.provider ("SECRETS_PROVIDER") = Opt(Choice(&[
         ("environment", SecretsProvider::Environment),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_codec::{encode_connection, encode_details};
-use ciqadamq_core::{AUDIT, Claim, Identity, Principal, Revision, ServiceAction, ServiceRefusal};
+use ciqadamq_core::{AUDIT, Claim, Identity, Principal, ServiceAction, ServiceRefusal};
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, Refusal, Will};
@@ -273,14 +273,15 @@ impl Attempt<'_> {
     async fn check_service_user(&self, holder: &Holder) -> Result<(), Failure> {
         let Some(service) = self.who.principal.as_deref().and_then(Principal::service) else { return Ok(()) };
         let owner = &holder.view.owner;
-        if *owner.username == *self.who.username
-            || holder.has_expired
-            || self.owners.judge(&holder.view.client_id, owner).1 == Standing::Revoked
-        {
+        if *owner.username == *self.who.username || holder.has_expired {
+            return Ok(());
+        }
+        let (owner, standing) = self.owners.judge(&holder.view.client_id, owner);
+        if standing == Standing::Revoked {
             return Ok(());
         }
         // The service knows nothing of the other users, so its permission cannot cover their sessions.
-        if owner.login != Revision::SERVICE {
+        if owner.principal.as_deref().and_then(Principal::service).is_none() {
             return Err(Refusal::NotOwner.into());
         }
         service.check(ServiceAction::ReplaceSession).await.map_err(|refusal| match refusal {

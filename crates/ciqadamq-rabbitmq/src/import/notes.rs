@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{Pattern, mqtt_exchange};
+use ciqadamq_core::{AuthBackends, Pattern, mqtt_exchange};
 use serde_json::Value;
 
 use super::Status;
@@ -130,4 +130,24 @@ pub(super) fn on_settings(node: &Status, vhost: &str) -> Option<String> {
             "Clients must log in as vhost:user. If RabbitMQ has mqtt.vhost set, set rabbitmq.default_vhost = {vhost:?}."
         )
     })
+}
+
+pub(super) fn on_service(backends: AuthBackends) -> &'static str {
+    match backends {
+        AuthBackends::Service => {
+            "The HTTP authentication service replaces these users' passwords and permissions, so findings about those do \
+             not apply. The management API still accepts the imported password of a user with a management tag."
+        }
+        AuthBackends::ServicePermissions => {
+            "The HTTP authentication service replaces these users' permissions, so findings about those do not apply."
+        }
+        AuthBackends::ServicePasswords => {
+            "The HTTP authentication service replaces these users' passwords, so findings about those do not apply. The \
+             management API still accepts the imported password of a user with a management tag."
+        }
+        _ => {
+            "Imported users bypass the HTTP authentication service. Unless RabbitMQ's auth_backends.1 is plain `internal`, \
+             set auth_http.backends on all nodes, or remove the service's users from the file."
+        }
+    }
 }

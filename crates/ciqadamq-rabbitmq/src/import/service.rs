@@ -64,7 +64,13 @@ impl App {
             (user.password.profile_bytes() > 0).then(|| user.username.to_string())
         });
         let users = names.await.map_err(unavailable)?;
-        Ok(Status { compatible: self.config.compatible, default_vhost: self.config.default_vhost.clone(), users })
+        let service_note = self.listener.node.auth_backends.map(|backends| super::notes::on_service(backends).into());
+        Ok(Status {
+            compatible: self.config.compatible,
+            default_vhost: self.config.default_vhost.clone(),
+            service_note,
+            users,
+        })
     }
 
     async fn check_batch(&self, vhost: &str, users: &[Entry]) -> Result<(), ServiceError> {

@@ -75,6 +75,7 @@ impl Call {
 
     /// A slash in the key becomes a level separator, so both the key and the topic must be allowed.
     fn authorize(&self, key: &str, topic: &str) -> Result<(), Reply> {
+        self.require_stored_permissions()?;
         let (subject, own) = (Subject::of(&self.user, UNFILLED_CLIENT_ID), self.user.permissions());
         let ruling = own.as_ref().filter(|_| !subject.superuser).map(|own| own.write(&subject, || key.into()));
         let reason = match (ruling, self.app.deps.rules.may_publish_with(&subject, own.as_ref(), topic)) {

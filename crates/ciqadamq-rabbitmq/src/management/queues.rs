@@ -31,6 +31,16 @@ impl Call {
         self.app.queue(name).ok_or_else(Reply::not_found)
     }
 
+    /// Refuses a caller whose permissions an authentication service has replaced. This API does not ask the service.
+    pub(super) fn require_stored_permissions(&self) -> Result<(), Reply> {
+        if self.app.listener.node.auth_backends.is_some_and(|backends| backends.delegates_permissions(&self.user)) {
+            return Err(Reply::refused(
+                "Access refused: the HTTP service decides this user's permissions; use a superuser",
+            ));
+        }
+        Ok(())
+    }
+
     /// Refuses unless the caller is a superuser or `judge` has nothing against the use of `resource`.
     pub(super) fn require(
         &self,
@@ -40,6 +50,7 @@ impl Call {
         if self.user.superuser {
             return Ok(());
         }
+        self.require_stored_permissions()?;
         let permissions = self.user.permissions().ok_or_else(|| Reply::refused("Access refused"))?;
         let Some(ruling) = judge(&permissions).filter(|ruling| !ruling.allowed) else { return Ok(()) };
         Err(Reply::refused(format!("Access refused to '{}': {ruling}", excerpt(resource))))

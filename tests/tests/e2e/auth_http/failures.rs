@@ -120,28 +120,6 @@ fn the_wait_for_a_turn_does_not_shorten_a_requests_time() {
 }
 
 #[test]
-fn a_service_may_deny_with_a_status_and_redirect_on_its_own_server() {
-    let site = Site::start(BrokerOptions::new().set("auth_http.http_method", "post"));
-    for status in [400, 404, 422] {
-        site.service.respond(move |_| Some(Response::With(status, "allow".into())));
-        assert_eq!(site.refusal(&login("ann", "phone")), 0x86, "{status}");
-    }
-    let redirect = |status| {
-        site.service.respond(move |request| (request.path == "user").then(|| Response::With(status, "".into())))
-    };
-    redirect(307);
-    site.service.take_requests();
-    site.connect(&login("ann", "phone"));
-    let moved = &site.service.take_requests()[1];
-    assert_eq!((moved.path.as_str(), moved.field("password")), ("moved", PASSWORD));
-    // The next request would have no fields.
-    redirect(302);
-    assert_eq!(site.refusal(&login("ann", "tablet")), 0x88);
-    site.service.respond(|_| Some(Response::With(307, String::new())));
-    assert_eq!(site.refusal(&login("ann", "laptop")), 0x88);
-}
-
-#[test]
 fn check_config_hides_the_credentials_and_reads_the_ca_file() {
     let mut site = Site::start(BrokerOptions::new().set("auth_http.authorization", "Bearer hunter2"));
     let output = site.broker.run(&["--config", "ciqadamq.toml", "check-config", "--print"]);

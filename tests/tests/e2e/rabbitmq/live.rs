@@ -1,7 +1,7 @@
 //! Tests with a real RabbitMQ and real management tools. `cargo xtask rabbitmq` runs them.
 
 mod amqp;
-mod auth_http;
+pub mod auth_http;
 mod frameworks;
 mod rabbitmqadmin;
 pub mod server;
