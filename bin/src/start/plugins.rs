@@ -109,6 +109,9 @@ impl Node<'_> {
             options: settings::login_options(self.config),
         };
         let auth = ciqadamq_auth::register_admission(&self.scx, &self.auth, deps, &self.metrics).await?;
+        if let Some(username) = &self.config.auth.anonymous_user {
+            auth.allow_anonymous(username);
+        }
         if let Some(settings) = settings::auth_http(self.config) {
             let service = ciqadamq_auth_http::register(&self.scx, settings, &self.metrics).await;
             auth.use_service_for(service.context("ciqadamq-auth-http")?, self.config.auth_http.backends);

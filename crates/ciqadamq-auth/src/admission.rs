@@ -76,6 +76,12 @@ impl Authenticator {
         self.judge.use_service(service, backends);
     }
 
+    /// Has MQTT clients without a user name and a password act as this built-in user. They are refused while it is missing,
+    /// disabled or a superuser. All nodes need the same name. Call it once, before clients connect.
+    pub fn allow_anonymous(&self, username: &str) {
+        self.judge.allow_anonymous(username);
+    }
+
     /// Records a login, and returns the signal that its client has left.
     pub(crate) fn begin(&self, tag: u64) -> Arc<Notify> {
         self.logins.entry(tag).or_default().gone.clone()
@@ -88,7 +94,10 @@ impl Authenticator {
         login: &Login<'_>,
         plugins: impl Future<Output = ExternalVerdict>,
     ) -> Result<bool, Refusal> {
-        let (since, username) = (std::time::Instant::now(), self.username_of(login.username.unwrap_or_default()));
+        let since = std::time::Instant::now();
+        let stand_in = self.judge.stand_in_for(login);
+        let login_name = login.username.or(stand_in).unwrap_or_default();
+        let username = self.username_of(login_name);
         let is_foreign = async |client_id: &str, userid: &str| {
             let is_taken =
                 || self.sessions.owner(client_id).is_some_and(|owner| !self.is_owner(username, userid, &owner));
@@ -100,7 +109,8 @@ impl Authenticator {
         };
         let seen = self.judge.revision();
         let decision = async {
-            if self.defer_unknown && self.judge.look_up(self.judge.split_vhost(username)?.1).await?.1.is_none() {
+            let may_defer = self.defer_unknown && stand_in.is_none();
+            if may_defer && self.judge.look_up(self.judge.split_vhost(username)?.1).await?.1.is_none() {
                 self.judge.decide_external(login, plugins, is_foreign).await
             } else {
                 self.judge.decide(login, is_foreign).await.map(Some)
@@ -109,7 +119,7 @@ impl Authenticator {
         let outcome = async {
             let decision = decision.await;
             let needs_confirmation = decision.as_ref().is_err_and(|refusal| refusal.may_be_outdated());
-            if needs_confirmation && self.judge.has_changed_since(login.username.unwrap_or_default(), seen).await? {
+            if needs_confirmation && self.judge.has_changed_since(login_name, seen).await? {
                 return self.judge.decide(login, is_foreign).await.map(Some);
             }
             decision
@@ -173,6 +183,10 @@ impl Authenticator {
 impl Admission for Authenticator {
     fn username_of<'a>(&self, login_name: &'a str) -> &'a str {
         self.judge.split_vhost(login_name).map_or(login_name, |(_, username)| username)
+    }
+
+    fn anonymous_user(&self) -> Option<&str> {
+        self.judge.anonymous_user()
     }
 
     fn abandon(&self, tag: u64) {
@@ -263,7 +277,8 @@ impl Admission for Authenticator {
 
     fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
         let Some(rules) = &self.rules else { return true };
-        let subject = Subject::of(account, client_id);
+        let superuser = account.superuser && !self.judge.is_anonymous_user(account);
+        let subject = Subject { superuser, ..Subject::of(account, client_id) };
         // The service was asked when the message was accepted.
         if self.judge.backends().delegates_permissions(account) {
             return rules.screen_topic(&subject, topic).is_ok();

@@ -1,5 +1,6 @@
 //! The decision on a CONNECT. Knows the user directory and passwords, not the engine.
 
+mod anonymous;
 mod external;
 mod freshness;
 pub(crate) mod rabbitmq;
@@ -149,6 +150,7 @@ pub struct Judge {
     options: LoginOptions,
     /// The service, and its share of the checks.
     service: OnceLock<(Arc<dyn LoginService>, AuthBackends)>,
+    anonymous_user: OnceLock<String>,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -180,6 +182,7 @@ impl Judge {
             rejected: Rejected::new(config.brake_window),
             options: LoginOptions::default(),
             service: OnceLock::new(),
+            anonymous_user: OnceLock::new(),
             directory,
             rules,
             pool,
@@ -245,6 +248,10 @@ impl Judge {
         if login.user_properties > USER_PROPERTIES_MAX {
             return Err(Refusal::TooManyProperties);
         }
+        if let Some(username) = self.stand_in_for(login) {
+            let principal = self.enter_anonymously(login, username).await?;
+            return self.authorize(principal, login, is_foreign).await;
+        }
         let (Some(username), Some(password)) = (login.username, login.password) else {
             return Err(Refusal::MissingCredentials);
         };
@@ -293,7 +300,10 @@ impl Judge {
         if user.disabled {
             return Err(Refusal::Disabled);
         }
-        let principal = admit(user, login, revision);
+        let mut principal = admit(user, login, revision);
+        if self.is_anonymous_user(user) && !user.superuser {
+            principal = principal.ending_at_promotion();
+        }
         if !self.may_enter(user, vhost, login) {
             return Err(Refusal::NoVhostAccess);
         }
@@ -477,6 +487,10 @@ impl Judge {
         let user = || self.directory.account(&principal.username);
         let mut now = user()?;
         loop {
+            if now.as_ref().is_some_and(|user| self.predates_promotion(principal, user)) {
+                principal.withdraw();
+                return Ok(false);
+            }
             // A principal that was rebuilt from a stored session does not know this yet.
             if now.as_ref().is_some_and(|user| self.backends().delegates_permissions(user)) {
                 principal.delegate();

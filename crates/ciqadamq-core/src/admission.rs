@@ -57,6 +57,11 @@ pub trait Admission: Send + Sync {
         login_name
     }
 
+    /// The user as whom an MQTT client without a user name and a password acts. `None` if there is none.
+    fn anonymous_user(&self) -> Option<&str> {
+        None
+    }
+
     /// Reports that the client of a login in progress has closed its connection. See [`login_tag`].
     fn abandon(&self, tag: u64);
 

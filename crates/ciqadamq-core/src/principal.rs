@@ -40,6 +40,7 @@ pub struct Principal {
     /// A service decides on its actions.
     is_delegated: AtomicBool,
     discards_will: bool,
+    ends_at_promotion: bool,
     superuser: AtomicBool,
     admin: AtomicBool,
     revoked: AtomicBool,
@@ -70,6 +71,7 @@ impl Principal {
             service: None,
             is_delegated: AtomicBool::new(login == Revision::SERVICE),
             discards_will: false,
+            ends_at_promotion: false,
             superuser: AtomicBool::new(superuser),
             admin: AtomicBool::new(admin),
             revoked: AtomicBool::new(false),
@@ -106,6 +108,12 @@ impl Principal {
     #[must_use]
     pub fn without_will(self) -> Self {
         Self { discards_will: true, ..self }
+    }
+
+    /// Marks a login that is revoked if its user becomes a superuser.
+    #[must_use]
+    pub fn ending_at_promotion(self) -> Self {
+        Self { ends_at_promotion: true, ..self }
     }
 
     /// Whether the Will of the login's CONNECT must not be stored.
@@ -199,8 +207,9 @@ impl Principal {
     }
 
     fn update(&self, user: Option<&User>, permissions: impl FnOnce() -> Option<Permissions>) -> bool {
+        let is_promoted = self.ends_at_promotion && user.is_some_and(|user| user.superuser);
         match user {
-            Some(user) if user.admits(self.login) && user.userid == self.userid => {
+            Some(user) if user.admits(self.login) && user.userid == self.userid && !is_promoted => {
                 self.superuser.store(user.superuser, Ordering::Relaxed);
                 self.admin.store(user.admin, Ordering::Relaxed);
                 self.set_permissions(permissions());

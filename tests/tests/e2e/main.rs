@@ -37,6 +37,7 @@
 mod access_rule;
 mod alerts;
 mod amqp;
+mod anonymous;
 mod audit;
 mod auth_http;
 #[cfg(unix)]

@@ -36,9 +36,11 @@ impl Judge {
         // The service is asked only about the default virtual host.
         let has_access =
             if self.backends().delegates_permissions(user) { is_default } else { profile.resources.is_some() };
+        // An operator who names `guest` as the anonymous user means it for other machines too.
+        let is_anonymous = self.stand_in_for(login).is_some();
         has_access
             && vhost.or(default).is_none_or(|vhost| vhost == profile.vhost)
-            && Profile::accepts_login(user.username.as_str(), login.address)
+            && (is_anonymous || Profile::accepts_login(user.username.as_str(), login.address))
     }
 }
 

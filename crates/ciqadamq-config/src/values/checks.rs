@@ -39,6 +39,7 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     expiry(reading);
     access_rules(reading);
     authentication(reading);
+    anonymous_user(reading);
     super::auth_http::check(reading);
     secrets(reading);
     rabbitmq(reading);
@@ -218,6 +219,19 @@ fn authentication(reading: &mut Reading) {
              listen on 127.0.0.1, or set auth.disabled_allow_remote = true"
         );
         reading.complain("auth.disabled", text);
+    }
+}
+
+fn anonymous_user(reading: &mut Reading) {
+    let config = &reading.config;
+    let Some(name) = &config.auth.anonymous_user else { return };
+    if !own_plugin_starts(config, "ciqadamq-auth") {
+        reading.complain("auth.anonymous_user", "needs the plugin ciqadamq-auth; enable it or remove this key");
+    } else if config.limits.trusted_users.contains(name) {
+        reading.complain(
+            "auth.anonymous_user",
+            "is in limits.trusted_users, so anyone could fill the store; choose another user",
+        );
     }
 }
 

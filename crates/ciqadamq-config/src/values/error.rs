@@ -71,6 +71,8 @@ pub enum ValueError {
     #[error("expects {expected}: {source}")]
     LogFilter { expected: &'static str, source: ParseError },
 
+    #[error("is not a valid user name: {0}")]
+    Username(ciqadamq_core::InvalidName),
     #[error("is empty; name a vhost")]
     EmptyVhost,
     #[error(transparent)]

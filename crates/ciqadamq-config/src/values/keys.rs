@@ -5,7 +5,7 @@
 
 use std::any::Any;
 
-use ciqadamq_core::{AuthBackends, Secret};
+use ciqadamq_core::{AuthBackends, Secret, Username};
 use ciqadamq_secrets::value::{PEPPER_BYTES_MIN, PEPPER_PLACEHOLDERS, TOKEN_BYTES_MIN, TOKEN_PLACEHOLDERS};
 use ciqadamq_session_state::Overflow;
 
@@ -178,6 +178,7 @@ keys! {
     auth.brake_failures_per_address = Int::<u32>(1, 1_000_000);
     auth.brake_window_secs = Secs::<u64>(1, 86_400);
     auth.jwt_userid_claim = Opt(ClaimName);
+    auth.anonymous_user = Opt(Checked(|name| Username::new(name).map(drop).map_err(ValueError::Username)));
     auth.disabled ("AUTH_DISABLED") = Bool;
     auth.disabled_allow_remote = Bool;
     // The upper bounds are those up to which a stored hash is honoured: a login must not cost a server.

@@ -517,6 +517,8 @@ pub struct Auth {
     pub brake_window_secs: u64,
     /// the claim that holds the userid of a client of rmqtt-auth-jwt; `None` = its user name
     pub jwt_userid_claim: Option<String>,
+    /// The user as whom MQTT clients without credentials act. `None` refuses them.
+    pub anonymous_user: Option<String>,
 }
 
 impl Default for Auth {
@@ -535,6 +537,7 @@ impl Default for Auth {
             brake_failures_per_address: 100,
             brake_window_secs: 60,
             jwt_userid_claim: None,
+            anonymous_user: None,
         }
     }
 }

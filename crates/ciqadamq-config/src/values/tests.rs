@@ -454,6 +454,12 @@ fn the_http_authentication_needs_its_urls_and_the_acl() {
 }
 
 #[test]
+fn the_anonymous_user_has_a_valid_name_and_is_not_trusted() {
+    assert!(problem("auth.anonymous_user = 'a b'").contains("not a valid user name"));
+    assert!(problem("auth.anonymous_user = 'a'\nlimits.trusted_users = ['a']").contains("choose another user"));
+}
+
+#[test]
 fn plugins_are_known_and_not_contradictory() {
     let text =
         "[plugins]\nenable = [\"rmqtt-retaner\", \"nonsense\", \"rmqtt-http-api\"]\ndisable = [\"rmqtt-http-api\"]\n";

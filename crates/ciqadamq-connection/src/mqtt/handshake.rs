@@ -49,7 +49,8 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         let username = username.map(|name| name.to_string().into());
         Id::new(broker.scx().node.id(), listener, Some(local), Some(peer), client_id.to_string().into(), username)
     };
-    let Request { info, is_bridge, has_assigned_id } = match read_connect(&mut socket, identify) {
+    let anonymous_user = broker.owners().admission().and_then(|auth| auth.anonymous_user());
+    let Request { info, is_bridge, has_assigned_id } = match read_connect(&mut socket, anonymous_user, identify) {
         Ok(request) => request,
         Err(violation) => {
             broker.metrics().violations.inc();
@@ -106,7 +107,11 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
 }
 
 /// Decodes the CONNECT, and gives a client without a Client Identifier a random one.
-fn read_connect(socket: &mut Socket, identify: impl Fn(&str, Option<&str>) -> Id) -> Result<Request, Violation> {
+fn read_connect(
+    socket: &mut Socket,
+    anonymous_user: Option<&str>,
+    identify: impl Fn(&str, Option<&str>) -> Id,
+) -> Result<Request, Violation> {
     // The gate hands a connection over with its whole first packet.
     let Some(Event::Connect { mut connect, bridge }) = socket.mqtt.poll_event()? else {
         return Err(Violation { code: code::PROTOCOL_ERROR, reason: "CONNECT is incomplete" });
@@ -119,9 +124,14 @@ fn read_connect(socket: &mut Socket, identify: impl Fn(&str, Option<&str>) -> Id
     if has_assigned_id {
         *client_id = format!("{:032x}", rand::random::<u128>()).into();
     }
+    let (client_id, username, password) = match &connect {
+        Connect::V3(packet) => (&packet.client_id, &packet.username, &packet.password),
+        Connect::V5(packet) => (&packet.client_id, &packet.username, &packet.password),
+    };
+    let id = identify(client_id, username.as_deref().or(anonymous_user.filter(|_| password.is_none())));
     let info = match connect {
-        Connect::V3(packet) => ConnectInfo::V3(identify(&packet.client_id, packet.username.as_deref()), packet),
-        Connect::V5(packet) => ConnectInfo::V5(identify(&packet.client_id, packet.username.as_deref()), packet),
+        Connect::V3(packet) => ConnectInfo::V3(id, packet),
+        Connect::V5(packet) => ConnectInfo::V5(id, packet),
     };
     Ok(Request { info, is_bridge: bridge, has_assigned_id })
 }

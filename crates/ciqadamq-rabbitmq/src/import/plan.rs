@@ -140,8 +140,9 @@ impl Plan {
             );
         }
         if name == "guest" {
-            let reason = "may log in from loopback only, and clients without credentials do not become guest";
-            add(Kind::Narrowed, reason, "Give such clients a user of their own, and delete guest.");
+            let reason =
+                "may log in from loopback only, and clients without credentials do not become guest by default";
+            add(Kind::Narrowed, reason, "Set auth.anonymous_user if you have such clients. Otherwise delete guest.");
         }
         let Some(resources) = &profile.resources else {
             let reason = "has no permissions in this vhost, so it cannot connect, as in RabbitMQ";

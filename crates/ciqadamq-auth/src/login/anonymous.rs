@@ -1,0 +1,48 @@
+//! MQTT clients without credentials, which act as one built-in user and never as a superuser.
+//!
+//! A stored session does not say whether its login had a password. A promotion therefore revokes all earlier logins of
+//! that user.
+
+use ciqadamq_core::{Account, Principal};
+use tracing::warn;
+
+use super::{Judge, Login, Refusal};
+
+impl Judge {
+    /// A second call changes nothing.
+    pub(crate) fn allow_anonymous(&self, username: &str) {
+        self.anonymous_user.get_or_init(|| username.into());
+    }
+
+    pub(crate) fn anonymous_user(&self) -> Option<&str> {
+        self.anonymous_user.get().map(String::as_str)
+    }
+
+    pub(crate) fn is_anonymous_user(&self, user: &Account) -> bool {
+        self.anonymous_user() == Some(user.username.as_str())
+    }
+
+    /// The user as whom this login acts, if it is anonymous and that is allowed.
+    pub(crate) fn stand_in_for(&self, login: &Login<'_>) -> Option<&str> {
+        self.anonymous_user().filter(|_| login.username.is_none() && login.password.is_none())
+    }
+
+    pub(super) async fn enter_anonymously(&self, login: &Login<'_>, username: &str) -> Result<Principal, Refusal> {
+        if login.client_id.contains('\0') {
+            return Err(Refusal::InvalidClientId);
+        }
+        let (revision, user) = self.look_up(username).await?;
+        let Some(user) = user.filter(|user| !user.superuser) else {
+            if let Some(suppressed) = self.faults.spend() {
+                warn!(username, suppressed, "auth.anonymous_user must name an existing user who is no superuser");
+            }
+            return Err(Refusal::UnknownUser);
+        };
+        self.enter(&user, revision, login, None, None).await
+    }
+
+    /// Whether a login may have been anonymous, and its user is now a superuser.
+    pub(super) fn predates_promotion(&self, principal: &Principal, user: &Account) -> bool {
+        user.superuser && principal.login < user.revision && self.is_anonymous_user(user)
+    }
+}
