@@ -12,6 +12,10 @@ pub(crate) const NOT_KV_1: &str = "from KV version 1, because the mount has vers
 pub(crate) const NOT_KV_2: &str = "from KV version 2, because the mount has version 1";
 /// The same for a version of a secret that is older than one that was read before.
 pub(crate) const NOT_CURRENT: &str = "current, because a later version was read before";
+/// The same for the error of a HashiCorp Vault or OpenBao that was taken for a hyperion-vault.
+pub(crate) const NOT_HYPERION: &str = "hyperion-vault's, but looks like that of HashiCorp Vault or OpenBao";
+/// The same for the response of a TLS listener to plain HTTP.
+pub(crate) const NOT_PLAIN_HTTP: &str = "from its API, because the port expects TLS";
 
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -110,6 +114,8 @@ impl ReadError {
             Self::Nonsense(NOT_KV_1) => "set secrets.vault.kv_version = 2",
             Self::Nonsense(NOT_KV_2) => "set secrets.vault.kv_version = 1",
             Self::Nonsense(NOT_CURRENT) => "check its replication; restart this node if the older version is right",
+            Self::Nonsense(NOT_HYPERION) => "set secrets.provider = \"vault\" (SECRETS_PROVIDER)",
+            Self::Nonsense(NOT_PLAIN_HTTP) => "start its address (VAULT_ADDR) with https://",
             Self::TooLarge(_) | Self::Nonsense(_) => "check that VAULT_ADDR points to the vault",
             Self::Value(_) => "store a random value (openssl rand -hex 32)",
             Self::File(_) => "correct the file",

@@ -15,7 +15,7 @@ use reqwest::{Certificate, Client, Request, Url};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::error::ReadError;
+use crate::error::{NOT_PLAIN_HTTP, ReadError};
 
 /// Longest answer that is read.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -25,6 +25,8 @@ pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b
 const REDIRECTS_MAX: usize = 3;
 /// A wait that a server asks for is believed up to this.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// How Go's HTTP server, which both Vault and OpenBao use, and nginx respond to plain HTTP on a TLS port.
+const EXPECTS_TLS: [&[u8]; 2] = [b"HTTP request to an HTTPS server", b"HTTP request was sent to HTTPS port"];
 
 /// Why there is no client.
 #[derive(Debug, Error)]
@@ -118,6 +120,10 @@ impl Http {
                 return Err(ReadError::TooLarge(ANSWER_BYTES_MAX));
             }
             body.extend_from_slice(&chunk);
+        }
+        let says = |text: &&[u8]| body.windows(text.len()).any(|part| part == *text);
+        if status == 400 && EXPECTS_TLS.iter().any(says) {
+            return Err(ReadError::Nonsense(NOT_PLAIN_HTTP));
         }
         Ok(Answer { status, retry_after, body })
     }

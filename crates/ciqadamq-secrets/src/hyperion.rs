@@ -12,7 +12,7 @@ use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 
-use crate::error::{NOT_CURRENT, ReadError};
+use crate::error::{NOT_CURRENT, NOT_HYPERION, ReadError};
 use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 use crate::json::{Fields, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
@@ -91,6 +91,10 @@ impl Hyperion {
         };
         let _probe = tokio::time::timeout(self.timeout, turn).await.unwrap_or(Err(ReadError::Timeout(self.timeout)))?;
         let answer = self.http.send(request).await?;
+        // hyperion-vault has a single `error` instead of a list.
+        if matches!(answer.status, 400 | 403) && answer.body.starts_with(br#"{"errors":["#) {
+            return Err(ReadError::Nonsense(NOT_HYPERION));
+        }
         self.admitted.store(matches!(answer.status, 200 | 404), Ordering::Relaxed);
         if answer.status == 403 {
             self.refusal.record(fingerprint, REFUSAL_PAUSE).await;

@@ -281,3 +281,22 @@ fn reviewer() -> std::net::SocketAddr {
     });
     addr
 }
+
+#[test]
+fn a_missing_provider_and_a_wrong_scheme_are_named() {
+    let bao = OpenBao::start_tls();
+    let dir = tempfile::TempDir::new().unwrap();
+    let config = format!("secrets.ca_file = {:?}", bao.ca_file());
+    let (code, said) = check(dir.path(), &config, &[("VAULT_ADDR", &bao.url())]);
+    assert!(code == Some(4) && said.contains("SECRETS_PROVIDER") && !said.contains("VAULT_ALLOWED_IPS"), "{said}");
+
+    let plain = bao.url().replace("https", "http");
+    let env = [
+        ("SECRETS_PROVIDER", "vault"),
+        ("VAULT_ADDR", &plain),
+        ("VAULT_AUTH", "approle"),
+        ("VAULT_ROLE_ID", "role-of-the-node"),
+    ];
+    let (code, said) = check(dir.path(), "", &env);
+    assert!(code == Some(4) && said.contains("with https://") && !said.contains("refused"), "{said}");
+}
