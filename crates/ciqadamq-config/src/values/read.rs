@@ -93,7 +93,22 @@ impl Reading {
     }
 }
 
+/// Our key for a key or a group of keys about logins in `rabbitmq.conf`.
+fn counterpart(path: &str) -> Option<&'static str> {
+    Some(match path {
+        "auth_http.request_timeout" | "auth_http.connection_timeout" => "`auth_http.timeout_secs`, in seconds",
+        "auth_http.ssl_options" => "`auth_http.ca_file`",
+        "auth_backends" => "`auth_http.backends`",
+        "auth_cache" => "`auth_http.login_cache_ttl_secs`, in seconds",
+        "anonymous_login_user" | "mqtt.allow_anonymous" | "mqtt.default_user" => "`auth.anonymous_user`",
+        _ => return None,
+    })
+}
+
 fn unknown(path: &str, item: &Item) -> String {
+    if let Some(ours) = counterpart(path) {
+        return format!("is a setting of RabbitMQ; use {ours}");
+    }
     let what = match item {
         Item::Table(_) | Item::ArrayOfTables(_) | Item::Value(Value::InlineTable(_)) => "section",
         _ => "key",

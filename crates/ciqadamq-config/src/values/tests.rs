@@ -441,6 +441,7 @@ fn the_http_authentication_is_off_until_it_is_enabled() {
 fn the_http_authentication_needs_its_urls_and_the_acl() {
     for (rest, wanted) in [
         (WITH_AUTH_HTTP.into(), "needs auth_http.topic_path"),
+        ("request_timeout = 5000\n".into(), "use `auth_http.timeout_secs`, in seconds"),
         ("backends = \"http\"\n".into(), "would bypass the service"),
         (format!("topic_path = \"https://auth.example/?key=hunter2\"\n{WITH_AUTH_HTTP}"), "has a query"),
         (format!("topic_path = \"https://a:hunter2@auth.example/\"\n{WITH_AUTH_HTTP}"), "username or password"),
