@@ -5,6 +5,7 @@
 //! them. And some write their whole configuration, tokens and passwords included, when they start: those records are
 //! suppressed at every level.
 
+mod journal;
 mod kafka;
 
 use std::io::{IsTerminal, Write};
@@ -20,6 +21,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_log::{AsLog, LogTracer};
 use tracing_subscriber::layer::{Context, Filter, SubscriberExt};
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+
+use self::journal::Output;
 
 /// Libraries that say much at `info`: quieter, unless the operator's filter names them.
 const CHATTY: &[&str] =
@@ -80,12 +83,13 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> anyhow::Result<()> {
     let registry = tracing_subscriber::registry().with(filter);
     match format {
         LogFormat::Json => {
-            let lines = tracing_subscriber::fmt::layer().json().flatten_event(true).with_filter(Fit::default());
+            let lines =
+                tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(Output::new(|line| line));
+            let lines = lines.with_filter(Fit::default());
             tracing::subscriber::set_global_default(registry.with(lines))
         }
         LogFormat::Human => {
-            let lines =
-                tracing_subscriber::fmt::layer().with_ansi(coloured()).with_writer(|| OneLine(std::io::stdout()));
+            let lines = tracing_subscriber::fmt::layer().with_ansi(coloured()).with_writer(Output::new(OneLine));
             let lines = lines.with_filter(Fit::default());
             tracing::subscriber::set_global_default(registry.with(lines))
         }

@@ -72,6 +72,8 @@ mod hashicorp_vault;
 mod hostile;
 mod input;
 #[cfg(unix)]
+mod journal;
+#[cfg(unix)]
 mod kept_sessions;
 #[cfg(unix)]
 mod kubernetes;
