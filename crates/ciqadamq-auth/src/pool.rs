@@ -4,16 +4,17 @@
 //! own, a bounded queue, and a deadline: a login that waited too long, or whose asker is gone, is thrown away unhashed.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use ciqadamq_core::{HashError, PasswordHash, PasswordHashing, Secret};
+use ciqadamq_core::{HashError, PasswordHash, PasswordHashing, Secret, User};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
+use crate::fast::FastVerdicts;
 use crate::imported::Imported;
 use crate::phc::{self, HashParams, PhcError, Scratch};
 
@@ -68,6 +69,7 @@ struct Shared {
 /// A bounded pool of hashing threads. Dropping it ends them.
 pub struct HashPool {
     shared: Arc<Shared>,
+    fast: OnceLock<Weak<FastVerdicts>>,
 }
 
 impl HashPool {
@@ -85,7 +87,14 @@ impl HashPool {
             let shared = shared.clone();
             thread::Builder::new().name(format!("hash-{n}")).spawn(move || work(&shared))?;
         }
-        Ok(Self { shared })
+        Ok(Self { shared, fast: OnceLock::new() })
+    }
+
+    /// Has new passwords leave their fast verifiers in `fast`, if that has a pepper. Only the first such call counts.
+    pub(crate) fn remember_in(&self, fast: &Arc<FastVerdicts>) {
+        if fast.verifiers().is_some() {
+            self.fast.get_or_init(|| Arc::downgrade(fast));
+        }
     }
 
     /// Whether `password` is the one behind `stored`.
@@ -139,6 +148,12 @@ impl PasswordHashing for HashPool {
 
     async fn is_hash_of(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
         self.verify(stored, password).await
+    }
+
+    fn remember(&self, user: &User, password: &Secret) {
+        if let Some(fast) = self.fast.get().and_then(Weak::upgrade) {
+            fast.learn(user, password);
+        }
     }
 
     fn check_phc(&self, phc: &str) -> Result<(), String> {

@@ -31,6 +31,10 @@ pub trait PasswordHashing: Send + Sync {
         Ok(false)
     }
 
+    /// Reports that the stored record `user` has a hash that [`Self::hash`] made of `password`, so that its first login
+    /// need not hash again. The caller must have compared the hashes: a login with `password` is accepted on its word.
+    fn remember(&self, _user: &User, _password: &Secret) {}
+
     /// Whether `phc` is a hash this broker can verify: known algorithm, parameters within bounds.
     fn check_phc(&self, phc: &str) -> Result<(), String>;
 }

@@ -201,6 +201,15 @@ async fn hash(call: &Call, password: Secret) -> Result<PasswordHash, ApiError> {
     Ok(call.app.deps.passwords.hash(password).await?)
 }
 
+/// Spares the user's first login its hash, unless another change has replaced the password already.
+fn remember(call: &Call, username: &str, hash: &PasswordHash, password: &Secret) {
+    if let Ok(Some(user)) = call.user(username)
+        && user.password.verifier() == hash.verifier()
+    {
+        call.app.deps.passwords.remember(&user, password);
+    }
+}
+
 /// Create a user
 ///
 /// The user can log in on every reachable node by the time the answer is sent. 409 if the username exists, 503 with
@@ -226,15 +235,16 @@ pub(crate) async fn create_user(req: &mut Request, depot: &mut Depot) -> Answer 
         admin: new.admin,
         disabled: false,
     };
-    let password = hash(call, new.password).await?;
+    let hashed = hash(call, new.password.clone()).await?;
     let command = Command::Create {
         username: new.username,
         userid: new.userid,
-        password,
+        password: hashed.clone(),
         superuser: new.superuser,
         admin: new.admin,
     };
     call.change("user_created", String::new(), command).await?;
+    remember(call, &view.username, &hashed, &new.password);
     let location = format!("/api/v1/users/{}", utf8_percent_encode(&view.username, SEGMENT));
     Ok(Reply::json(&view)?.with_status(StatusCode::CREATED).with_location(location))
 }
@@ -297,12 +307,12 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
     }
     let username = user.username.clone();
     let fields = change.fields();
-    let password = match change.password {
-        Some(password) => Some(hash(call, password).await?),
+    let hashed = match &change.password {
+        Some(password) => Some(hash(call, password.clone()).await?),
         None => None,
     };
     let patch = UserPatch {
-        password,
+        password: hashed.clone(),
         userid: change.userid,
         superuser: change.superuser,
         admin: change.admin,
@@ -311,6 +321,9 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
     let command = Command::Update { username: username.clone(), patch };
     call.change("user_changed", fields, if change.keep_sessions { command.keeping_sessions() } else { command })
         .await?;
+    if let Some((hashed, password)) = hashed.zip(change.password) {
+        remember(call, username.as_str(), &hashed, &password);
+    }
     // Somebody may have deleted the user in between; then that is what there is to tell.
     let user = call.user(username.as_str())?.ok_or_else(ApiError::no_such_user)?;
     Reply::json(&UserView::from(&*user))

@@ -75,7 +75,9 @@ pub(crate) async fn authenticator(
         log: Default::default(),
         tasks: Default::default(),
     });
-    authenticator.judge.upkeep().start(&mut authenticator.tasks.lock());
+    let upkeep = authenticator.judge.upkeep();
+    authenticator.pool.remember_in(&upkeep.fast);
+    upkeep.start(&mut authenticator.tasks.lock());
     directory.observe(authenticator.clone());
     Ok(authenticator)
 }
