@@ -87,6 +87,8 @@ enum Task {
     PerfRabbitmq(rabbitmq::Measure),
     /// Measure the CPU time per message between MQTT devices and an AMQP backend, beside a real RabbitMQ
     PerfAmqp(rabbitmq::MeasureAmqp),
+    /// Measure 1,000 logins through a slow HTTP authentication service, beside a real RabbitMQ
+    PerfAuthHttp(rabbitmq::Server),
     /// The same as `test --with-checks`
     Ci,
     /// Throughput, latency and CPU of deliveries, alone or against other brokers
@@ -155,6 +157,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Rabbitmq(args) => rabbitmq::compare(&args),
         Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
         Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
+        Task::PerfAuthHttp(server) => rabbitmq::measure_auth_http(&server),
         Task::Ci => test::run(&test::Args::ci()),
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),

@@ -1,4 +1,4 @@
-//! `cargo xtask rabbitmq`, `perf-rabbitmq` and `perf-amqp`: the ignored tests in `tests/tests/e2e/rabbitmq`.
+//! `cargo xtask rabbitmq`, `perf-rabbitmq`, `perf-amqp` and `perf-auth-http`: the ignored tests in `tests/tests/e2e/rabbitmq`.
 
 use std::env;
 use std::path::{self, PathBuf};
@@ -40,8 +40,9 @@ pub struct MeasureAmqp {
     messages: u32,
 }
 
+/// Where RabbitMQ is.
 #[derive(Debug, clap::Args)]
-struct Server {
+pub struct Server {
     /// The rabbitmq-server script [default: Debian's, else the one on PATH]
     #[arg(long = "server", value_name = "FILE")]
     script: Option<PathBuf>,
@@ -81,6 +82,12 @@ pub fn measure_amqp(args: &MeasureAmqp) -> anyhow::Result<()> {
     let server = args.server.find()?;
     let mut test = e2e_tests(&["rabbitmq::benchmark::amqp::"], true)?;
     execute(test.env("CIQADAMQ_RABBITMQ", server).env("CIQADAMQ_AMQP_MESSAGES", args.messages.to_string()))
+}
+
+/// Measures both brokers in a storm of logins through a slow HTTP service.
+pub fn measure_auth_http(server: &Server) -> anyhow::Result<()> {
+    let server = server.find()?;
+    execute(e2e_tests(&["rabbitmq::benchmark::auth_http::"], true)?.env("CIQADAMQ_RABBITMQ", server))
 }
 
 /// Selects ignored tests too. Builds the broker, unless `CIQADAMQ_BIN` names one.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use ciqadamq_tests::WAIT;
@@ -37,6 +38,9 @@ type Override = Box<dyn Fn(&Request) -> Option<Response> + Send>;
 struct State {
     requests: Vec<Request>,
     rule: Option<Override>,
+    time_per_request: Duration,
+    /// When the latest request gets its response.
+    busy_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -102,6 +106,12 @@ impl Service {
         self.respond(|request| paths.contains(&request.path.as_str()).then(|| Response::With(503, String::new())));
     }
 
+    /// Handles one request after another, including those whose client has given up.
+    #[cfg(target_os = "linux")]
+    pub fn limit_rate(&self, requests_per_sec: u32) {
+        self.shared.state.lock().unwrap().time_per_request = Duration::from_secs(1) / requests_per_sec;
+    }
+
     pub fn allow_all(&self) {
         self.respond(|_| Some(Response::ok("allow")));
     }
@@ -137,7 +147,11 @@ fn serve(mut socket: &TcpStream, shared: &Shared) -> io::Result<()> {
             Response::Hold => state = shared.changed.wait(state).unwrap(),
         }
     };
+    let now = Instant::now();
+    let due = state.busy_until.map_or(now, |until| until.max(now)) + state.time_per_request;
+    state.busy_until = Some(due);
     drop(state);
+    thread::sleep(due - now);
     // `Location` matters only to a client that follows redirects.
     let head = format!("HTTP/1.1 {status} Status\r\nConnection: close\r\nLocation: /moved");
     socket.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())

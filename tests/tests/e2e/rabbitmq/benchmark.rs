@@ -1,6 +1,7 @@
 //! `cargo xtask perf-rabbitmq`: the import rate, and the cost of an imported user compared with a native one.
 
 mod amqp;
+mod auth_http;
 
 use std::time::Instant;
 use std::{env, fs, thread};
