@@ -60,10 +60,12 @@ impl Server {
 /// Compares the broker with a real RabbitMQ, and runs RabbitMQ's management tools and some frameworks against it.
 pub fn compare(args: &Compare) -> anyhow::Result<()> {
     let server = args.server.find()?;
+    locate("php").context("install php-cli, php-amqp and php-symfony-amqp-messenger from Debian")?;
     let mut tests = e2e_tests(&["rabbitmq::live::", "amqp::libraries::"], false)?;
     tests.env("CIQADAMQ_RABBITMQ", server);
     tests.envs(args.seed.map(|seed| ("CIQADAMQ_RABBITMQ_SEED", seed.to_string())));
-    let clients = [tools::AMQP_PYTHON, tools::AMQP_MODULES, tools::FRAMEWORK_PYTHON, tools::NEST_MODULES];
+    let clients =
+        [tools::AMQP_PYTHON, tools::AMQP_MODULES, tools::FRAMEWORK_PYTHON, tools::CELERY_5_5, tools::NEST_MODULES];
     for tool in [tools::AMQPSTORM, tools::OPENBAO, tools::RABBITMQADMIN].into_iter().chain(clients) {
         tests.env(tool.variable, tool.provide()?);
     }

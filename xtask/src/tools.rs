@@ -75,6 +75,15 @@ pub const FRAMEWORK_PYTHON: Tool = Tool {
     },
 };
 
+/// Python with a Celery that asks RabbitMQ 4 for a global prefetch.
+pub const CELERY_5_5: Tool = Tool {
+    variable: "CIQADAMQ_CELERY_5_5_PYTHON",
+    program: None,
+    path: "celery-5.5/venv/bin/python",
+    works: |python| is_there(Command::new(python).args(["-c", "import celery"])),
+    install: |dir| pip_install(&dir.join("celery-5.5"), "celery==5.5.3"),
+};
+
 /// A `node_modules` directory with NestJS, the libraries of its RabbitMQ transport, and the types of Node.js.
 pub const NEST_MODULES: Tool = Tool {
     variable: "CIQADAMQ_NEST_MODULES",

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use ciqadamq_tests::{eventually, free_addresses};
+use ciqadamq_tests::{eventually, eventually_within, free_addresses};
 use tempfile::TempDir;
 
 use crate::amqp::site::Site;
@@ -19,6 +19,7 @@ pub struct RabbitMq {
     pub api: Management,
     amqp: SocketAddr,
     processes: Vec<Child>,
+    server: Command,
     dir: TempDir,
 }
 
@@ -33,7 +34,14 @@ impl RabbitMq {
         // conda-forge installs Erlang beside the script.
         let path = format!("{}:{}", script.parent().unwrap().display(), env::var("PATH").unwrap());
         let [mqtt, amqp, api, epmd, distribution] = free_addresses();
-        let mut rabbit = Self { mqtt, amqp, api: Management(api), processes: Vec::new(), dir: TempDir::new().unwrap() };
+        let mut rabbit = Self {
+            mqtt,
+            amqp,
+            api: Management(api),
+            processes: Vec::new(),
+            server: Command::new(script),
+            dir: TempDir::new().unwrap(),
+        };
         let file = |name: &str| rabbit.dir.path().join(name);
         let config = format!(
             "listeners.tcp.1 = {amqp}\nmqtt.listeners.tcp.1 = {mqtt}\nmanagement.tcp.ip = 127.0.0.1\n\
@@ -51,7 +59,7 @@ impl RabbitMq {
         rabbit.processes.push(name_server.unwrap());
         eventually("epmd listens", || TcpStream::connect(epmd).ok());
 
-        let mut server = Command::new(script);
+        let server = &mut rabbit.server;
         for (variable, name) in [
             ("HOME", ""),
             ("RABBITMQ_CONFIG_FILE", "rabbitmq.conf"),
@@ -69,17 +77,29 @@ impl RabbitMq {
         // With input allowed, the script replaces itself with the server, so killing the child is enough.
         server.env("RABBITMQ_ALLOW_INPUT", "true");
         server.env("RABBITMQ_SERVER_START_ARGS", "-noinput -kernel inet_dist_use_interface {127,0,0,1}");
+        rabbit.launch();
         rabbit
-            .processes
-            .push(server.stdin(Stdio::null()).stdout(fs::File::create(file("out")).unwrap()).spawn().unwrap());
+    }
 
-        let (started, output) = (Instant::now(), || fs::read_to_string(file("out")).unwrap());
+    /// Shuts the server down, and starts it again after `pause`.
+    pub fn stop_for(&mut self, pause: Duration) {
+        let server = &mut self.processes[1];
+        assert!(Command::new("sh").arg("-c").arg(format!("kill {}", server.id())).status().unwrap().success());
+        eventually_within(START_WAIT, "RabbitMQ stops", || server.try_wait().unwrap());
+        self.processes.truncate(1);
+        thread::sleep(pause);
+        self.launch();
+    }
+
+    fn launch(&mut self) {
+        let file = self.dir.path().join("out");
+        self.processes.push(self.server.stdin(Stdio::null()).stdout(fs::File::create(&file).unwrap()).spawn().unwrap());
+        let (started, output) = (Instant::now(), || fs::read_to_string(&file).unwrap());
         while !output().contains("completed with") {
-            let is_running = rabbit.processes[1].try_wait().unwrap().is_none();
+            let is_running = self.processes[1].try_wait().unwrap().is_none();
             assert!(is_running && started.elapsed() < START_WAIT, "RabbitMQ did not start: {}", output());
             thread::sleep(Duration::from_millis(100));
         }
-        rabbit
     }
 
     pub fn site(&self) -> Site {
