@@ -279,9 +279,9 @@ impl Admission for Authenticator {
         let Some(rules) = &self.rules else { return true };
         let superuser = account.superuser && !self.judge.is_anonymous_user(account);
         let subject = Subject { superuser, ..Subject::of(account, client_id) };
-        // The service was asked when the message was accepted.
+        // Only a login can ask the service.
         if self.judge.backends().delegates_permissions(account) {
-            return rules.screen_topic(&subject, topic).is_ok();
+            return false;
         }
         rules.may_publish_with(&subject, account.permissions().as_ref(), topic).is_ok()
     }

@@ -161,3 +161,14 @@ fn an_imported_users_session_follows_both_the_service_and_its_record() {
     assert_eq!(phone.expect_closed(), Some(0x98));
     broker.rest.wait_gone("bob");
 }
+
+#[test]
+fn a_delayed_message_that_the_service_has_allowed_needs_no_imported_permission() {
+    let service = Service::start();
+    let options = asking(&service, BrokerOptions::new().set("auth_http.backends", "http"));
+    let broker = Broker::start(options.set("plugins.enable", ["ciqadamq-auth-http", "rmqtt-delayed"]));
+    import(&broker, &users(), &[]);
+    let mut watcher = broker.watch();
+    broker.connect(&with_service_password("bob")).accepted().0.publish_ok("$delayed/1/bob/t", "later", 1);
+    watcher.expect("bob/t", "later");
+}

@@ -59,6 +59,9 @@ impl Owners {
         }
         let user = directory.account(&owner.username).map_err(Failure::other)?;
         let user = user.filter(|user| user.superuser || !names_event(topic));
-        Ok(user.is_some_and(|user| !user.disabled && admission.may_publish_as(&user, client_id, topic)))
+        // The service was asked when the message was accepted.
+        let is_service_user = || self.judge(client_id, owner).0.principal.is_some_and(|who| who.service().is_some());
+        let user = user.filter(|user| !user.disabled);
+        Ok(user.is_some_and(|user| admission.may_publish_as(&user, client_id, topic) || is_service_user()))
     }
 }
