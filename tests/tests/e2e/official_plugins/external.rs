@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use ciqadamq_tests::amqp::{Login, Queue};
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Outcome, Rest, Version};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Outcome, Rest, Version, free_addresses};
 use serde_json::{Value, json};
 
 use super::access::jwt;
@@ -63,6 +64,21 @@ fn external_users_have_the_acl_and_own_their_client_ids() {
         phone.expect("chat/ua/x", "hello");
         phone.publish_ok("chatsync", "allowed", 1);
         assert!(matches!(phone.publish(&forged), Outcome::Closed(_)));
+    }
+}
+
+#[test]
+fn only_a_named_amqp_login_has_the_backends_queues() {
+    let [amqp] = free_addresses();
+    let options = BrokerOptions::new().set("acl.enabled", false).set("rabbitmq.amqp_addr", amqp.to_string());
+    let (broker, _service) = start_http(options.set("limits.trusted_users", ["named"]));
+    for (name, is_trusted) in [("named", true), ("other", false)] {
+        let mut user = Login::new(name, "right").connect(amqp).unwrap();
+        user.declare(&Queue::durable(name)).unwrap();
+        user.fill(name, &["job"]);
+        let status = broker.rest.get("/api/v1/store").json();
+        let queue = status["largest"].as_array().unwrap().iter().find(|queue| queue["name"] == name).unwrap();
+        assert_eq!(queue["backend"] == true, is_trusted, "{name}");
     }
 }
 
