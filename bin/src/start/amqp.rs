@@ -28,6 +28,8 @@ impl Node<'_> {
         config.publish_rate = settings::acl(self.config).limits.publish;
         config.announces_rabbitmq = rabbitmq.amqp_product == "RabbitMQ";
         config.has_quorum_default = rabbitmq.default_queue_type == "quorum";
+        config.consumer_timeout_millis =
+            Some(u64::from(rabbitmq.consumer_timeout_secs) * 1000).filter(|millis| *millis > 0);
         config.version = env!("CARGO_PKG_VERSION");
         let deps = AmqpDeps {
             connector: connections.queue_connector(),

@@ -70,6 +70,8 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     node.secrets.watch();
     let frames = if let Some(cluster) = &cluster { Some(node.join(cluster, &connections).await?) } else { None };
     let plugins = node.register_plugins(&connections).await?;
+    // A node without an AMQP listener may lead too.
+    connections.route_dead_letters_with(Box::new(ciqadamq_amqp::StoredMessages));
     if let Some(gate) = &mut gate {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }

@@ -165,7 +165,7 @@ impl Access {
         if may_forward { KeptHeaders::History } else { KeptHeaders::None }
     }
 
-    /// Judges a message as it was published.
+    /// Judges a message as it was published, or as it last entered the MQTT exchange.
     ///
     /// No ACL has seen the bindings that relay a message beyond the MQTT exchange, so its consumer needs the right to
     /// its key. A dot in a topic, or a slash in a routing key, lets a binding match more than the filter that the ACL has
@@ -177,13 +177,17 @@ impl Access {
         content: &Content,
         provenance: &Provenance,
     ) -> Verdict {
-        // A reply comes through the default exchange.
-        let is_ambiguous =
-            content.exchange != ExchangeName::Default && (topic.contains('.') || content.key.contains(&b'/'));
+        let mqtt_key: Option<&str> = provenance.mqtt_key.as_deref();
+        let is_ambiguous = match mqtt_key {
+            Some(key) => key.contains('/'),
+            // A reply comes through the default exchange.
+            None => content.exchange != ExchangeName::Default && (topic.contains('.') || content.key.contains(&b'/')),
+        };
         if !is_ambiguous && !provenance.is_relayed {
             return Verdict::Deliver;
         }
-        let key = || whole_key(topic, content);
+        let key = || mqtt_key.map_or_else(|| whole_key(topic, content), Into::into);
+        let topic: &str = &mqtt_key.map_or_else(|| topic.into(), |key| key.replace('.', "/"));
         let verdict = match self.rights(session) {
             Rights::Native if !session.may_subscribe(topic).await => return Verdict::Discard,
             Rights::Imported(principal, permissions) if provenance.is_relayed => {

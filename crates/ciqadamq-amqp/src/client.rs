@@ -25,6 +25,7 @@ use crate::access::{Access, Verdict};
 use crate::plugin::Server;
 use crate::protocol::{
     Code, Config, Connection, DIRECT_REPLY_TO, Delivery, Ending, Event, Exception, ExchangeCall, Published, Request,
+    TIMEOUT_CHECK_PERIOD,
 };
 use crate::{mapping, socket};
 
@@ -47,6 +48,8 @@ struct Client {
     vhost: Result<String, Exception>,
     /// The end of the handshake's time, and then the next heartbeat.
     timer: Option<Pin<Box<Sleep>>>,
+    /// The next check of the consumer timeouts.
+    timeout_check: Option<Pin<Box<Sleep>>>,
     /// The state machine may have further events.
     has_input: bool,
 }
@@ -64,6 +67,7 @@ enum End {
 struct Work {
     has_progress: bool,
     is_timer_due: bool,
+    is_timeout_check_due: bool,
 }
 
 pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .. }: Accepted) {
@@ -88,6 +92,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         peer,
         local,
         session: None,
+        timeout_check: None,
         has_input: false,
     };
     // A hook that panics must not leave the session attached.
@@ -127,6 +132,12 @@ impl Client {
             let deliveries = self.amqp.next_deliveries();
             self.deliver(deliveries).await;
         }
+        if work.is_timeout_check_due {
+            self.check_timeouts();
+        }
+        if self.amqp.has_unacknowledged() {
+            self.timeout_check.get_or_insert_with(|| Box::pin(sleep(TIMEOUT_CHECK_PERIOD)));
+        }
         self.send_flow();
         self.report_channel_failures();
         if events == TURN {
@@ -151,9 +162,10 @@ impl Client {
         let work = Work {
             has_progress: self.session.as_mut().is_some_and(|session| session.poll_progress(cx).is_ready()),
             is_timer_due: self.timer.as_mut().is_some_and(|timer| timer.poll_unpin(cx).is_ready()),
+            is_timeout_check_due: self.timeout_check.take_if(|timer| timer.poll_unpin(cx).is_ready()).is_some(),
         };
-        let has_work =
-            work.has_progress || work.is_timer_due || (may_read && self.has_input) || self.amqp.may_deliver();
+        let is_due = work.is_timer_due || work.is_timeout_check_due;
+        let has_work = work.has_progress || is_due || (may_read && self.has_input) || self.amqp.may_deliver();
         if has_work { Poll::Ready(Ok(work)) } else { Poll::Pending }
     }
 
@@ -174,6 +186,15 @@ impl Client {
         }
         self.schedule_tick();
         Ok(())
+    }
+
+    /// The time does not count while the broker reads no acknowledgements.
+    fn check_timeouts(&mut self) {
+        let Some(session) = self.session.as_ref().filter(|session| session.can_publish()) else { return };
+        let default: Option<u64> = self.server.config.consumer_timeout_millis;
+        self.amqp.check_timeouts(|queue| session.consumer_timeout_millis(queue).or(default));
+        // Closing a channel leaves work for the broker.
+        self.has_input = true;
     }
 
     fn schedule_tick(&mut self) {

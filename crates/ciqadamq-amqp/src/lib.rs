@@ -9,4 +9,5 @@ mod plugin;
 mod protocol;
 mod socket;
 
+pub use mapping::StoredMessages;
 pub use plugin::{AmqpConfig, AmqpDeps, register};

@@ -4,6 +4,7 @@
 
 mod annex;
 mod broker_headers;
+mod dead_letters;
 mod history;
 
 use std::num::NonZeroU32;
@@ -20,6 +21,7 @@ use rmqtt::types::{CodecPublish, Publish, QoS};
 
 use self::broker_headers::is_broker_header;
 pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_broker_headers};
+pub use self::dead_letters::StoredMessages;
 pub(crate) use self::history::add_history;
 use crate::protocol::{Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked};
 
@@ -50,9 +52,7 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
     let topic = key.replace('.', "/");
     let is_direct = exchange == ExchangeName::Default;
     let device = session_queue(&key).filter(|_| is_direct);
-    // To RabbitMQ `a/b` is one word, which the subscribers of that topic do not receive.
-    let is_one_word = key.contains('/') && !key.contains('.');
-    let is_for_mqtt = device.is_some() || routing.may_enter_mqtt && !is_one_word;
+    let is_for_mqtt = device.is_some() || routing.may_enter_mqtt && !is_one_word(&key);
     let reaches_mqtt = is_for_mqtt && binary_key.is_none() && topic_name_fault(&topic).is_none();
     let mut mqtt =
         if reaches_mqtt { mqtt_properties(&properties, &encoded_properties) } else { PublishProperties::default() };
@@ -90,6 +90,11 @@ pub(crate) fn fit(content: &mut Content, properties_max: usize) {
         properties.set(Property::Headers, Some(&headers));
         content.properties = properties.encode();
     }
+}
+
+/// To RabbitMQ `a/b` is one word, which the subscribers of that topic do not receive.
+fn is_one_word(key: &str) -> bool {
+    key.contains('/') && !key.contains('.')
 }
 
 fn routing_headers(all: &FieldTable, exchanges: &dyn Exchanges) -> Headers {

@@ -42,6 +42,8 @@ pub struct AmqpConfig {
     pub announces_rabbitmq: bool,
     /// `rabbitmq.default_queue_type` is `quorum`.
     pub has_quorum_default: bool,
+    /// How long a consumer may keep a message, unless an argument or a policy says so. `None` means no limit.
+    pub consumer_timeout_millis: Option<u64>,
 }
 
 /// What the plugin works with.

@@ -18,6 +18,7 @@ mod requests;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,12 +34,13 @@ pub(crate) use self::consumers::{Content, Delivery, Ending};
 pub(crate) use self::exception::{Code, Exception};
 pub(crate) use self::exchanges::ExchangeCall;
 use self::frames::{Frame, Input, MethodId, Output};
-pub(crate) use self::properties::{Property, RawProperties, is_masked, mask};
+pub(crate) use self::properties::{Property, RawProperties, is_masked, mask, mask_properties};
 pub(crate) use self::publishing::Published;
 use self::publishing::Unconfirmed;
 pub(crate) use self::replies::DIRECT_REPLY_TO;
 pub(crate) use self::requests::{Request, SESSION_PREFIX};
 pub(crate) use self::tables::{header_value, integer};
+pub(crate) use self::timeouts::TIMEOUT_CHECK_PERIOD;
 
 /// A client may be silent for this many half intervals of its heartbeat.
 const SILENT_TICKS_MAX: u32 = 6;

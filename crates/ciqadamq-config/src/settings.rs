@@ -68,6 +68,7 @@ pub fn account_policy(config: &Config) -> AccountPolicy {
     policy.account_bytes = config.limits.account_bytes.unwrap_or_else(|| default_account_bytes(config));
     policy.input_messages = config.limits.input_messages_per_user;
     policy.input_bytes = config.limits.input_bytes_per_user;
+    policy.quorum_delivery_limit = Some(config.rabbitmq.quorum_delivery_limit.into()).filter(|limit| *limit > 0);
     policy
 }
 

@@ -37,6 +37,11 @@ pub(crate) struct Account {
 }
 
 impl Accounts {
+    /// See [`AccountOptions::has_acl`].
+    pub(crate) fn has_acl(&self) -> bool {
+        self.options.get().is_none_or(|options| options.has_acl)
+    }
+
     /// Only the first call counts.
     pub(crate) fn set_options(&self, options: AccountOptions) {
         self.options.get_or_init(|| options);

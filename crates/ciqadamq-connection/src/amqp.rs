@@ -4,6 +4,7 @@
 //! treat both alike. Its window in the log holds the messages that named queues have assigned to it.
 
 mod assignments;
+mod dead_letters;
 mod event_keys;
 mod lifecycle;
 mod publish;
@@ -26,6 +27,7 @@ use rmqtt::types::{Publish, QoS, Subscribe};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
+pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
 use crate::access::{event_topics, reload};
 use crate::broker::Broker;
@@ -169,6 +171,10 @@ impl QueueConnection<Publish> for QueueClient {
     fn set_rank(&mut self, queue: u64, rank: ConsumerRank) {
         let id = self.session.connection;
         self.broker.replica().with_node(|node, state| node.set_rank(state, id, ShareId(queue), rank));
+    }
+
+    fn consumer_timeout_millis(&self, queue: u64) -> Option<u64> {
+        self.broker.replica().read(|state| state.consumer_timeout_millis(ShareId(queue)))
     }
 
     fn provenance(&self, position: u64) -> Provenance {

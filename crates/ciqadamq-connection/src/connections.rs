@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Admission, FilterCache, Forwarding, FrameHandler, Health, OperationError, Principal, Principals, QueueConnector,
-    RetainedQuota, UserDirectory,
+    Admission, AnnexReader, FilterCache, Forwarding, FrameHandler, Health, OperationError, Principal, Principals,
+    QueueConnector, RetainedQuota, UserDirectory,
 };
 use ciqadamq_gate::{Gate, GateHandle, Handler};
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
@@ -118,6 +118,11 @@ impl Connections {
     /// Says which users are trusted, and what the work of the others may be. Only the first call counts.
     pub fn set_account_options(&self, options: crate::AccountOptions) {
         self.env.accounts().set_options(options);
+    }
+
+    /// Lets this node, while it leads, route the dead letters whose content matters. Call it once, on every node.
+    pub fn route_dead_letters_with(&self, reader: Box<dyn AnnexReader<Publish>>) {
+        self.tasks.lock().spawn(crate::amqp::resolve_referrals(self.restored.clone(), reader));
     }
 
     /// Saves the calls of hooks that have no handler, now or later. Without this, every hook fires. Only the first call counts.

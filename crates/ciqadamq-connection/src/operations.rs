@@ -6,6 +6,7 @@ pub(crate) mod exchanges;
 mod groups;
 pub(crate) mod listing;
 pub(crate) mod named_queues;
+mod policies;
 mod publish;
 mod queues;
 mod retained;

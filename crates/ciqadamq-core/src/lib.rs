@@ -127,10 +127,11 @@ pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
 pub use queues::{
-    AMQP_PROTOCOL, Assignment, ConsumerRank, DeadLettering, Death, DeathReason, Provenance, Publication,
-    PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError,
-    QueueLogin, QueueLoginRefusal, QueueOptions, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus,
-    Queues, RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
+    AMQP_PROTOCOL, AnnexReader, AppliedPolicies, Assignment, ConsumerRank, DeadLettering, Death, DeathReason,
+    POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication, PublishOutcome,
+    QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError, QueueLogin,
+    QueueLoginRefusal, QueueOptions, QueuePolicies, QueuePolicy, QueueProgress, QueueReply, QueueRequest,
+    QueueSettings, QueueStatus, QueueTraffic, Queues, RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

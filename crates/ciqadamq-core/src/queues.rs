@@ -6,6 +6,7 @@
 mod connection;
 mod dead_letters;
 mod options;
+mod policies;
 mod settings;
 
 use async_trait::async_trait;
@@ -16,8 +17,11 @@ pub use self::connection::{
     Assignment, ConsumerRank, Publication, PublishOutcome, QueueConnection, QueueConnector, QueueLogin,
     QueueLoginRefusal, QueueProgress, Routing, Settlement, StoredMessage,
 };
-pub use self::dead_letters::{DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
+pub use self::dead_letters::{AnnexReader, DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
 pub use self::options::QueueOptions;
+pub use self::policies::{
+    AppliedPolicies, POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, QueuePolicies, QueuePolicy,
+};
 pub use self::settings::{QueueArgument, QueueSettings};
 use crate::{Binding, Exchanges, Page};
 
@@ -46,6 +50,21 @@ pub trait Queues: Send + Sync {
 
     /// The exchanges, if the broker has any of its own.
     fn exchanges(&self) -> Option<&dyn Exchanges> {
+        None
+    }
+
+    /// [`Self::change_queue`] on behalf of a user, whose rights then apply to the dead letters of a queue that it creates.
+    async fn change_queue_for(
+        &self,
+        _username: &str,
+        name: &str,
+        request: QueueRequest,
+    ) -> Result<QueueReply, QueueError> {
+        self.change_queue(name, request).await
+    }
+
+    /// The policies, if the broker has any.
+    fn policies(&self) -> Option<&dyn QueuePolicies> {
         None
     }
 }
@@ -86,7 +105,7 @@ pub enum QueueRequest {
     BindTo(Binding),
     /// Removes such a binding.
     UnbindFrom(Binding),
-    /// [`Self::DeclareWith`] with options. It needs cluster version 5.
+    /// [`Self::DeclareWith`] with options, or with dead letters for the MQTT exchange. It needs cluster version 5.
     DeclareFully(QueueSettings, Option<Box<DeadLettering>>, QueueOptions),
 }
 
@@ -170,6 +189,26 @@ pub struct QueueStatus {
     pub dead_lettering: Option<DeadLettering>,
     /// Its other arguments.
     pub options: QueueOptions,
+    /// They can override what it was declared with.
+    pub policies: AppliedPolicies,
+    /// Dead letters that it keeps until their exchange takes them.
+    pub held: u64,
+    /// Counted from cluster version 5 on.
+    pub traffic: QueueTraffic,
+}
+
+/// The messages that have passed a queue. The order of the fields is part of the session log's format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueueTraffic {
+    /// Those that have entered it.
+    pub published: u64,
+    /// Those that it has given to consumers, with repetitions.
+    pub delivered: u64,
+    /// The repetitions among those.
+    pub redelivered: u64,
+    /// Those that consumers have acknowledged, or have taken with `no-ack`.
+    pub acknowledged: u64,
 }
 
 impl QueueStatus {

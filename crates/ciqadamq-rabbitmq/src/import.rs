@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 
+pub(crate) use self::notes::on_file as notes_on_file;
 pub use self::plan::{Options, Plan};
 use self::queues::QueueOutcome;
 use self::report::Kind;
@@ -22,6 +23,7 @@ pub use self::report::Report;
 use crate::accounts::{CONCURRENT_CHANGES, Effect};
 use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::password::Password;
+use crate::policies::PolicyEntry;
 use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry};
 
 /// A batch ends at this size, well below the API's limit.
@@ -53,6 +55,8 @@ enum Step {
     Exchange { dry_run: bool, vhost: String, exchange: ExchangeEntry },
     /// Returns the same for each binding.
     Bindings { dry_run: bool, vhost: String, bindings: Vec<BindingEntry> },
+    /// Returns a [`PolicyOutcome`].
+    Policy { dry_run: bool, vhost: String, policy: PolicyEntry },
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -80,16 +84,23 @@ enum Outcome {
     Invalid(String),
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum PolicyOutcome {
+    Done(Effect),
+    Refused(String),
+}
+
 impl Plan {
-    /// Imports the users, exchanges, queues and bindings. `post` sends a body to `/api/v1/import/rabbitmq`; `progress` hears how
-    /// many of all users are done.
+    /// Imports the users, exchanges, queues, bindings and policies. `post` sends a body to `/api/v1/import/rabbitmq`;
+    /// `progress` hears how many of all users are done.
     pub async fn run<E>(
         mut self,
         post: impl AsyncFn(&Value) -> Result<Value, E>,
         mut progress: impl FnMut(usize, usize),
     ) -> Result<Report, ImportError<E>> {
         self.compare_with_node(&post).await?;
-        let Self { options, entries, exchanges, queues, bindings, mut report } = self;
+        let Self { options, entries, exchanges, queues, bindings, policies, mut report } = self;
         let mut done = 0;
         while done < entries.len() {
             let batch = next_batch(&entries[done..])?;
@@ -113,6 +124,12 @@ impl Plan {
                 Step::Bindings { dry_run: options.dry_run, vhost: options.vhost.clone(), bindings: batch.to_vec() };
             let outcomes: Vec<QueueOutcome> = call(&post, &step).await?;
             batch.iter().zip(outcomes).for_each(|(binding, outcome)| report.count_binding(binding, outcome));
+        }
+        // A policy can make dead letters at once, so their routes come first.
+        for policy in policies {
+            let name: String = policy.name.clone();
+            let step = Step::Policy { dry_run: options.dry_run, vhost: options.vhost.clone(), policy };
+            report.count_policy(&name, call(&post, &step).await?);
         }
         Ok(report)
     }

@@ -14,6 +14,7 @@ pub mod import;
 mod management;
 mod password;
 mod plugin;
+mod policies;
 mod queues;
 mod userid;
 

@@ -8,8 +8,10 @@ mod exchanges;
 mod listing;
 mod node;
 mod permissions;
+mod policies;
 mod publish;
 mod queues;
+mod rates;
 mod reply;
 mod server;
 mod users;
@@ -24,6 +26,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use self::permissions::Table;
+pub(crate) use self::rates::{Rates, measure_rates};
 use self::reply::{Reply, Response};
 pub(crate) use self::server::{bind, serve};
 use crate::accounts::Order;
@@ -53,7 +56,7 @@ impl Role {
         match (method, path) {
             ("GET", ["whoami" | "overview" | "version" | "cluster-name" | "vhosts"])
             | ("GET", ["health" | "healthchecks" | "aliveness-test" | "vhost-limits", ..])
-            | (_, ["queues" | "exchanges" | "bindings", ..]) => Self::Management,
+            | (_, ["queues" | "exchanges" | "bindings" | "policies" | "operator-policies", ..]) => Self::Management,
             ("GET", ["connections" | "nodes", ..]) => Self::Monitoring,
             _ => Self::Administrator,
         }
@@ -138,6 +141,8 @@ impl Call {
             ("POST", ["definitions"]) => self.merge_definitions().await,
             ("POST", ["definitions", vhost]) => self.in_vhost(vhost)?.merge_vhost_definitions().await,
             ("POST", ["exchanges", vhost, exchange, "publish"]) => self.in_vhost(vhost)?.publish(exchange).await,
+            (_, ["policies", rest @ ..]) => self.route_policies(method, false, rest).await,
+            (_, ["operator-policies", rest @ ..]) => self.route_policies(method, true, rest).await,
             (_, ["queues" | "bindings" | "exchanges", ..]) => self.route_queues(method, path).await,
 
             (

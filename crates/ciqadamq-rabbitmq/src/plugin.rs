@@ -120,6 +120,7 @@ pub(crate) struct App {
     pub(crate) listener: ManagementListener,
     pub(crate) deps: RabbitmqDeps,
     pub(crate) accounts: Accounts,
+    pub(crate) rates: management::Rates,
     pub(crate) started: Instant,
 }
 
@@ -143,7 +144,15 @@ pub async fn register_with(
     services: &InternalServices,
 ) -> Result<()> {
     let accounts = Accounts::new(&deps, config.userid_pattern.clone());
-    let app = Arc::new(App { scx: scx.clone(), config, listener, deps, accounts, started: Instant::now() });
+    let app = Arc::new(App {
+        scx: scx.clone(),
+        config,
+        listener,
+        deps,
+        accounts,
+        rates: Default::default(),
+        started: Instant::now(),
+    });
     services.offer(RABBITMQ_IMPORT_SERVICE, app.clone());
     let factory = move || -> DynPluginResult {
         let hooks = app.scx.extends.hook_mgr().register();
@@ -175,6 +184,7 @@ impl Plugin for RabbitmqPlugin {
             let listener = listener.with_context(|| format!("rabbitmq.management_addr: cannot listen on {addr}"))?;
             info!(addr = %listener.local_addr(), "RabbitMQ management API listens");
             self.server.spawn(management::serve(self.app.clone(), listener));
+            self.server.spawn(management::measure_rates(self.app.clone()));
         }
         self.hooks.start().await;
         Ok(())

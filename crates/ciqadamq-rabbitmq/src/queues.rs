@@ -13,8 +13,8 @@ use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-pub(crate) use self::layout::{Gap, Layout, SESSION_QUEUE, reserved_name};
-pub(crate) use self::settings::{arguments, read_declaration};
+pub(crate) use self::layout::{Gap, Layout, SESSION_QUEUE, reserved_name, rows_of};
+pub(crate) use self::settings::{argument, arguments, read_declaration};
 use crate::accounts::Order;
 use crate::plugin::App;
 
@@ -134,9 +134,21 @@ impl App {
         Ok(merged)
     }
 
-    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
     pub(crate) async fn change_queue(
         &self,
+        order: Order<'_>,
+        name: &str,
+        request: QueueRequest,
+    ) -> Result<(), QueueError> {
+        self.change_queue_for(None, order, name, request).await
+    }
+
+    /// `user` becomes the creator of a new queue.
+    ///
+    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
+    pub(crate) async fn change_queue_for(
+        &self,
+        user: Option<String>,
         order: Order<'_>,
         name: &str,
         request: QueueRequest,
@@ -162,7 +174,11 @@ impl App {
         let by = order.by.to_owned();
         let peer = order.peer.map(tracing::field::display);
         let task = tokio::spawn(async move {
-            let outcome = queues_of(&*sessions).ok_or_else(unsupported)?.change_queue(&queue, request).await;
+            let queues = queues_of(&*sessions).ok_or_else(unsupported)?;
+            let outcome = match user {
+                Some(user) => queues.change_queue_for(&user, &queue, request).await,
+                None => queues.change_queue(&queue, request).await,
+            };
             // Messages may be gone although the result is unknown.
             if outcome.is_ok() || (discards && matches!(outcome, Err(QueueError::Unavailable(_)))) {
                 let count = outcome.as_ref().ok().filter(|_| discards).map(|reply| reply.messages);

@@ -13,6 +13,7 @@ mod events;
 mod eviction;
 mod exchanges;
 mod groups;
+mod held_letters;
 mod identity;
 mod import;
 mod legacy;
@@ -25,7 +26,9 @@ mod presence;
 mod publish;
 mod push;
 mod queue_messages;
+mod queue_policies;
 mod queues;
+mod referrals;
 mod restore;
 mod streams;
 mod subscribe;
@@ -148,6 +151,7 @@ impl State {
             losses: None,
             offline_notices: OfflineNotices::Report,
             traces_discards: self.data.rules.traces_discards,
+            counts_traffic: self.data.rules.counts_traffic,
             dropped: Vec::new(),
         };
         Apply {
@@ -225,6 +229,7 @@ struct Output {
     losses: Option<Losses>,
     offline_notices: OfflineNotices,
     traces_discards: bool,
+    counts_traffic: bool,
     /// The messages that a full queue or a full store has dropped in the current change.
     dropped: Vec<PayloadId>,
 }
@@ -312,6 +317,10 @@ impl Apply<'_> {
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
     fn finish(mut self) -> Applied {
         self.release_purged();
+        if self.data.queue_policies.unreviewed.is_some() {
+            self.budget = self.work_per_entry();
+            self.change(Self::review_policies);
+        }
         for work in [Self::continue_departures, Self::serve_streams, Self::audit_streams, Self::publish_losses] {
             self.budget = self.work_per_entry();
             self.change(work);

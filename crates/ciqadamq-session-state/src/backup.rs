@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use ciqadamq_core::{
-    Binding, Destination, ExchangeName, ExchangeSettings, QueueDeclaration, QueueOptions, QueueSettings,
+    Binding, Destination, ExchangeName, ExchangeSettings, PolicyName, QueueDeclaration, QueueOptions, QueuePolicy,
+    QueueSettings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +17,8 @@ use crate::session::{Role, Share};
 use crate::state::Data;
 use crate::stream::next_in;
 use crate::{
-    Blob, Broadcast, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained,
-    RoutingHeaders, SavedCreation, Session, State, Subscription, SubscriptionKey,
+    Blob, Broadcast, Creator, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained,
+    RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription, SubscriptionKey,
 };
 
 /// The checksum of a backup file.
@@ -83,8 +84,12 @@ pub enum SavedExtra {
     RoutingHeaders(PayloadId, RoutingHeaders),
     /// Messages that may cause a receipt, each with its stub.
     Stubs(Vec<(PayloadId, Delivery)>),
-    /// [`Self::Declaration`] with its options.
-    FullDeclaration(Box<str>, QueueDeclaration, QueueOptions),
+    /// [`Self::Declaration`] with its options and its creator.
+    FullDeclaration(Box<str>, QueueDeclaration, QueueOptions, Creator),
+    /// A policy for queues and exchanges.
+    Policy(PolicyName, QueuePolicy),
+    /// Dead letters that wait for a route or for the driver.
+    DeadLetters(SavedLetters),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -133,7 +138,7 @@ impl State {
         self.data.is_restoring()
     }
 
-    /// Whether there is no session, no named queue, no exchange or binding, and no Retained Message outside `$SYS`.
+    /// Whether there is no session, no named queue, no exchange, binding or policy, and no Retained Message outside `$SYS`.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
     }
@@ -180,6 +185,7 @@ impl State {
                 None => SavedExtra::Delayed(message.topic.clone(), delivery),
             }
         }));
+        extras.extend(self.queue_policies().map(|(name, policy)| SavedExtra::Policy(name.clone(), policy.clone())));
         extras.extend(save_topology(data));
         let headers = data.routing_headers.iter();
         extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
@@ -192,6 +198,7 @@ impl State {
         extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
         extras.extend(save_stubs(data));
         extras.extend(save_creations(data));
+        extras.extend(data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters));
         (SavedItems(self.data), extras)
     }
 
@@ -239,6 +246,7 @@ impl Data {
         self.sessions.is_empty()
             && self.queues().next().is_none()
             && self.exchanges.is_empty()
+            && self.queue_policies.all.is_empty()
             && self.retained.keys().all(|topic| is_system(topic))
     }
 }
@@ -274,6 +282,8 @@ impl SavedExtra {
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
+            Self::Policy(..) => Vec::new(),
+            Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
             Self::Queue(.., messages) => messages.iter_mut().collect(),
@@ -294,6 +304,7 @@ impl SavedExtra {
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
+            Self::Policy(..) | Self::DeadLetters(_) => return 5,
         };
         of_messages.unwrap_or(0).max(3)
     }
@@ -301,7 +312,8 @@ impl SavedExtra {
 
 impl NamedQueue {
     fn needs_full_declaration(&self) -> bool {
-        self.extension.options != QueueOptions::default()
+        // Only version 5 has options, and it knows the creator of every queue that it has declared.
+        self.extension.creator != Creator::Unknown
     }
 }
 
@@ -313,7 +325,10 @@ fn is_system(topic: &str) -> bool {
 /// It precedes the queues' messages, which may expire during the restore and must then find their way.
 fn save_topology(data: &Data) -> Vec<SavedExtra> {
     let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !queue.needs_full_declaration();
-    if data.exchanges.is_empty() && data.queues().all(|(_, queue)| is_plain(queue)) {
+    if data.exchanges.is_empty()
+        && data.queue_policies.all.is_empty()
+        && data.queues().all(|(_, queue)| is_plain(queue))
+    {
         return Vec::new();
     }
     let mut items = Vec::new();
@@ -326,7 +341,7 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
         let declaration: QueueDeclaration = queue.declaration();
         let options: QueueOptions = declaration.options;
         items.push(match queue.needs_full_declaration() {
-            true => SavedExtra::FullDeclaration(name, declaration, options),
+            true => SavedExtra::FullDeclaration(name, declaration, options, queue.extension.creator.clone()),
             false => SavedExtra::Declaration(name, declaration),
         });
     }
@@ -362,7 +377,7 @@ fn save_queue(share: &Share) -> Vec<SavedExtra> {
     let part = |_| {
         let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
         let messages = messages.by_ref().take(messages_max).collect();
-        SavedExtra::Queue(share.key.filter.clone(), queue.settings.clone(), keys, messages)
+        SavedExtra::Queue(share.key.filter.clone(), queue.declaration().settings, keys, messages)
     };
     (0..parts).map(part).collect()
 }

@@ -64,6 +64,8 @@ pub enum DiscardCause {
     Cycle,
     /// It is an event about a message that was dropped.
     MessageDropped,
+    /// It is a dead letter that its queue's creator may not publish to the MQTT exchange.
+    Forbidden,
 }
 
 impl HolderKind {
@@ -98,6 +100,7 @@ impl DiscardCause {
             Self::Unroutable => "unroutable",
             Self::Cycle => "cycle",
             Self::MessageDropped => "message_dropped",
+            Self::Forbidden => "forbidden",
         }
     }
 }

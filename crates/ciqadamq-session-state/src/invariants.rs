@@ -10,6 +10,7 @@ use thiserror::Error;
 use crate::payloads::{COPY_BYTES, WHOLE};
 use crate::queue::{Backlog, MESSAGE_OVERHEAD};
 use crate::room::window_max;
+use crate::rules::Rules;
 use crate::session::Share;
 use crate::{Delivery, Limits, PayloadId, RaftGroupId, Session, ShareId, State, Usage};
 
@@ -36,6 +37,8 @@ pub enum Violation {
     AccountOverLimit(String),
     #[error("the queue {0:?} is not in the order of its priorities")]
     Disordered(String),
+    #[error("{0:?} does not follow the policies that match it")]
+    Misgoverned(String),
 }
 
 impl State {
@@ -48,8 +51,9 @@ impl State {
         self.check_store(limits)?;
         self.check_bindings()?;
         self.check_accounts()?;
+        self.check_policies()?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
-        self.data.shares.values().try_for_each(|share| check_share(share, limits))?;
+        self.data.shares.values().try_for_each(|share| check_share(share, limits, self.data.rules))?;
         for (filter, stream) in self.data.streams.by_filter.iter() {
             for lane in &stream.lanes {
                 let name = || format!("the stream of {filter}");
@@ -116,6 +120,22 @@ impl State {
         self.sessions().map(of_session).chain(shared).sum()
     }
 
+    fn check_policies(&self) -> Result<(), Violation> {
+        let policies = &self.data.queue_policies;
+        if let Some(name) = policies.exchanges.keys().find(|name| self.exchange(name).is_none()) {
+            return Err(Violation::Misgoverned(name.as_str().into()));
+        }
+        for share in self.data.shares.values().filter(|_| !self.is_applying_policies()) {
+            let Some(queue) = &share.queue else { continue };
+            let mut expected = queue.clone();
+            policies.govern(&share.key.filter, &mut expected, queue.declaration());
+            if expected != *queue {
+                return Err(Violation::Misgoverned(share.key.filter.to_string()));
+            }
+        }
+        Ok(())
+    }
+
     fn check_bindings(&self) -> Result<(), Violation> {
         for (destination, bindings) in self.data.exchanges.bindings.iter() {
             let exists = match destination {
@@ -152,12 +172,12 @@ fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
     ensure_within(is_fair, name, waiting + sent)
 }
 
-fn check_share(share: &Share, limits: &Limits) -> Result<(), Violation> {
+fn check_share(share: &Share, limits: &Limits, rules: Rules) -> Result<(), Violation> {
     let name = || format!("the group or queue {:?}", share.key);
     let load = recount(share.backlog.items().iter(), share.backlog.load(), name)?;
     let has_address = |delivery: Delivery| delivery.trail().is_some_and(|trail| trail.address.is_some());
     let has_dead_lettering = share.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
-    if has_dead_lettering && !share.backlog.items().iter().all(has_address) {
+    if has_dead_lettering && !rules.refers_dead_letters && !share.backlog.items().iter().all(has_address) {
         return Err(Violation::Unaddressed(share.key.filter.to_string()));
     }
     if !share.backlog.items().iter().is_sorted_by_key(|queued| Reverse(queued.level())) {

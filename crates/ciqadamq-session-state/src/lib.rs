@@ -28,8 +28,10 @@ mod payloads;
 mod policy;
 mod presence;
 mod queue;
+mod queue_policies;
 mod ranking;
 mod rebuild;
+mod referral;
 mod retained;
 mod room;
 mod routes;
@@ -50,6 +52,7 @@ pub use backup::{BackupId, Restore, RestoreProgress, Saved, SavedExtra, SavedIte
 pub use command::{
     Ack, Attach, Audience, Claim, Command, Detach, Entry, Inbound, Limits, Message, Record, Request, Retain, Will,
 };
+pub use dead_letters::SavedLetters;
 pub use delayed::Delayed;
 pub use delivery::Delivery;
 pub use discard::{Discard, DiscardCause, HolderKind};
@@ -68,6 +71,7 @@ pub use payloads::Usage;
 pub use policy::{AccountPolicy, Affinity, DeliveryPolicy, Overflow, Policy};
 pub use presence::{EVENT_PREFIX, Presence, UserEvent};
 pub use queue::PACKET_IDS;
+pub use referral::{Creator, Referral, Resolution, Ticket};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use session::{DueWill, GroupSummary, Session};

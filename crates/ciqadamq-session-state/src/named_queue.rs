@@ -10,16 +10,18 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use ciqadamq_core::{
     ConsumerRank, DeadLettering, DeathReason, Destination, QueueDeclaration, QueueError, QueueOptions, QueueRequest,
-    QueueSettings, QueueStatus,
+    QueueSettings, QueueStatus, QueueTraffic,
 };
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::bindings::Bindings;
 pub(crate) use self::trail::{Marks, Order, Trail};
 pub(crate) use self::turns::Turns;
+use crate::dead_letters::Held;
 use crate::queue::Backlog;
+use crate::queue_policies::Governed;
 use crate::state::Data;
-use crate::{Handle, Message, Operation, Refusal, Reply, SessionId, ShareId, State};
+use crate::{Creator, Handle, Message, Operation, Refusal, Reply, SessionId, ShareId, State};
 
 /// A request about a queue. [`queue_result`] explains its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +79,7 @@ impl QueueFlow {
     }
 }
 
-/// The part of a queue that a group does not have.
+/// The part of a queue that a group does not have. Its arguments are those in force, with its policies applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamedQueue {
     pub(crate) settings: QueueSettings,
@@ -104,6 +106,11 @@ pub(crate) struct NamedQueue {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extension {
     pub(crate) options: QueueOptions,
+    /// `None` while no policy applies.
+    pub(crate) governed: Option<Box<Governed>>,
+    pub(crate) creator: Creator,
+    pub(crate) held: Held,
+    pub(crate) traffic: QueueTraffic,
 }
 
 /// One session's use of a queue.
@@ -118,8 +125,25 @@ pub(crate) struct Consumption {
 }
 
 impl NamedQueue {
+    /// What it was declared with.
     pub(crate) fn declaration(&self) -> QueueDeclaration {
-        QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone()).with_options(self.extension.options)
+        match &self.extension.governed {
+            Some(governed) => governed.declared.clone().with_options(governed.options),
+            None => QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone())
+                .with_options(self.extension.options),
+        }
+    }
+
+    /// Whether it keeps the dead letters that nothing takes. As in RabbitMQ, only a quorum queue that rejects at its limit does.
+    pub(crate) fn holds_dead_letters(&self) -> bool {
+        let QueueSettings { is_quorum, rejects_publish, is_exclusive, is_auto_delete, .. } = self.settings;
+        let is_wanted = self.extension.options.is_at_least_once == Some(true) && self.dead_lettering.is_some();
+        is_wanted && is_quorum && rejects_publish && !is_exclusive && !is_auto_delete
+    }
+
+    pub(crate) fn delivery_limit(&self, quorum_default: Option<u64>) -> Option<u64> {
+        let has_default = self.settings.is_quorum && !self.extension.options.has_no_delivery_limit;
+        self.settings.delivery_limit.or(quorum_default.filter(|_| has_default))
     }
 
     pub(crate) fn consumers(&self) -> u32 {
@@ -206,21 +230,32 @@ impl State {
         self.index.memberships.contains(&(session, queue))
     }
 
+    /// How long a consumer may keep a message of this queue, by its argument and its policy.
+    pub fn consumer_timeout_millis(&self, queue: ShareId) -> Option<u64> {
+        self.data.queue(queue)?.extension.options.consumer_timeout_millis
+    }
+
     fn queue_status(&self, id: ShareId) -> Option<QueueStatus> {
         let share = self.data.shares.get(&id)?;
         let queue = share.queue.as_ref()?;
         let mut status = QueueStatus::default();
         status.id = id.0;
         status.name = share.key.filter.to_string();
-        status.settings = queue.settings.clone();
+        let declared: QueueDeclaration = queue.declaration();
+        status.settings = declared.settings;
         status.ready = share.backlog.items().len() as u64;
         status.ready_bytes = share.backlog.bytes();
         status.unacknowledged = queue.members.values().map(|member| member.unsettled).sum();
         status.consumers = queue.consumers();
         let other_bindings = self.data.exchanges.bindings.get(&Destination::Queue(share.key.filter.clone()));
         status.bindings = queue.bindings.len() + other_bindings.map_or(0, BTreeSet::len);
-        status.dead_lettering.clone_from(&queue.dead_lettering);
-        status.options = queue.extension.options;
+        status.dead_lettering = declared.dead_lettering;
+        status.options = declared.options;
+        status.held = queue.extension.held.letters.items().len() as u64;
+        status.traffic = queue.extension.traffic;
+        if let Some(governed) = &queue.extension.governed {
+            status.policies = self.data.queue_policies.combine(&governed.choice);
+        }
         Some(status)
     }
 }

@@ -2,11 +2,12 @@
 
 use std::num::NonZeroU16;
 
+use ciqadamq_core::{PolicyName, QueuePolicy};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Message,
-    QueueCommand, QueueFlow, RoutedMessage, SavedExtra, SubscriptionKey,
+    QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SubscriptionKey, Ticket,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -53,6 +54,12 @@ pub enum Operation {
     QueueFlow(Handle, Box<QueueFlow>),
     /// [`Self::PublishRouted`] with a priority above 0. This and the following operations need version 5.
     PublishWithPriority(Handle, Box<RoutedMessage>, u8),
+    /// An administrator's [`Self::Queue`] on behalf of the user with this name.
+    QueueFor(Box<QueueCommand>, Box<str>),
+    /// Routes a referred dead letter. It has no effect unless that is the first of its queue, and the entry has budget left.
+    Resolve(Ticket, Box<Resolution>),
+    /// Sets or deletes a policy for queues and exchanges. [`crate::Reply::Existed`] says whether it existed.
+    SetPolicy(PolicyName, Option<Box<QueuePolicy>>),
 }
 
 /// What the state must know about a client, apart from [`Attach`].
@@ -112,7 +119,8 @@ impl Operation {
             Self::PublishKeyed(handle, _) | Self::Flow(handle, _) => Some(*handle),
             Self::PublishRouted(handle, _) | Self::QueueFlow(handle, _) => Some(*handle),
             Self::PublishWithPriority(handle, ..) => Some(*handle),
-            Self::Queue(command) => command.session,
+            Self::Queue(command) | Self::QueueFor(command, _) => command.session,
+            Self::Resolve(..) | Self::SetPolicy(..) => None,
             Self::Exchange(command) => command.session,
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
             Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
@@ -132,7 +140,7 @@ impl Operation {
             Self::Exchange(_) | Self::PublishRouted(..) | Self::QueueFlow(..) => 4,
             Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
             Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
-            Self::PublishWithPriority(..) => 5,
+            Self::PublishWithPriority(..) | Self::QueueFor(..) | Self::Resolve(..) | Self::SetPolicy(..) => 5,
         }
     }
 }

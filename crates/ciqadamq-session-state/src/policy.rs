@@ -60,6 +60,8 @@ pub struct AccountPolicy {
     pub input_messages: u64,
     /// Their bytes. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
     pub input_bytes: u64,
+    /// The delivery limit of a quorum queue that has none from an argument or a policy.
+    pub quorum_delivery_limit: Option<u64>,
 }
 
 /// The least default quota. One ordinary sender may fill more than a quarter of a small store.

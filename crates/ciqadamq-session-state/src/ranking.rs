@@ -125,12 +125,12 @@ impl Holding {
     }
 
     pub(crate) fn of_share(share: &Share) -> Option<Self> {
-        let age = share.backlog.items().front()?.payload;
+        let age = share.backlog.items().front().or_else(|| share.held_for_backend()?.items().front())?.payload;
         let kind = share.kind();
         let lengths = kind.lengths.unwrap_or(1);
         let sums = share.backlog.items().sums();
         Some(Self {
-            load: share.backlog.load(),
+            load: share.load(),
             age,
             lengths,
             is_backend: kind.is_backend,

@@ -64,6 +64,11 @@ impl Index {
     pub(crate) fn of(data: &Data) -> Self {
         let mut index = Self { counts: Counts::of(data), ..Self::default() };
         index.exchanges = ExchangeIndex::of(&data.exchanges);
+        for (name, governed) in data.queue_policies.exchanges.iter() {
+            if let Some(settings) = data.exchanges.settings(name) {
+                index.exchanges.set_policy_alternate(name, settings.kind, governed.alternate.clone());
+            }
+        }
         data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
         for (filter, stream) in data.streams.by_filter.iter() {
             index.readers.insert(filter.clone(), Readers::default());
@@ -105,7 +110,7 @@ impl Index {
         for routing in data.routing_headers.values() {
             self.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));
         }
-        for (payer, letter) in data.dead_letters.iter().flat_map(|outgoing| outgoing.iter()) {
+        for (payer, letter) in data.waiting_letters() {
             self.accounts.add(payer, &Cost::of_waiting_dead_letter(&letter));
             self.payloads.hold(letter.payload, letter.size);
         }

@@ -91,7 +91,7 @@ impl Room {
         if *closed == Closed::None || !share.kind().is_backend {
             return false;
         }
-        let mut load = share.backlog.load();
+        let mut load = share.load();
         if *keeps_backend_input {
             load -= share.backlog.items().sums().events;
         }

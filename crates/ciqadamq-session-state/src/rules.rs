@@ -153,6 +153,10 @@ rules! {
         expires_messages_before_queue: 5..,
         /// A message with a lifetime of 0 expires at once in a queue without consumers.
         expires_unconsumed_at_once: 5..,
+        /// The driver judges a dead letter for the MQTT exchange by its queue's creator, and finds a missing address.
+        refers_dead_letters: 5..,
+        /// A named queue counts the messages that pass it.
+        counts_traffic: 5..,
     }
 }
 

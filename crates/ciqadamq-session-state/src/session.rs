@@ -16,7 +16,7 @@ use crate::stream::{Broadcast, Reader};
 use crate::types::after;
 use crate::{
     Blob, ConnectionId, Delivery, Epoch, Handle, Millis, Options, Owner, PayloadId, Process, QoS, Recipient, SessionId,
-    SessionIdentity, ShareId, Subscription, SubscriptionKey,
+    SessionIdentity, ShareId, Subscription, SubscriptionKey, Usage,
 };
 
 /// The holder of a Client Identifier.
@@ -365,7 +365,19 @@ impl Share {
             Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
             None => self.backlog.deadline(),
         };
-        self.ends_at.min(expiry)
+        let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
+        self.ends_at.min(expiry).min(retry)
+    }
+
+    /// The dead letters that it keeps, if it is one of the backend's queues. Those of a user count in its account.
+    pub(crate) fn held_for_backend(&self) -> Option<&Backlog> {
+        let held: &Backlog = &self.queue.as_ref()?.extension.held.letters;
+        (!held.items().is_empty() && self.kind().is_backend).then_some(held)
+    }
+
+    /// Its part of the store.
+    pub(crate) fn load(&self) -> Usage {
+        self.backlog.load() + self.held_for_backend().map(Backlog::load).unwrap_or_default()
     }
 
     /// Whether it takes back the messages of a lost connection.

@@ -7,7 +7,7 @@ use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, Creation, Payer, Resource, RoutingHeaders};
-use crate::dead_letters::DeadLetters;
+use crate::dead_letters::{DeadLetters, Outgoing};
 use crate::delayed::DelayedMessage;
 use crate::event::{EventTopic, Loss, Watch, WatchKey};
 use crate::exchange::{ExchangeIndex, Exchanges};
@@ -17,6 +17,7 @@ use crate::named_queue::Bindings;
 use crate::payloads::{COPY_BYTES, Payloads};
 use crate::presence::{Absence, PresenceIndex};
 use crate::queue::Backlog;
+use crate::queue_policies::Policies;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
 use crate::session::{Scheduled, Share};
@@ -107,6 +108,11 @@ pub(crate) struct Data {
     pub(crate) stubs: Table<PayloadId, (PayloadId, u32)>,
     #[serde(skip)]
     pub(crate) dead_letters: DeadLetters,
+    /// The dead letters that wait for the driver.
+    #[serde(skip)]
+    pub(crate) referred: Outgoing,
+    #[serde(skip)]
+    pub(crate) queue_policies: Policies,
     /// The backlogs of purges, whose references later entries release. None is empty.
     #[serde(skip)]
     pub(crate) purged: VecDeque<Backlog>,
@@ -248,7 +254,8 @@ impl State {
         let has_losses = !reports.losses.is_empty() && !reports.are_losses_blocked;
         let has_releases = !self.data.purged.is_empty() || self.data.input.has_work();
         let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
-        !departures.is_empty() || has_readers || has_losses || has_releases || self.data.has_dead_letters()
+        let has_queue_work = self.data.has_dead_letters() || self.is_applying_policies();
+        !departures.is_empty() || has_readers || has_losses || has_releases || has_queue_work
     }
 
     /// The counts of each node's sessions.

@@ -9,7 +9,7 @@
 //! | 2 | Checked [`Identities`], a digest of the applied entries, time that never goes back, and [`Change::DropUnreadable`]. |
 //! | 3 | [`Policy`] and [`Operation`]: streams, work budgets, a reserve for online sessions, delayed messages, events and named queues. |
 //! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, events that follow acknowledgements and losses, exchanges, dead-lettering and consumer priorities. |
-//! | 5 | [`AccountPolicy`]: a backend whose queues drop nothing, users' accounts, the creators of queues, events that share the fate of their messages, and dead letters that wait for the work budget. |
+//! | 5 | [`AccountPolicy`]: a backend whose queues drop nothing, users' accounts, the creators of queues, events that share the fate of their messages, dead letters that wait for the work budget or a route or enter the MQTT exchange, priorities, and the policies of queues. |
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ macro_rules! shared_cases {
             $(
                 #[test]
                 fn $case() {
-                    let (_broker, site) = crate::amqp::site::Site::start(ciqadamq_tests::BrokerOptions::new());
+                    let (_broker, site) = crate::amqp::site::Site::start(crate::amqp::site::rabbitmq_defaults());
                     super::$case(&site);
                 }
             )+
@@ -26,7 +26,7 @@ macro_rules! shared_story {
 
         #[test]
         fn $test() {
-            let (_broker, site) = crate::amqp::site::Site::start(ciqadamq_tests::BrokerOptions::new());
+            let (_broker, site) = crate::amqp::site::Site::start(crate::amqp::site::rabbitmq_defaults());
             for (name, case) in CASES {
                 println!("{name}");
                 case(&site);
@@ -54,11 +54,13 @@ mod listener;
 pub mod native;
 mod native_users;
 mod permissions;
+mod policies;
 mod priorities;
 mod properties;
 mod queue_limits;
 mod queues;
 mod replies;
+mod retries;
 mod routing;
 mod settings;
 pub mod site;
@@ -66,7 +68,7 @@ pub mod site;
 /// A case and its name.
 pub type Case = (&'static str, fn(&site::Site));
 
-pub const SHARED_CASES: [&[Case]; 13] = [
+pub const SHARED_CASES: [&[Case]; 15] = [
     routing::CASES,
     properties::CASES,
     delivery::CASES,
@@ -79,5 +81,7 @@ pub const SHARED_CASES: [&[Case]; 13] = [
     replies::CASES,
     consumers::CASES,
     priorities::CASES,
+    policies::CASES,
+    retries::CASES,
     libraries::CASES,
 ];

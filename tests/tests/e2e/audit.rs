@@ -6,14 +6,15 @@ use ciqadamq_tests::mqtt::{Answer, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, WAIT, eventually, request};
 use serde_json::{Value, json};
 
-/// What a broker alone, with one configuration, cannot cause; see [`crate::nodes`], [`crate::access_rule`], [`crate::amqp`] and
-/// [`crate::operations::amqp_queues`].
-const ELSEWHERE: [&str; 7] = [
+/// What a broker alone, with one configuration, cannot cause; see [`crate::nodes`], [`crate::access_rule`], [`crate::amqp`],
+/// [`crate::rabbitmq`] and [`crate::operations::amqp_queues`].
+const ELSEWHERE: [&str; 8] = [
     "amqp_refused",
     "delayed_cancelled",
     "exchange_changed",
     "member_added",
     "member_removed",
+    "policy_changed",
     "queue_changed",
     "subscription_withdrawn",
 ];

@@ -9,6 +9,8 @@ mod listener;
 mod live;
 mod management;
 #[cfg(unix)]
+mod policies;
+#[cfg(unix)]
 mod provisioning;
 mod queues;
 mod recordings;

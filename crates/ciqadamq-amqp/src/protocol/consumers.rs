@@ -31,6 +31,8 @@ pub(super) struct Consumer {
     pub(super) is_quorum: bool,
     /// `x-priority`. A consumer gets messages only while none with a higher one has room.
     pub(super) priority: i64,
+    /// `x-consumer-timeout`
+    pub(super) timeout_millis: Option<u64>,
     /// 0 means no limit.
     pub(super) prefetch: u16,
     pub(super) no_ack: bool,
@@ -42,6 +44,11 @@ pub(super) struct Unacknowledged {
     position: u64,
     /// `None` after a `basic.get`.
     consumer: Option<u64>,
+    pub(super) queue: u64,
+    /// That of its consumer, which may end before it.
+    pub(super) timeout_millis: Option<u64>,
+    /// How often its timeout has been checked.
+    pub(super) checks: u32,
 }
 
 /// A message that has its recipient, and needs its content. Pass it to [`Connection::deliver`].
@@ -92,7 +99,7 @@ pub(super) struct Consumers {
     pub(super) changed: BTreeSet<u64>,
     /// The last queue that was served, so that none starves.
     last_served: u64,
-    unacknowledged: usize,
+    pub(super) unacknowledged: usize,
     pub(super) settlements: Vec<(Ending, Vec<u64>)>,
 }
 
@@ -327,7 +334,10 @@ impl Connection {
         if no_ack {
             self.consumers.settle(assignment.position, Ending::Remove);
         } else {
-            channel.unacknowledged.insert(delivery_tag, Unacknowledged { position: assignment.position, consumer });
+            let Assignment { position, queue, .. } = assignment;
+            let timeout_millis = consumer.and_then(|serial| self.consumers.all.get(&serial)?.timeout_millis);
+            let pending = Unacknowledged { position, consumer, queue, timeout_millis, checks: 0 };
+            channel.unacknowledged.insert(delivery_tag, pending);
             self.consumers.unacknowledged += 1;
         }
         self.output.content(id, &properties, &body);

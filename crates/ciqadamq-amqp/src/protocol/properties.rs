@@ -101,7 +101,7 @@ impl<'a> RawProperties<'a> {
 }
 
 /// Makes the short strings of encoded properties UTF-8, without changing a length.
-pub(super) fn mask_properties(encoded: &mut [u8]) -> Option<()> {
+pub(crate) fn mask_properties(encoded: &mut [u8]) -> Option<()> {
     for (range, shape) in ranges(encoded)?.into_iter().zip(LAYOUT) {
         match (range, shape) {
             (Some(range), Shape::Short) => mask(&mut encoded[range]),

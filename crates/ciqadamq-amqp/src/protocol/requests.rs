@@ -238,6 +238,13 @@ impl Connection {
         let priority = consume.arguments.inner().get("x-priority").map_or(Some(0), tables::integer);
         let priority =
             priority.ok_or_else(|| Code::PreconditionFailed.with("the argument 'x-priority' must be an integer"))?;
+        let timeout = consume.arguments.inner().get("x-consumer-timeout");
+        let timeout_millis: Option<u64> = timeout.and_then(|value| tables::integer(value)?.try_into().ok());
+        if timeout.is_some() && timeout_millis.is_none() {
+            return Err(
+                Code::PreconditionFailed.with("the argument 'x-consumer-timeout' must be an integer of at least 0")
+            );
+        }
         let tag = match consume.consumer_tag.as_str() {
             "" => ShortString::truncated(format!("amq.ctag-{}", self.next_serial())),
             _ => consume.consumer_tag.clone(),
@@ -252,6 +259,7 @@ impl Connection {
             queue: 0,
             is_quorum: false,
             priority,
+            timeout_millis,
             prefetch,
             no_ack: consume.no_ack,
             unacknowledged: 0,

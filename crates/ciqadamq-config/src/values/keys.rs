@@ -273,6 +273,8 @@ keys! {
     rabbitmq.mqtt_exchange = Checked(|name| ciqadamq_core::check_mqtt_exchange(name).map_err(ValueError::ExchangeName));
     rabbitmq.amqp_product = Choice(&[("ciqadamq", "ciqadamq"), ("RabbitMQ", "RabbitMQ")]);
     rabbitmq.default_queue_type = Choice(&[("classic", "classic"), ("quorum", "quorum")]);
+    rabbitmq.quorum_delivery_limit = Int::<u32>(0, u32::MAX);
+    rabbitmq.consumer_timeout_secs = Secs::<u32>(0, u32::MAX);
     rabbitmq.amqp_addr = Opt(Addr);
     rabbitmq.amqp_tls_addr = Opt(Addr);
     rabbitmq.amqp_proxy_protocol_from = Networks;

@@ -292,6 +292,10 @@ pub struct Rabbitmq {
     pub amqp_product: &'static str,
     /// The type of a queue whose declaration names none: `classic` or `quorum`.
     pub default_queue_type: &'static str,
+    /// How often a message may return to a quorum queue that has no limit of its own. 0 means no limit.
+    pub quorum_delivery_limit: u32,
+    /// How long an AMQP consumer may keep a message unacknowledged. 0 means no limit.
+    pub consumer_timeout_secs: u32,
     /// The AMQP listener. `None` turns it off.
     pub amqp_addr: Option<SocketAddr>,
     /// The same with TLS, and the certificate of the MQTT listeners.
@@ -330,6 +334,8 @@ impl Default for Rabbitmq {
             mqtt_exchange: ciqadamq_core::MQTT_EXCHANGE.into(),
             amqp_product: "ciqadamq",
             default_queue_type: "classic",
+            quorum_delivery_limit: 0,
+            consumer_timeout_secs: 0,
             amqp_addr: None,
             amqp_tls_addr: None,
             amqp_proxy_protocol_from: Vec::new(),

@@ -1,7 +1,10 @@
 //! Requests about named queues, and the queues as administrators see them.
 
 use async_trait::async_trait;
-use ciqadamq_core::{ExchangeName, Exchanges, Page, QueueError, QueueReply, QueueRequest, QueueStatus, Queues};
+use ciqadamq_core::{
+    ExchangeName, Exchanges, Page, QueueDeclaration, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus,
+    Queues,
+};
 use ciqadamq_session_state::{Operation, QueueCommand, queue_result};
 
 use crate::Connections;
@@ -28,17 +31,42 @@ impl Queues for Connections {
     }
 
     async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
-        let replica = self.started().map_err(unavailable)?.replica();
-        replica.hold().await;
-        let request = within_version(replica, request)?;
-        let command = QueueCommand { session: None, name: name.into(), request: request.clone() };
-        let commit = replica.propose_operation(Operation::Queue(Box::new(command)), None).await.map_err(unavailable)?;
-        complete(replica, name, &request, commit).await
+        change(self.started().map_err(unavailable)?.replica(), None, name, request).await
+    }
+
+    async fn change_queue_for(
+        &self,
+        username: &str,
+        name: &str,
+        request: QueueRequest,
+    ) -> Result<QueueReply, QueueError> {
+        change(self.started().map_err(unavailable)?.replica(), Some(username), name, request).await
     }
 
     fn exchanges(&self) -> Option<&dyn Exchanges> {
         Some(self)
     }
+
+    fn policies(&self) -> Option<&dyn QueuePolicies> {
+        Some(self)
+    }
+}
+
+async fn change(
+    replica: &Replica,
+    username: Option<&str>,
+    name: &str,
+    request: QueueRequest,
+) -> Result<QueueReply, QueueError> {
+    replica.hold().await;
+    let request = within_version(replica, request)?;
+    let command = Box::new(QueueCommand { session: None, name: name.into(), request: request.clone() });
+    let operation = match username.filter(|_| replica.version() >= 5) {
+        Some(username) => Operation::QueueFor(command, username.into()),
+        None => Operation::Queue(command),
+    };
+    let commit = replica.propose_operation(operation, None).await.map_err(unavailable)?;
+    complete(replica, name, &request, commit).await
 }
 
 /// Checks a request, and returns it as the cluster version in force takes it.
@@ -48,6 +76,12 @@ pub(crate) fn within_version(replica: &Replica, request: QueueRequest) -> Result
     }
     match request {
         _ if request.version() < 4 || replica.version() >= request.version() => Ok(request),
+        // Version 4 ignores the other options, and clients that send them must work during an upgrade.
+        QueueRequest::DeclareFully(settings, target, options)
+            if options.priority_max == 0 && target.as_ref().is_none_or(|to| to.exchange != ExchangeName::Mqtt) =>
+        {
+            within_version(replica, QueueDeclaration::new(settings, target.map(|target| *target)).into_request())
+        }
         // Version 3 ignores the arguments of a binding.
         QueueRequest::BindTo(binding) if binding.source == ExchangeName::Mqtt => Ok(QueueRequest::Bind(binding.key)),
         QueueRequest::UnbindFrom(binding) if binding.source == ExchangeName::Mqtt => {

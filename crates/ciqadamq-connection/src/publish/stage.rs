@@ -55,6 +55,18 @@ impl Publisher {
         encoded.inspect_err(|failure| self.env.report_unstored(&message, failure)).ok()
     }
 
+    /// Routes a dead letter to the subscribers of its topic. `None` if there are none. The log finds its named queues itself.
+    pub(crate) async fn prepare_dead_letter(
+        &self,
+        message: Arc<Message>,
+    ) -> Result<Option<Box<state::Message>>, Failure> {
+        let (routed, plan) = self.routing.route(message.clone(), None, Logging::Will).await;
+        let matches = self.replica.read(|state| state.matches(&message.publish.topic, &message.from.client_id));
+        let logged: usize = matches.route.recipients.len() + matches.route.shares.len() + matches.readers;
+        let plan = plan.filter(|_| logged + routed.local.len() + routed.nodes.len() > 0);
+        plan.map(|plan| self.dispatcher.encode(&message, &[], Retain::No, plan)).transpose()
+    }
+
     async fn try_stage(
         &self,
         message: &Arc<Message>,

@@ -78,6 +78,7 @@ pub(super) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
         DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
         DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
         DiscardCause::DelayedLimit => "limits.delayed_per_user",
+        DiscardCause::Forbidden => "the topic permissions of the queue's creator",
         _ => return None,
     })
 }

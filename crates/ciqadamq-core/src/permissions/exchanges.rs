@@ -36,6 +36,12 @@ impl Permissions {
             QueueRequest::DeclareWith(declaration) => {
                 self.declaration(queue, declaration.dead_lettering.as_ref().map(|target| &target.exchange))
             }
+            // Each dead letter is judged by its key when it enters the MQTT exchange.
+            QueueRequest::DeclareFully(_, Some(target), _) if target.exchange == ExchangeName::Mqtt => {
+                on_queue(ResourceAccess::Configure)
+                    .and(|| on_queue(ResourceAccess::Read))
+                    .and(|| self.resource(ResourceAccess::Write, target.exchange.resource()))
+            }
             QueueRequest::DeclareFully(_, target, _) => {
                 self.declaration(queue, target.as_ref().map(|target| &target.exchange))
             }

@@ -128,6 +128,11 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Says which consumers the credit of a queue is for. Without this, they are all that it has, at priority 0.
     fn set_rank(&mut self, _queue: u64, _rank: ConsumerRank) {}
 
+    /// How long a consumer may keep a message of this queue, by its argument and its policy.
+    fn consumer_timeout_millis(&self, _queue: u64) -> Option<u64> {
+        None
+    }
+
     /// How an assigned message has reached its queue. Call it before [`Self::read`].
     fn provenance(&self, _position: u64) -> Provenance {
         Provenance::default()

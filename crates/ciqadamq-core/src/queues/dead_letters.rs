@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::options::PRIORITY_ARGUMENT;
-use super::{QueueArgument, QueueError, QueueOptions, QueueRequest, QueueSettings};
-use crate::{ExchangeName, QUEUE_NAME_BYTES_MAX, names_event};
+use super::{QueueArgument, QueueError, QueueOptions, QueueRequest, QueueSettings, StoredMessage};
+use crate::{Address, ExchangeName, QUEUE_NAME_BYTES_MAX, names_event};
 
 const EXCHANGE_ARGUMENT: &str = "x-dead-letter-exchange";
 const KEY_ARGUMENT: &str = "x-dead-letter-routing-key";
@@ -76,6 +76,18 @@ pub struct Provenance {
     pub readdressed: Option<(ExchangeName, Box<str>)>,
     /// The latest comes first.
     pub deaths: Vec<Death>,
+    /// The key with which it last entered the MQTT exchange as a dead letter. A reader needs the right to this key, in
+    /// place of the one that it was published with.
+    pub mqtt_key: Option<Box<str>>,
+}
+
+/// Reads the part of a stored message that only the AMQP plugin understands. `M` is the engine's type of an MQTT message.
+pub trait AnnexReader<M>: Send + Sync {
+    /// Where it was published to, with all its headers, and its priority.
+    fn origin(&self, message: &StoredMessage<M>) -> (Address, u8);
+
+    /// Its dead letter as MQTT subscribers get it. `None` if this routing key is no topic.
+    fn to_mqtt(&self, message: StoredMessage<M>, key: &str) -> Option<M>;
 }
 
 impl QueueDeclaration {
@@ -100,8 +112,6 @@ impl QueueDeclaration {
             }
         }
         let dead_lettering = match exchange {
-            // A dead letter has no publisher whom the ACL could judge.
-            Some(ExchangeName::Mqtt) => return Err(QueueError::Unsupported("dead letters for the MQTT exchange")),
             Some(exchange) => Some(DeadLettering { exchange, key }),
             None if key.is_some() => {
                 return Err(QueueError::Invalid(format!("the argument '{KEY_ARGUMENT}' needs '{EXCHANGE_ARGUMENT}'")));
@@ -124,7 +134,8 @@ impl QueueDeclaration {
 
     /// The request of the lowest cluster version that declares this.
     pub fn into_request(self) -> QueueRequest {
-        if self.options != QueueOptions::default() {
+        let is_for_mqtt = self.dead_lettering.as_ref().is_some_and(|target| target.exchange == ExchangeName::Mqtt);
+        if self.options != QueueOptions::default() || is_for_mqtt {
             return QueueRequest::DeclareFully(self.settings, self.dead_lettering.map(Box::new), self.options);
         }
         match self.dead_lettering {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{AuthBackends, Pattern, mqtt_exchange};
+use ciqadamq_core::{AuthBackends, mqtt_exchange};
 use serde_json::Value;
 
 use super::Status;
 use crate::fields::{Fields, Input};
-use crate::queues::SESSION_QUEUE;
+use crate::policies::OPERATOR_COMPONENT;
+use crate::queues::{SESSION_QUEUE, rows_of};
 
 pub(super) const REPLACE_EXCHANGE: &str = "Declare an exchange of that name with a supported type, and bind it.";
 
@@ -25,16 +26,9 @@ pub(super) fn vhosts(top: Fields<'_>) -> Input<BTreeSet<&str>> {
     declared.chain(top.rows("permissions")?.into_iter().map(|row| row.text("vhost"))).collect()
 }
 
-/// Whether a policy's pattern matches the queue of any MQTT session, or of one in the file. The names lack the QoS digit.
-fn applies_to_sessions(pattern: &Value, sessions: &BTreeSet<&str>) -> bool {
-    let Some(Ok(pattern)) = pattern.as_str().map(Pattern::new) else { return false };
-    let any = format!("{SESSION_QUEUE}qos");
-    sessions.iter().copied().chain([any.as_str()]).any(|name| pattern.is_match(&format!("{name}1")))
-}
-
 /// Names are printed with `Debug`, which escapes terminal codes.
-pub(super) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
-    let rows = |list| top.rows(list).map(|rows| rows.into_iter().filter(|row| row.value["vhost"] == vhost));
+pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
+    let rows = |list| rows_of(top, list, vhost).map(Vec::into_iter);
     let mut notes = Vec::new();
     for other in vhosts(top)?.into_iter().filter(|other| *other != vhost) {
         notes.push(format!("Vhost {other:?} is not imported. Import it into another broker with --vhost."));
@@ -75,26 +69,8 @@ pub(super) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
         ));
     }
 
-    for policy in rows("policies")? {
-        let definition = &policy.value["definition"];
-        let mut note = format!("Policy {:?} is not imported.", policy.text("name")?);
-        let keys = [
-            ("message-ttl", "message_expiry_secs", 1000),
-            ("expires", "session_expiry_secs", 1000),
-            ("max-length", "max_mqueue_len", 1),
-        ];
-        let is_for_sessions = applies_to_sessions(&policy.value["pattern"], &sessions);
-        for (key, ours, unit) in keys.into_iter().filter(|_| is_for_sessions) {
-            let value = &definition[key];
-            if let Some(value) = value.as_f64().or_else(|| value.as_str()?.parse().ok()) {
-                let value = (value as u64).div_ceil(unit).max(1);
-                note += &format!(" For MQTT sessions, its {key} corresponds to mqtt.{ours} = {value}.");
-            }
-        }
-        notes.push(note);
-    }
     // Their values may hold the credentials of other brokers.
-    for parameter in rows("parameters")? {
+    for parameter in rows("parameters")?.filter(|row| row.value["component"] != OPERATOR_COMPONENT) {
         let (name, component) = (parameter.text("name")?, parameter.text("component")?);
         let mut note = format!("Parameter {name:?} of {component:?} is not imported.");
         match connections_max(&parameter.value["value"]).filter(|_| component == "vhost-limits") {

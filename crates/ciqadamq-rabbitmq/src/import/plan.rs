@@ -10,6 +10,7 @@ use crate::definitions::{Rows, by_user};
 use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::fields::{self, Fields, Input, InputError};
 use crate::password::Password;
+use crate::policies::PolicyEntry;
 use crate::queues::{Layout, QueueEntry};
 
 /// The options of `ciqadamq import rabbitmq`.
@@ -33,6 +34,7 @@ pub struct Plan {
     pub(super) exchanges: Vec<ExchangeEntry>,
     pub(super) queues: Vec<QueueEntry>,
     pub(super) bindings: Vec<BindingEntry>,
+    pub(super) policies: Vec<PolicyEntry>,
     pub(super) report: Report,
 }
 
@@ -57,7 +59,8 @@ impl Plan {
         }
         let mut report = Report::new(&options, notes::on_file(top, &options.vhost)?);
         let mut layout = Layout::read(top, &options.vhost, false)?;
-        let queues = report.queues.plan(top, &options.vhost, &mut layout)?;
+        let queues = report.queues.plan(&mut layout);
+        report.notes.append(&mut layout.policy_notes);
         report.exchanges.review(&layout);
         let exchanges = layout.exchanges.into_values().collect();
         let mut plan = Self {
@@ -66,6 +69,7 @@ impl Plan {
             exchanges,
             queues,
             bindings: layout.bindings,
+            policies: layout.policies,
             report,
         };
         let mut valid_regexes = HashSet::new();

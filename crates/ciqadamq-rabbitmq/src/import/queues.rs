@@ -5,11 +5,10 @@ use std::fmt;
 
 use ciqadamq_core::{Pattern, QueueSettings};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::report::{Kind, write_findings};
 use super::{Entry, notes};
-use crate::fields::{Fields, Input, entries};
+use crate::policies::PolicyEntry;
 use crate::queues::{Gap, Layout, Merged, QueueEntry};
 
 /// Topic regexes that allow every topic.
@@ -53,25 +52,16 @@ struct Finding {
     remedy: String,
 }
 
-/// A policy or an operator policy.
-struct Policy<'a> {
-    name: &'a str,
-    pattern: Pattern,
-    applies_to: &'a str,
-    priority: i64,
-    keys: Vec<&'a str>,
-}
-
 impl QueueReport {
     /// Takes the queues to import out of the layout, and removes the bindings of the others.
-    pub(super) fn plan(&mut self, top: Fields<'_>, vhost: &str, layout: &mut Layout) -> Input<Vec<QueueEntry>> {
+    pub(super) fn plan(&mut self, layout: &mut Layout) -> Vec<QueueEntry> {
         let bound: HashSet<_> =
             layout.bindings.iter().filter(|one| !one.is_to_exchange).map(|one| one.destination.clone()).collect();
         let mut skipped = HashSet::new();
         for (queue, gap) in &layout.gaps {
             self.add_gap(queue, gap);
         }
-        let policies = [read_policies(top, "policies", vhost)?, read_policies(top, "parameters", vhost)?];
+        let policies: Vec<Pattern> = layout.policies.iter().filter_map(limiting_pattern).collect();
         let mut planned = Vec::new();
         for entry in std::mem::take(&mut layout.queues).into_values() {
             match &entry.settings {
@@ -94,7 +84,7 @@ impl QueueReport {
             planned.push(entry);
         }
         layout.bindings.retain(|one| one.is_to_exchange || !skipped.contains(&one.destination));
-        Ok(planned)
+        planned
     }
 
     /// Returns a warning if users whose topics are limited can consume one of the queues.
@@ -159,22 +149,9 @@ impl QueueReport {
         })
     }
 
-    fn review(
-        &mut self,
-        entry: &QueueEntry,
-        settings: &QueueSettings,
-        has_other_bindings: bool,
-        policies: &[Vec<Policy<'_>>],
-    ) {
-        // Of each kind of policy, only the match with the highest priority applies.
-        for kind in policies {
-            let matching = kind.iter().filter(|policy| policy.matches(&entry.name, settings));
-            if let Some(Policy { name, keys, .. }) = matching.max_by_key(|policy| policy.priority) {
-                let reason = format!("is imported without the policy {name:?}, which sets {keys:?}");
-                let remedy = "There are no policies. Give a TTL, an expiry, a length limit or a dead-letter exchange as a queue argument, \
-                              both in the file and in the backend's declaration.";
-                self.add(Kind::Narrowed, &entry.name, &reason, remedy);
-            }
+    fn review(&mut self, entry: &QueueEntry, settings: &QueueSettings, has_other_bindings: bool, policies: &[Pattern]) {
+        if policies.iter().any(|pattern| pattern.is_match(&entry.name)) {
+            return;
         }
         let limits = [settings.message_ttl_millis, settings.messages_max, settings.bytes_max, settings.expires_millis];
         if (has_other_bindings || !entry.bindings.is_empty()) && limits.iter().all(Option::is_none) {
@@ -185,30 +162,20 @@ impl QueueReport {
     }
 
     fn add_gap(&mut self, queue: &str, gap: &Gap) {
-        match gap {
-            Gap::Feature(feature) => {
-                let remedy = "Keep its clients on RabbitMQ. Or remove the argument from the file and from the backend's \
-                              declaration, and import again.";
-                self.add(Kind::Skipped, queue, &format!("depends on {feature}, which are not supported"), remedy);
+        let (kind, remedy) = match gap {
+            Gap::Feature(_) => (
+                Kind::Skipped,
+                "Keep its clients on RabbitMQ. Or remove the argument from the file and from the backend's \
+                 declaration, and import again.",
+            ),
+            Gap::GeneratedName => (Kind::Skipped, "That client declares a new queue when it connects."),
+            Gap::EventKey => (Kind::Skipped, "Choose another key, or declare it as a superuser."),
+            Gap::Exchange(_) => {
+                (Kind::Narrowed, "Bind it to another exchange, or publish to its name through the default exchange.")
             }
-            Gap::GeneratedName => {
-                let reason = "has a name that RabbitMQ generated for one client";
-                self.add(Kind::Skipped, queue, reason, "That client declares a new queue when it connects.");
-            }
-            Gap::EventKey => {
-                let reason = "gives its dead letters the routing key of an event, which is reserved";
-                self.add(Kind::Skipped, queue, reason, "Choose another key, or declare it as a superuser.");
-            }
-            Gap::Exchange(exchange) => {
-                let reason = format!("loses its bindings to the exchange {exchange:?}");
-                let remedy = "Bind it to another exchange, or publish to its name through the default exchange.";
-                self.add(Kind::Narrowed, queue, &reason, remedy);
-            }
-            Gap::ReservedKey(key) => {
-                let reason = format!("loses the binding {key:?}, because keys that start with $ are reserved");
-                self.add(Kind::Narrowed, queue, &reason, "Add the binding as a superuser.");
-            }
-        }
+            Gap::ReservedKey(_) => (Kind::Narrowed, "Add the binding as a superuser."),
+        };
+        self.add(kind, queue, &gap.reason(), remedy);
     }
 
     pub(super) fn add(&mut self, kind: Kind, queue: &str, reason: &str, remedy: &str) {
@@ -224,34 +191,9 @@ impl fmt::Display for QueueReport {
     }
 }
 
-impl Policy<'_> {
-    fn matches(&self, name: &str, settings: &QueueSettings) -> bool {
-        let is_for_kind = matches!(self.applies_to, "all" | "queues")
-            || self.applies_to.strip_suffix("_queues") == Some(settings.kind());
-        is_for_kind && self.pattern.is_match(name)
-    }
-}
-
-/// A policy is a row of `policies`. An operator policy is the value of a row of `parameters`.
-fn read_policies<'a>(top: Fields<'a>, list: &'static str, vhost: &str) -> Input<Vec<Policy<'a>>> {
-    let mut policies = Vec::new();
-    for row in top.rows(list)?.into_iter().filter(|row| row.value["vhost"] == vhost) {
-        let body = match list {
-            "policies" => row.value,
-            _ if row.value["component"] == "operator_policy" => &row.value["value"],
-            _ => continue,
-        };
-        let fields: HashMap<&str, &Value> = entries(body).unwrap_or_default().into_iter().collect();
-        let field = |key: &str| fields.get(key).copied().unwrap_or(&Value::Null);
-        // The notes name every policy, also one whose pattern cannot be read.
-        let Some(pattern) = field("pattern").as_str().and_then(|regex| Pattern::new(regex).ok()) else { continue };
-        policies.push(Policy {
-            name: row.text("name")?,
-            pattern,
-            applies_to: field("apply-to").as_str().unwrap_or("all"),
-            priority: field("priority").as_i64().unwrap_or(0),
-            keys: entries(field("definition")).unwrap_or_default().into_iter().map(|(key, _)| key).collect(),
-        });
-    }
-    Ok(policies)
+/// The pattern of a policy that sets a TTL or a length limit.
+fn limiting_pattern(PolicyEntry { body, .. }: &PolicyEntry) -> Option<Pattern> {
+    let keys: [&str; 4] = ["message-ttl", "max-length", "max-length-bytes", "expires"];
+    let has_limit: bool = keys.iter().any(|key| !body["definition"][key].is_null());
+    Pattern::new(body["pattern"].as_str().filter(|_| has_limit)?).ok()
 }

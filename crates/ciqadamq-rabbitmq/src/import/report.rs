@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::exchanges::ExchangeReport;
 use super::queues::{QueueOutcome, QueueReport};
-use super::{Options, Outcome};
+use super::{Options, Outcome, PolicyOutcome};
 use crate::accounts::Effect;
 use crate::exchanges::BindingEntry;
 
@@ -25,7 +25,16 @@ pub struct Report {
     findings: Vec<Finding>,
     pub(super) exchanges: ExchangeReport,
     pub(super) queues: QueueReport,
+    policies: PolicyCounts,
     pub(super) notes: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct PolicyCounts {
+    created: usize,
+    updated: usize,
+    unchanged: usize,
+    skipped: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -33,7 +42,7 @@ pub struct Report {
 pub(super) enum Kind {
     /// The user, exchange or queue is not imported.
     Skipped,
-    /// The user may do less than in RabbitMQ, or the queue loses a binding or a policy.
+    /// The user may do less than in RabbitMQ, or the queue loses a binding.
     Narrowed,
     Notice,
 }
@@ -54,6 +63,18 @@ impl Report {
     pub(super) fn add(&mut self, kind: Kind, user: &str, reason: &str, remedy: &str) {
         self.skipped += usize::from(kind == Kind::Skipped);
         self.findings.push(Finding { kind, user: user.into(), reason: reason.into(), remedy: remedy.into() });
+    }
+
+    pub(super) fn count_policy(&mut self, name: &str, outcome: PolicyOutcome) {
+        match outcome {
+            PolicyOutcome::Done(Effect::Created) => self.policies.created += 1,
+            PolicyOutcome::Done(Effect::Updated) => self.policies.updated += 1,
+            PolicyOutcome::Done(Effect::Unchanged) => self.policies.unchanged += 1,
+            PolicyOutcome::Refused(reason) => {
+                self.policies.skipped += 1;
+                self.notes.push(format!("Policy {name:?} is not imported: {reason}."));
+            }
+        }
     }
 
     /// A binding counts for its destination.
@@ -96,6 +117,16 @@ impl Report {
     }
 }
 
+impl PolicyCounts {
+    /// `None` if the file has no policies.
+    fn summary(&self) -> Option<String> {
+        let Self { created, updated, unchanged, skipped } = self;
+        (created + updated + unchanged + skipped > 0).then(|| {
+            format!("Policies: {created} created, {updated} updated, {unchanged} unchanged, {skipped} skipped.")
+        })
+    }
+}
+
 /// Groups findings, each given by its kind, reason, remedy and name. `label` follows a group's kind.
 pub(super) fn write_findings<'a>(
     f: &mut fmt::Formatter<'_>,
@@ -130,6 +161,7 @@ impl fmt::Display for Report {
             .summary()
             .iter()
             .chain(&self.queues.summary())
+            .chain(&self.policies.summary())
             .try_for_each(|summary| writeln!(f, "{summary}"))?;
         write!(f, "Vhost {vhost:?}: {created} created, {updated} updated, {unchanged} unchanged, {skipped} skipped.")?;
         if self.dry_run { f.write_str(" This was a dry run; nothing was changed.") } else { Ok(()) }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{InternalService, Pattern, Profile, QueueError, ServiceError, mqtt_exchange};
 use futures::future::try_join_all;
 
-use super::{Entry, Outcome, QueueOutcome, Status, Step};
+use super::{Entry, Outcome, PolicyOutcome, QueueOutcome, Status, Step};
 use crate::accounts::{CONCURRENT_CHANGES, ChangeError, Order};
 use crate::exchanges::BindingEntry;
 use crate::plugin::App;
@@ -46,6 +46,15 @@ impl InternalService for App {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&outcome(self.merge_exchange(order, &exchange).await)?)
+            }
+            Step::Policy { dry_run, vhost, policy } => {
+                self.check_batch(&vhost, &[]).await?;
+                let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
+                serde_json::to_vec(&match self.merge_policy(order, &policy).await {
+                    Ok(effect) => PolicyOutcome::Done(effect),
+                    Err(QueueError::Unavailable(reason)) => return Err(unavailable(reason)),
+                    Err(error) => PolicyOutcome::Refused(error.to_string()),
+                })
             }
             Step::Bindings { dry_run, vhost, bindings } => {
                 self.check_batch(&vhost, &[]).await?;

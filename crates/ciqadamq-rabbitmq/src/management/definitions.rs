@@ -1,4 +1,4 @@
-//! `/api/definitions`: users, permissions, exchanges, queues and bindings. Policies and other virtual hosts are ignored.
+//! `/api/definitions`: users, permissions, exchanges, queues, bindings and policies of the one virtual host.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,9 @@ use crate::accounts::{CONCURRENT_CHANGES, Order};
 use crate::definitions::by_user;
 use crate::exchanges::{BindingEntry, binding_row, exchange_row};
 use crate::fields::{self, Fields};
+use crate::import::notes_on_file;
 use crate::password::Password;
+use crate::policies::{OPERATOR_COMPONENT, policy_body};
 use crate::queues::{CONCURRENT_BINDINGS, Layout, arguments, reserved_name};
 
 /// What a document adds to one user or overwrites.
@@ -66,11 +68,22 @@ impl Call {
             bindings.extend(self.app.bindings_to(destination).iter().map(|one| placed(binding_row(destination, one))));
             consume_budget().await;
         }
+        let mut policies: Vec<Value> = Vec::new();
+        for (name, policy) in self.app.policies(false) {
+            let mut row: Value = policy_body(&policy);
+            row["name"] = Value::from(&*name);
+            policies.push(placed(row));
+        }
+        let mut parameters: Vec<Value> = Vec::new();
+        for (name, policy) in self.app.policies(true) {
+            parameters
+                .push(placed(json!({"component": OPERATOR_COMPONENT, "name": name, "value": policy_body(&policy)})));
+        }
         json!({
             "rabbit_version": API_VERSION, "rabbitmq_version": API_VERSION,
             "product_name": PRODUCT, "product_version": self.app.config.version,
             "vhosts": [self.vhost()],
-            "parameters": [], "global_parameters": [], "policies": [], "exchanges": exchanges,
+            "parameters": parameters, "global_parameters": [], "policies": policies, "exchanges": exchanges,
             "queues": queues, "bindings": bindings,
         })
     }
@@ -96,66 +109,76 @@ impl Call {
         self.merge_document(false).await
     }
 
-    /// A dry run comes first, so an invalid document changes nothing.
+    /// A dry run comes first, so an invalid document changes nothing. The response has a body only if a part is left out.
     async fn merge_document(&self, with_users: bool) -> Response {
         let body = self.body.clone();
         let vhost = self.profile.vhost.clone();
         let is_superuser = self.user.superuser;
-        let read = move || -> Result<(Vec<Update>, Layout), Reply> {
+        let read = move || -> Result<(Vec<Update>, Layout, Vec<String>), Reply> {
             let document = fields::parse(&body)?;
             let updates = if with_users { read_users(&document, &vhost)? } else { Vec::new() };
-            Ok((updates, Layout::read(Fields::new(&document), &vhost, is_superuser)?))
+            let top = Fields::new(&document);
+            Ok((updates, Layout::read(top, &vhost, is_superuser)?, notes_on_file(top, &vhost)?))
         };
-        let (updates, layout) = spawn_blocking(read).await.map_err(Reply::unavailable)??;
+        let (updates, layout, mut left_out) = spawn_blocking(read).await.map_err(Reply::unavailable)??;
         for dry_run in [true, false] {
             let order = Order { dry_run, ..self.order() };
             for batch in updates.chunks(CONCURRENT_CHANGES) {
                 try_join_all(batch.iter().map(|update| self.merge(order, update))).await?;
                 yield_now().await;
             }
-            self.merge_exchanges(order, &layout).await?;
-            self.merge_queues(order, &layout).await?;
+            let of_exchanges: Vec<String> = self.merge_exchanges(order, &layout).await?;
+            let of_queues: Vec<String> = self.merge_queues(order, &layout).await?;
             self.merge_bindings(order, &layout).await?;
+            let of_policies: Vec<String> = self.merge_policies(order, &layout).await?;
+            if !dry_run {
+                left_out.extend([of_exchanges, of_queues, of_policies].concat());
+            }
         }
-        Reply::done()
+        // Many clients do not show the body.
+        for note in &left_out {
+            warn!(note, by = self.by, "a part of the definitions is left out");
+        }
+        if left_out.is_empty() { Reply::done() } else { Reply::ok(&json!({"left_out": left_out})) }
     }
 
-    /// The response has no body, so the log names what is left out.
-    async fn merge_queues(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
+    /// Returns what is left out, as the next two methods do.
+    async fn merge_queues(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
+        let mut notes: Vec<String> =
+            layout.gaps.iter().map(|(queue, gap)| format!("{queue:?} {}.", gap.reason())).collect();
         for (queue, entry) in &layout.queues {
             let merged = self.app.merge_queue(order, entry).await.map_err(|error| refusal("queue", queue, error))?;
-            if let Some(setting) = merged.differs_in.filter(|_| !order.dry_run) {
-                warn!(
-                    queue,
-                    setting,
-                    by = order.by,
-                    "an existing queue keeps a setting that differs from the definitions"
-                );
-            }
+            notes.extend(merged.differs_in.map(|setting| format!("Queue {queue:?} keeps its own value of {setting}.")));
             consume_budget().await;
         }
-        if !order.dry_run {
-            for (queue, gap) in &layout.gaps {
-                warn!(queue, ?gap, by = order.by, "a queue or binding of the definitions is not supported");
-            }
-        }
-        Ok(())
+        Ok(notes)
     }
 
-    async fn merge_exchanges(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
-        let by = order.by;
-        for (exchange, entry) in &layout.exchanges {
+    async fn merge_exchanges(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
+        let unsupported = |exchange: &String| format!("Exchange {exchange:?} has a type that is not supported.");
+        let mut notes: Vec<String> = layout.plugin_exchanges.iter().map(unsupported).collect();
+        for (name, entry) in &layout.exchanges {
             let merged =
-                self.app.merge_exchange(order, entry).await.map_err(|error| refusal("exchange", exchange, error))?;
-            if let Some(setting) = merged.differs_in.filter(|_| !order.dry_run) {
-                warn!(exchange, setting, by, "an existing exchange keeps a setting that differs from the definitions");
+                self.app.merge_exchange(order, entry).await.map_err(|error| refusal("exchange", name, error))?;
+            notes.extend(
+                merged.differs_in.map(|setting| format!("Exchange {name:?} keeps its own value of {setting}.")),
+            );
+            consume_budget().await;
+        }
+        Ok(notes)
+    }
+
+    async fn merge_policies(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
+        let mut notes: Vec<String> = layout.policy_notes.clone();
+        for entry in &layout.policies {
+            match self.app.merge_policy(order, entry).await {
+                Ok(_) => {}
+                Err(error @ QueueError::Unavailable(_)) => return Err(error.into()),
+                Err(error) => notes.push(format!("Policy {:?} is not imported: {error}.", entry.name)),
             }
             consume_budget().await;
         }
-        for exchange in layout.plugin_exchanges.iter().filter(|_| !order.dry_run) {
-            warn!(exchange, by, "the type of an exchange of the definitions is not supported");
-        }
-        Ok(())
+        Ok(notes)
     }
 
     async fn merge_bindings(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {

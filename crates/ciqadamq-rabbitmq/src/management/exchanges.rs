@@ -45,6 +45,9 @@ impl Call {
     fn describe_exchange(&self, name: &ExchangeName, settings: &ExchangeSettings) -> Value {
         let mut row = exchange_row(name, settings);
         row["vhost"] = self.profile.vhost.as_str().into();
+        if let Some(policy) = self.app.policy_of_exchange(name) {
+            row["policy"] = Value::from(&*policy);
+        }
         row
     }
 }

@@ -9,6 +9,7 @@ use super::publish::UNFILLED_CLIENT_ID;
 use super::reply::{Reply, Response};
 use super::{Call, Role, node};
 use crate::fields::Fields;
+use crate::policies::definition_json;
 use crate::queues::{arguments, read_declaration, reserved_name};
 
 impl Call {
@@ -103,14 +104,13 @@ impl Call {
     pub(super) async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<(), Reply> {
         let subject = Subject::of(&self.user, UNFILLED_CLIENT_ID);
         self.require(name, |own| own.queue_request(&subject, name, &request))?;
-        Ok(self.app.change_queue(self.order(), name, request).await?)
+        Ok(self.app.change_queue_for(Some(self.user.username.to_string()), self.order(), name, request).await?)
     }
 
-    /// Every node has every queue, so `node` is the one that answers. Rates are not measured.
+    /// Every node has every queue, so `node` is the one that answers.
     fn describe_queue(&self, queue: &QueueStatus) -> Value {
         let settings = &queue.settings;
-        let rate = json!({"rate": 0.0});
-        json!({
+        let mut row = json!({
             "name": queue.name,
             "vhost": self.profile.vhost,
             "type": settings.kind(),
@@ -120,17 +120,14 @@ impl Call {
             "arguments": arguments(&queue.declaration()),
             "node": node::name(self.app.scx.node.id()),
             "state": "running",
-            "policy": null,
-            "operator_policy": null,
-            "effective_policy_definition": {},
+            "policy": queue.policies.policy,
+            "operator_policy": queue.policies.operator_policy,
+            "effective_policy_definition": definition_json(&queue.policies.definition),
             "consumers": queue.consumers,
-            "messages": queue.ready + queue.unacknowledged,
-            "messages_details": rate,
-            "messages_ready": queue.ready,
-            "messages_ready_details": rate,
-            "messages_unacknowledged": queue.unacknowledged,
-            "messages_unacknowledged_details": rate,
+            "messages_dlx": queue.held,
             "message_bytes_ready": queue.ready_bytes,
-        })
+        });
+        self.app.rates.describe(queue, &mut row);
+        row
     }
 }

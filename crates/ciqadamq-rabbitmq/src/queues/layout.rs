@@ -1,4 +1,4 @@
-//! The exchanges, queues and bindings of a definitions document, and the parts of them that this broker lacks.
+//! The exchanges, queues, bindings and policies of a definitions document, and the parts of them that this broker lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +7,7 @@ use ciqadamq_core::{ExchangeName, QueueDeclaration};
 use super::{QueueEntry, read_declaration};
 use crate::exchanges::{BindingEntry, ExchangeEntry, read_arguments, read_exchange};
 use crate::fields::{Fields, Input};
+use crate::policies::{PolicyEntry, read_policies};
 
 /// Starts the names of the queues in which RabbitMQ keeps MQTT sessions.
 pub(crate) const SESSION_QUEUE: &str = "mqtt-subscription-";
@@ -25,6 +26,10 @@ pub(crate) struct Layout {
     pub(crate) plugin_exchanges: BTreeSet<String>,
     /// Each with the name of its queue, or of the destination of its binding.
     pub(crate) gaps: BTreeSet<(String, Gap)>,
+    /// In the order in which they must be stored.
+    pub(crate) policies: Vec<PolicyEntry>,
+    /// The parts of the policies that have no effect.
+    pub(crate) policy_notes: Vec<String>,
 }
 
 /// A queue or a binding that is left out.
@@ -42,6 +47,19 @@ pub(crate) enum Gap {
     ReservedKey(String),
 }
 
+impl Gap {
+    /// Continues a sentence that starts with the queue.
+    pub(crate) fn reason(&self) -> String {
+        match self {
+            Self::Feature(feature) => format!("depends on {feature}, which are not supported"),
+            Self::GeneratedName => "has a name that RabbitMQ generated for one client".into(),
+            Self::EventKey => "gives its dead letters the routing key of an event, which is reserved".into(),
+            Self::Exchange(exchange) => format!("loses its bindings to the exchange {exchange:?}"),
+            Self::ReservedKey(key) => format!("loses the binding {key:?}, because keys that start with $ are reserved"),
+        }
+    }
+}
+
 /// The prefix for which no queue may have this name.
 pub(crate) fn reserved_name(name: &str) -> Option<&'static str> {
     ["amq.", SESSION_QUEUE, WILL_QUEUE].into_iter().find(|prefix| name.starts_with(prefix))
@@ -50,7 +68,8 @@ pub(crate) fn reserved_name(name: &str) -> Option<&'static str> {
 impl Layout {
     /// The export of a single virtual host has rows without `vhost`, so such rows count too.
     pub(crate) fn read(top: Fields<'_>, vhost: &str, is_superuser: bool) -> Input<Self> {
-        let mut layout = Self::default();
+        let (policies, policy_notes) = read_policies(top, vhost)?;
+        let mut layout = Self { policies, policy_notes, ..Self::default() };
         for row in rows_of(top, "exchanges", vhost)? {
             layout.declare_exchange(row)?;
         }
@@ -152,7 +171,7 @@ impl Layout {
     }
 }
 
-fn rows_of<'a>(top: Fields<'a>, list: &'static str, vhost: &str) -> Input<Vec<Fields<'a>>> {
+pub(crate) fn rows_of<'a>(top: Fields<'a>, list: &'static str, vhost: &str) -> Input<Vec<Fields<'a>>> {
     let mut rows = Vec::new();
     for row in top.rows(list)? {
         if row.optional_text("vhost")?.is_none_or(|own| own == vhost) {

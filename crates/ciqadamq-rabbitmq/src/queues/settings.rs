@@ -32,7 +32,7 @@ pub(crate) fn arguments(declaration: &QueueDeclaration) -> Value {
     declaration.arguments().into_iter().map(|(name, argument)| (name, json(argument))).collect()
 }
 
-fn argument(value: &Value) -> QueueArgument<'_> {
+pub(crate) fn argument(value: &Value) -> QueueArgument<'_> {
     match value {
         Value::String(text) => QueueArgument::Text(text),
         Value::Bool(flag) => QueueArgument::Flag(*flag),

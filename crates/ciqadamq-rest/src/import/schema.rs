@@ -15,6 +15,7 @@ pub(super) enum Step {
     Queue { queue: QueueStep },
     Exchange { exchange: ExchangeStep },
     Bindings { bindings: BindingsStep },
+    Policy { policy: PolicyStep },
 }
 
 /// Returns the node's RabbitMQ settings and a page of its RabbitMQ usernames.
@@ -131,6 +132,35 @@ struct Binding {
 struct QueueOptions {
     /// `x-max-priority`
     priority_max: u8,
+    /// whether `x-dead-letter-strategy` is `at-least-once`
+    is_at_least_once: Option<bool>,
+    /// `x-consumer-timeout`
+    consumer_timeout_millis: Option<u64>,
+    /// `x-delivery-limit` is -1
+    has_no_delivery_limit: bool,
+    /// `x-overflow` is given as `drop-head`
+    drops_head: bool,
+}
+
+/// Creates or replaces a policy, and returns the outcome.
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportPolicyStep))]
+pub(super) struct PolicyStep {
+    /// true changes nothing
+    dry_run: bool,
+    /// the policy's virtual host
+    vhost: String,
+    policy: Policy,
+}
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ImportPolicy))]
+struct Policy {
+    /// 1 to 255 bytes
+    name: String,
+    is_operator: bool,
+    /// `pattern`, `apply-to`, `priority` and `definition`, as in RabbitMQ's management API
+    body: serde_json::Value,
 }
 
 /// What the queue is declared with. Without this, the queue must exist.

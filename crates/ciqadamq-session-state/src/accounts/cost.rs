@@ -7,12 +7,13 @@ use std::ops::Index;
 use ciqadamq_core::{Binding, Destination, ExchangeKind, ExchangeSettings, Headers, QueueDeclaration};
 use serde::{Deserialize, Serialize};
 
+use crate::queue::Backlog;
 use crate::{Delivery, SubscriptionKey, Usage};
 
 const SUBSCRIPTION_BYTES: u64 = 200;
 const FILTER_LEVEL_BYTES: u64 = 48;
 const GROUP_BYTES: u64 = 1200;
-const QUEUE_BYTES: u64 = 1600;
+const QUEUE_BYTES: u64 = 2000;
 const EXCHANGE_BYTES: u64 = 800;
 const BINDING_BYTES: u64 = 2000;
 /// A node in the trie of a topic exchange.
@@ -120,6 +121,11 @@ impl Cost {
         Self { dead_letters: Usage::of(letter.size), ..Self::of_bytes(letter.history_bytes()) }
     }
 
+    /// The sum of [`Self::of_waiting_dead_letter`].
+    pub(crate) fn of_waiting_dead_letters(letters: &Backlog) -> Self {
+        Self { dead_letters: letters.load(), ..Self::of_bytes(letters.items().sums().history_bytes) }
+    }
+
     fn with(mut self, object: Object, is_one: bool) -> Self {
         self.objects.0[object as usize] += usize::from(is_one);
         self
@@ -142,7 +148,7 @@ impl Delivery {
         let Some(trail) = self.trail().filter(|trail| !trail.deaths.is_empty()) else { return 0 };
         let deaths = trail.deaths.iter().map(|death| death.queue.len() + death.exchange.stored_len() + death.key.len());
         let address = trail.address.iter().map(|to| to.exchange.stored_len() + to.key.len());
-        let text_len: usize = deaths.chain(address).sum();
+        let text_len: usize = deaths.chain(address).chain(trail.marks.mqtt_key.as_deref().map(str::len)).sum();
         DEAD_LETTER_BYTES + trail.deaths.len() as u64 * DEATH_BYTES + text_len as u64
     }
 }

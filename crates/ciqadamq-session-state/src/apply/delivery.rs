@@ -194,6 +194,10 @@ impl Output {
 
     pub(super) fn offer_shared(&mut self, session: &mut Session, id: ShareId, share: &mut Share, now: Millis) {
         let Some(delivery) = share.backlog.pop() else { return };
+        if let Some(queue) = share.queue.as_mut().filter(|_| self.counts_traffic && delivery.expires_at > now) {
+            queue.extension.traffic.delivered += 1;
+            queue.extension.traffic.redelivered += u64::from(delivery.deliveries() > 0);
+        }
         let copy = match share.queue.as_mut().and_then(|queue| queue.members.get_mut(&session.id)) {
             Some(member) => {
                 let count = u64::from(delivery.expires_at > now);

@@ -36,6 +36,7 @@ impl Apply<'_> {
 
     /// Empties a group or a queue, and returns the number of messages that waited. No hook hears of them.
     pub(super) fn purge_share(&mut self, id: ShareId, cause: DiscardCause) -> usize {
+        self.purge_held(id, cause);
         let Some(share) = self.data.shares.get_mut(&id) else { return 0 };
         let purged = std::mem::take(&mut share.backlog);
         let count = purged.items().len();

@@ -53,6 +53,7 @@ impl Apply<'_> {
         self.record_creation(Resource::Exchange(own.clone()), cost);
         self.data.exchanges.declared.insert(own.clone(), settings.clone());
         self.index.exchanges.add_exchange(name, settings);
+        self.govern_exchange(name);
         Ok(())
     }
 
@@ -97,9 +98,9 @@ impl Apply<'_> {
     fn delete_exchanges(&mut self, mut pending: Vec<ExchangeName>) {
         while let Some(name) = pending.pop() {
             let ExchangeName::Named(own) = &name else { continue };
-            if self.data.exchanges.declared.remove(own).is_none() {
-                continue;
-            }
+            let Some(settings) = self.data.exchanges.declared.remove(own) else { continue };
+            self.data.queue_policies.exchanges.remove(&name);
+            self.index.exchanges.set_policy_alternate(&name, settings.kind, None);
             self.forget_creation(&Resource::Exchange(own.clone()));
             for (destination, binding) in self.index.exchanges.bindings_from(&name).cloned().collect::<Vec<_>>() {
                 self.detach_binding(&destination, &binding);

@@ -169,7 +169,8 @@ impl Apply<'_> {
             None => delivery.with(source.qos, source.retain, &[]),
             Some(queue) => {
                 let deliveries = delivery.deliveries().saturating_add(was_sent.into());
-                if queue.settings.delivery_limit.is_some_and(|limit| u64::from(deliveries) > limit) {
+                let limit = queue.delivery_limit(self.data.account_policy.quorum_delivery_limit);
+                if limit.is_some_and(|limit| u64::from(deliveries) > limit) {
                     return self.give_up(source.share, delivery, DeathReason::DeliveryLimit);
                 }
                 delivery.with_deliveries(deliveries)

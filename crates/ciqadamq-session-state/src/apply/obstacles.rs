@@ -4,6 +4,7 @@ use super::queue_messages::Entering;
 use super::{Apply, Quota};
 use crate::accounts::Cost;
 use crate::event::EventTopic;
+use crate::named_queue::NamedQueue;
 use crate::room::Room;
 use crate::session::Share;
 use crate::{Delivery, DiscardCause, Matches, Message, Refusal};
@@ -81,12 +82,19 @@ impl Apply<'_> {
 
     /// `bytes` is what the message counts as against the queue's own limits.
     fn limit_reached(&self, share: &Share, bytes: u64, room: &Room) -> Option<DiscardCause> {
-        let rejecting = share.queue.as_ref().filter(|queue| queue.settings.rejects_publish);
-        if rejecting.is_some_and(|queue| queue.overflows(&share.backlog, 1, bytes)) {
+        let rejecting = share.queue.as_deref().filter(|queue| queue.settings.rejects_publish);
+        let is_full = |queue: &NamedQueue| {
+            let held = &queue.extension.held.letters;
+            queue.overflows(&share.backlog, 1 + held.items().len() as u64, bytes + held.body_bytes())
+        };
+        if rejecting.is_some_and(is_full) {
             return Some(DiscardCause::LengthLimit);
         }
         if room.is_closed(share) {
             return Some(DiscardCause::BackendFull);
+        }
+        if self.holds_too_much(share) {
+            return Some(DiscardCause::AccountFull);
         }
         // A queue that is full by itself drops its oldest message instead.
         let is_user_full = |user: &u64| room.is_user_full(self.index.counts.ranking.user_load(*user));

@@ -90,6 +90,17 @@ impl Apply<'_> {
         self.distribute(message, stub, Quota::Client, matches, entering)
     }
 
+    /// Gives a dead letter to the subscribers of its topic. Like a Will, it has no publisher who could try again.
+    pub(super) fn publish_to_subscribers(&mut self, message: &Message) -> Outcome {
+        let matches = Matches { queues: Vec::new(), ..self.session_recipients(message, true)? };
+        let entering = Entering { expiry_millis: None, is_refusable: false, reaches_sessions: true, route: None };
+        let sender = self.sender.clone();
+        self.deferred_sender = sender.as_ref().map(|sender| sender.payer.clone());
+        let outcome: Outcome = self.distribute(message, None, Quota::Will, matches, entering);
+        self.sender = sender;
+        outcome
+    }
+
     fn detach_stub(&self, message: &Message) -> Option<(Message, Blob)> {
         if self.data.rules.keeps_stubs { message.detach_stub() } else { None }
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX};
+use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX, QueueTraffic};
 
 use super::Apply;
 use super::dead_letters::cause_of;
@@ -95,7 +95,8 @@ impl Apply<'_> {
         let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
         // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
         let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
-        let marks = Marks { priority: route.priority, level: route.priority.min(queue.extension.options.priority_max) };
+        let level: u8 = route.priority.min(queue.extension.options.priority_max);
+        let marks = Marks { priority: route.priority, level, ..Marks::default() };
         let is_needed = via == Via::Relay || address.is_some() || counts_bodies || names_exchange || marks.level > 0;
         is_needed.then(|| Trail { via, body_bytes: route.body_bytes, address, marks, ..Trail::default() })
     }
@@ -120,6 +121,7 @@ impl Apply<'_> {
         }
         // `dispatch` applies the length limits of its own settings.
         self.append_shared(id, copy, room);
+        self.count_traffic(id, |traffic| traffic.published += 1);
         self.changed_shares.insert(id);
     }
 
@@ -161,15 +163,17 @@ impl Apply<'_> {
 
     /// Gives up the oldest messages of a queue that is over its own limits.
     pub(super) fn trim_queue(&mut self, id: ShareId) {
-        let overflows = |share: &Share| {
-            let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
-            drops_head.is_some_and(|queue| queue.overflows(&share.backlog, 0, 0))
-        };
-        while self.data.shares.get(&id).is_some_and(overflows)
-            && let Some(oldest) = self.data.shares.get_mut(&id).and_then(|share| share.backlog.pop())
-        {
-            self.give_up(id, oldest, DeathReason::Overflowed);
+        while self.give_up_overflow(id) {}
+    }
+
+    /// Gives up one such message. Returns whether there was one.
+    pub(super) fn give_up_overflow(&mut self, id: ShareId) -> bool {
+        if !self.data.shares.get(&id).is_some_and(Share::must_drop_head) {
+            return false;
         }
+        let Some(first) = self.data.shares.get_mut(&id).and_then(|share| share.backlog.pop()) else { return false };
+        self.give_up(id, first, DeathReason::Overflowed);
+        true
     }
 
     pub(super) fn apply_queue_flow(&mut self, session: SessionId, flow: &QueueFlow) {
@@ -201,6 +205,9 @@ impl Apply<'_> {
         }
         for position in &flow.removed {
             let removed = self.take_assigned(session, *position);
+            if let Some(source) = removed.as_ref().and_then(Delivery::source) {
+                self.count_traffic(source.share, |traffic| traffic.acknowledged += 1);
+            }
             self.out.unused.extend(removed.map(|delivery| delivery.payload));
         }
         for (position, was_sent) in &flow.returned {
@@ -221,11 +228,12 @@ impl Apply<'_> {
 
     /// Only the oldest messages expire, so the cost does not depend on the length. No consumer gets an expired one.
     pub(super) fn expire_queue(&mut self, id: ShareId) {
+        self.retry_held(id);
         self.expire_messages(id);
         self.changed_shares.insert(id);
         let Some(share) = self.data.shares.get(&id).filter(|share| share.ends_at <= self.now) else { return };
         let is_starting = self.data.member(self.leader).is_none();
-        if self.data.rules.renews_queues_at_start && is_starting {
+        if self.data.rules.renews_queues_at_start && is_starting || self.awaits_dead_letters(id) {
             self.renew_queue(id);
         } else if !self.data.rules.expires_messages_before_queue || !share.awaits_expiry(self.now) {
             self.delete_queue(id);
@@ -245,6 +253,14 @@ impl Apply<'_> {
         }
     }
 
+    fn count_traffic(&mut self, id: ShareId, count: impl FnOnce(&mut QueueTraffic)) {
+        if self.data.rules.counts_traffic
+            && let Some(queue) = self.data.queue_mut(id)
+        {
+            count(&mut queue.extension.traffic);
+        }
+    }
+
     fn take_assigned(&mut self, session: SessionId, position: u64) -> Option<Delivery> {
         let delivery = self.data.sessions.get_mut(&session)?.window.settle(position)?;
         let queue = delivery.source().and_then(|source| self.data.queue_mut(source.share));
@@ -256,6 +272,11 @@ impl Apply<'_> {
 }
 
 impl Share {
+    pub(super) fn must_drop_head(&self) -> bool {
+        let drops_head = self.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
+        drops_head.is_some_and(|queue| queue.overflows(&self.backlog, 0, 0))
+    }
+
     /// Whether its first message must go to the dead-letter exchange before another is assigned. Its timer is then due.
     fn awaits_expiry(&self, now: Millis) -> bool {
         let has_dead_lettering = self.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());

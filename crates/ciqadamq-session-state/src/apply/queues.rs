@@ -10,10 +10,15 @@ use crate::named_queue::{Consumption, NamedQueue};
 use crate::session::Share;
 use crate::state::Timer;
 use crate::types::after_millis;
-use crate::{DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
+use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
 
 impl Apply<'_> {
-    pub(super) fn queue_command(&mut self, QueueCommand { session, name, request }: &QueueCommand) -> Outcome {
+    /// `user` is the one for whom an administrator acts.
+    pub(super) fn queue_command(
+        &mut self,
+        QueueCommand { session, name, request }: &QueueCommand,
+        user: Option<&str>,
+    ) -> Outcome {
         let session = session.map(|handle| handle.session);
         if self.data.is_restoring() {
             return Err(Refusal::Restoring);
@@ -33,7 +38,8 @@ impl Apply<'_> {
         let is_in_use = !share.online.is_empty();
         let is_empty = share.backlog.items().is_empty();
         if let Some(wanted) = request.declaration() {
-            self.compare_declaration(queue, wanted)?;
+            self.compare_declaration(queue, wanted.clone())?;
+            self.complete_declaration(id, &wanted, user);
             self.renew_creation(Resource::Queue(name.clone()));
         }
         match (request, session) {
@@ -63,6 +69,27 @@ impl Apply<'_> {
         Ok(Reply::Done)
     }
 
+    /// Records the creator of a new queue, and what a queue from an earlier version lacks.
+    fn complete_declaration(&mut self, id: ShareId, wanted: &QueueDeclaration, user: Option<&str>) {
+        if !self.data.rules.refers_dead_letters {
+            return;
+        }
+        let creator: Creator = match self.requester.and_then(|session| self.data.sessions.get(&session)) {
+            Some(session) => Creator::of(&session.owner),
+            None => user.map_or(Creator::Administrator, |name| Creator::User(name.into())),
+        };
+        let Some(queue) = self.data.queue_mut(id) else { return };
+        if queue.extension.creator == Creator::Unknown {
+            queue.extension.creator = creator;
+        }
+        let mut declared: QueueDeclaration = queue.declaration();
+        let known = declared.options;
+        declared.options.complete_from(&wanted.options);
+        if declared.options != known && !self.govern_queue(id, declared) {
+            self.start_review();
+        }
+    }
+
     fn compare_declaration(&self, queue: &NamedQueue, mut wanted: QueueDeclaration) -> Result<(), Refusal> {
         if self.data.rules.checks_exclusive_flag {
             if wanted.settings.is_exclusive != queue.settings.is_exclusive {
@@ -86,10 +113,7 @@ impl Apply<'_> {
         self.check_account(&cost)?;
         let id = self.create_queue(name, &declaration.settings, session)?;
         self.record_creation(Resource::Queue(name.into()), cost);
-        if let Some(queue) = self.data.queue_mut(id) {
-            queue.dead_lettering.clone_from(&declaration.dead_lettering);
-            queue.extension.options = declaration.options;
-        }
+        self.govern_queue(id, declaration.clone());
         Ok(id)
     }
 

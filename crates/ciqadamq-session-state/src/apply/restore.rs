@@ -6,13 +6,14 @@ use ciqadamq_core::{Binding, Destination};
 
 use super::admission::Demand;
 use super::{Apply, Outcome, Quota};
+use crate::dead_letters::DeadLetter;
 use crate::delayed::DelayedMessage;
 use crate::named_queue::Trail;
 use crate::room::Room;
 use crate::session::Role;
 use crate::{
     BackupId, Broadcast, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedCreation, SavedExtra, SavedSession, Session, SessionId, ShareId, Usage,
+    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage,
 };
 
 impl Apply<'_> {
@@ -78,9 +79,12 @@ impl Apply<'_> {
             SavedExtra::Creations(all) => all.into_iter().for_each(|saved| self.restore_creation(saved)),
             SavedExtra::Exchange(name, settings) => self.create_exchange(&name, &settings)?,
             SavedExtra::Declaration(name, declaration) => drop(self.declare_queue(&name, &declaration, None)?),
-            SavedExtra::FullDeclaration(name, declaration, options) => {
-                self.declare_queue(&name, &declaration.with_options(options), None)?;
+            SavedExtra::FullDeclaration(name, declaration, options, creator) => {
+                let id: ShareId = self.declare_queue(&name, &declaration.with_options(options), None)?;
+                self.data.queue_mut(id).ok_or(Refusal::Stale)?.extension.creator = creator;
             }
+            SavedExtra::Policy(name, policy) => drop(self.change_policy(&name, Some(&policy))?),
+            SavedExtra::DeadLetters(saved) => self.restore_dead_letters(saved),
             // A queue may have expired meanwhile.
             SavedExtra::Bindings(Destination::Queue(name), _) if !self.index.queues.contains_key(&name) => {}
             SavedExtra::Bindings(destination, bindings) => self.restore_bindings(&destination, &bindings)?,
@@ -97,6 +101,16 @@ impl Apply<'_> {
     fn restore_delayed(&mut self, topic: Box<str>, delivery: &Delivery, owner: Option<Owner>) {
         let delayed = Delayed { due_at: delivery.expires_at, payload: delivery.payload };
         self.add_delayed(delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
+    }
+
+    fn restore_dead_letters(&mut self, SavedLetters { id, name, giver, letters }: SavedLetters) {
+        // The letters of an ended queue stay together, under an identifier that no queue will have.
+        let ended = ShareId(id.0 | 1 << 63);
+        let queue: ShareId = name.and_then(|name| self.index.queues.get(&name).copied()).unwrap_or(ended);
+        for delivery in letters {
+            self.index.payloads.hold(delivery.payload, delivery.size);
+            self.send_dead_letter(DeadLetter { queue, giver: giver.clone(), delivery });
+        }
     }
 
     fn restore_stub(&mut self, message: PayloadId, stub: &Delivery) {

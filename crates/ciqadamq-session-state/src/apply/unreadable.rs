@@ -22,6 +22,12 @@ impl Apply<'_> {
         }
         for id in self.data.shares.keys().copied().collect::<Vec<ShareId>>() {
             let Some(share) = self.data.shares.get_mut(&id) else { continue };
+            if let Some(held) = share.queue.as_mut().map(|queue| &mut queue.extension.held) {
+                for letter in held.letters.extract(is_lost) {
+                    self.index.accounts.remove(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
+                    self.out.unused.push(letter.payload);
+                }
+            }
             let dropped = share.backlog.extract(is_lost);
             self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
             dropped.iter().for_each(|delivery| self.data.input.remove((id, delivery.order())));
@@ -46,7 +52,8 @@ impl Apply<'_> {
     /// A message that has lost its stub still causes its receipt.
     fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
-        for (payer, letter) in self.data.dead_letters.iter_mut().flat_map(|outgoing| outgoing.extract(is_lost)) {
+        let all = self.data.dead_letters.iter_mut().chain([&mut self.data.referred]);
+        for (payer, letter) in all.flat_map(|outgoing| outgoing.extract(is_lost)) {
             self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
             self.out.unused.push(letter.payload);
         }

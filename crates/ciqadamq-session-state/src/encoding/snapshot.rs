@@ -149,7 +149,8 @@ fn read_version_4(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
 fn version_5(data: &Data) -> impl Serialize {
     let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
     let queues: Vec<(ShareId, &Extension)> = data.queues().map(|(id, queue)| (id, &queue.extension)).collect();
-    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, queues)
+    let of_queues = (queues, &data.referred, &data.queue_policies);
+    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, of_queues)
 }
 
 fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), EncodingError> {
@@ -165,6 +166,8 @@ fn read_version_5(reader: &mut Reader<'_>, data: &mut Data) -> Result<(), Encodi
         let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
         queue.extension = extension;
     }
+    data.referred = reader.next()?;
+    data.queue_policies = reader.next()?;
     Ok(())
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct ExchangeIndex {
 struct Router {
     kind: ExchangeKind,
     alternate: Option<ExchangeName>,
+    /// It applies if `alternate` is `None`. The limit on exchanges limits these, so they do not count as links.
+    policy_alternate: Option<ExchangeName>,
     all: BTreeSet<(Destination, Binding)>,
     /// For a direct exchange. A fanout exchange has everything under the empty key.
     by_key: BTreeMap<Box<str>, Counter<Destination>>,
@@ -59,7 +61,22 @@ impl ExchangeIndex {
         self.routers.insert(name.clone(), Router { alternate: Some(alternate.clone()), ..Router::new(settings.kind) });
     }
 
-    /// Its bindings must be gone.
+    pub(crate) fn set_policy_alternate(
+        &mut self,
+        name: &ExchangeName,
+        kind: ExchangeKind,
+        alternate: Option<ExchangeName>,
+    ) {
+        let router: &mut Router = self.routers.entry(name.clone()).or_insert_with(|| Router::new(kind));
+        self.links_to_mqtt += usize::from(alternate == Some(ExchangeName::Mqtt));
+        self.links_to_mqtt -= usize::from(router.policy_alternate == Some(ExchangeName::Mqtt));
+        router.policy_alternate = alternate;
+        if router.is_empty() {
+            self.routers.remove(name);
+        }
+    }
+
+    /// Its bindings and its policy must be gone.
     pub(crate) fn remove_exchange(&mut self, name: &ExchangeName) {
         let Some(alternate) = self.routers.remove(name).and_then(|router| router.alternate) else { return };
         self.links -= 1;
@@ -95,7 +112,7 @@ impl ExchangeIndex {
             }
             kind => router.remove_key(lookup_key(kind, &binding.key), destination),
         }
-        if router.all.is_empty() && router.alternate.is_none() {
+        if router.is_empty() {
             self.routers.remove(&binding.source);
         }
         self.bindings -= 1;
@@ -143,7 +160,9 @@ impl ExchangeIndex {
             }
         };
         if found.is_empty() {
-            found.extend(router.alternate.clone().map(Destination::Exchange));
+            found.extend(
+                router.alternate.as_ref().or(router.policy_alternate.as_ref()).cloned().map(Destination::Exchange),
+            );
         }
         found
     }
@@ -151,7 +170,18 @@ impl ExchangeIndex {
 
 impl Router {
     fn new(kind: ExchangeKind) -> Self {
-        Self { kind, alternate: None, all: BTreeSet::new(), by_key: BTreeMap::new(), by_words: Bindings::default() }
+        Self {
+            kind,
+            alternate: None,
+            policy_alternate: None,
+            all: BTreeSet::new(),
+            by_key: BTreeMap::new(),
+            by_words: Bindings::default(),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.alternate.is_none() && self.policy_alternate.is_none()
     }
 
     fn remove_key(&mut self, key: &str, destination: &Destination) {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Address, DeadLettering, Death, DeathReason, Provenance};
+use ciqadamq_core::{Address, DeadLettering, Death, DeathReason, ExchangeName, Provenance};
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::Via;
@@ -53,9 +53,42 @@ pub(crate) struct Marks {
     pub(crate) priority: u8,
     /// Its priority in its current queue.
     pub(crate) level: u8,
+    /// See [`Provenance::mqtt_key`].
+    pub(crate) mqtt_key: Option<Box<str>>,
+    pub(crate) gap: Option<Gap>,
+}
+
+/// What a dead letter lacks, if a policy has given its queue a dead-letter exchange after it had entered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Gap {
+    /// The exchange and the key in its [`Death`].
+    Origin,
+    /// Also the key that it is routed with.
+    OriginAndKey,
 }
 
 impl Trail {
+    /// Gives it an empty address, until [`Self::close_gap`] brings the real one.
+    pub(crate) fn open_gap(&mut self, target: &DeadLettering) {
+        self.address = Some(Address::new(ExchangeName::Default, ""));
+        self.marks.gap = Some(if target.key.is_some() { Gap::Origin } else { Gap::OriginAndKey });
+    }
+
+    pub(crate) fn close_gap(&mut self, origin: &Address, priority: u8) {
+        let Some(gap) = self.marks.gap.take() else { return };
+        self.marks.priority = priority;
+        if let Some(address) = self.address.as_mut().filter(|_| gap == Gap::OriginAndKey) {
+            address.key.clone_from(&origin.key);
+        }
+        if let Some(death) = self.deaths.first_mut() {
+            death.exchange.clone_from(&origin.exchange);
+            death.key.clone_from(&origin.key);
+        }
+        if origin.exchange == ExchangeName::Mqtt {
+            self.via = Via::Relay;
+        }
+    }
+
     /// The trail of the dead letter that a queue makes of this message.
     pub(crate) fn after_death(
         &self,
@@ -109,6 +142,7 @@ impl Delivery {
             provenance.is_relayed = trail.via == Via::Relay;
             provenance.readdressed = address.map(|address| (address.exchange.clone(), address.key.clone()));
             provenance.deaths.clone_from(&trail.deaths);
+            provenance.mqtt_key.clone_from(&trail.marks.mqtt_key);
         }
         provenance
     }
@@ -135,6 +169,17 @@ impl Delivery {
     pub(crate) fn with_level_up_to(self, priority_max: u8) -> Self {
         let level: u8 = self.trail().map_or(0, |trail| trail.marks.priority.min(priority_max));
         if level == self.level() { self } else { self.with_changed_trail(|trail| trail.marks.level = level) }
+    }
+
+    /// A dead letter as it reaches a queue on this way.
+    pub(crate) fn arriving(self, via: Via) -> Self {
+        if via == Via::Other {
+            return self;
+        }
+        self.with_changed_trail(|trail| {
+            trail.via = via;
+            trail.marks.mqtt_key = trail.address.as_ref().map(|address| address.key.clone());
+        })
     }
 
     pub(crate) fn with_changed_trail(self, change: impl FnOnce(&mut Trail)) -> Self {

@@ -4,7 +4,10 @@ mod accounts;
 mod backend;
 mod dead_letters;
 mod events;
+mod held_letters;
+mod policies;
 mod priorities;
+mod referrals;
 mod thresholds;
 
 use ciqadamq_core::{

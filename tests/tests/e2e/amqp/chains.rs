@@ -2,11 +2,12 @@
 
 use ciqadamq_tests::amqp::{Client, Closed, Confirm, Exchange, Message, Queue, TOPIC, method, table};
 use ciqadamq_tests::{BrokerOptions, Version, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::native::Native;
 use super::replies::{NO_ACK, REPLY_TO, echo};
 use super::site::{Site, closes_channel};
+use crate::rabbitmq::support::PASSWORD;
 
 /// A user with every exchange and queue, and only its own topics.
 fn limited(site: &Site, name: &str) -> Client {
@@ -163,4 +164,73 @@ fn a_native_user_has_replies_but_no_other_exchange() {
     let address = echo(&mut backend);
     assert_eq!(user.delivery().message.text(), "ping");
     closes_channel(user, 403, |user| user.publish(&Message::direct(&address, "x")));
+}
+
+/// A queue that sends each message to the MQTT exchange at once, with this key.
+fn forwarding(name: &str, key: &str) -> Queue {
+    Queue::durable(name)
+        .with("x-max-length", 0)
+        .with("x-dead-letter-exchange", TOPIC)
+        .with("x-dead-letter-routing-key", key)
+}
+
+#[test]
+fn a_dead_letter_needs_the_present_rights_of_its_queues_creator() {
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let backend = &mut site.backend();
+    let mut watcher = broker.client(&broker.superuser("root"), Version::V5, "watcher");
+    watcher.subscribe(&["chat/#", "$SYS/x"]);
+    backend.link(TOPIC, "amq.fanout", "private.#").unwrap();
+    let is_forbidden = |queue: &str| {
+        let has_line = || broker.log().lines().any(|line| line.contains("forbidden") && line.contains(queue));
+        eventually(queue, || has_line().then_some(()));
+    };
+
+    let user = &mut limited(&site, "eve");
+    for name in ["q-narrowed", "q-deleted", "q-relayed"] {
+        user.declare(&forwarding(name, "chat.eve.m")).unwrap();
+    }
+    user.declare(&forwarding("q-foreign", "chat.bob.m")).unwrap();
+    user.bind_to("amq.fanout", "q-relayed", "").unwrap();
+    backend.declare(&forwarding("q-foreign", "chat.bob.m")).unwrap();
+    backend.declare(&forwarding("q-reserved", "$SYS.x")).unwrap();
+    site.api.ok("PUT", "users/eve", &json!({"password": PASSWORD, "tags": "management"}));
+    let arguments =
+        json!({"x-max-length": 0, "x-dead-letter-exchange": TOPIC, "x-dead-letter-routing-key": "chat.bob.m"});
+    let body = json!({"arguments": arguments}).to_string();
+    assert_eq!(site.api.send(Some(("eve", PASSWORD)), "PUT", "/api/queues/%2F/q-http", &body).status, 201);
+    for queue in ["q-foreign", "q-reserved", "q-http"] {
+        backend.fill(queue, &["refused"]);
+        is_forbidden(queue);
+    }
+    backend.publish(&Message::new("private.bob", "refused")).unwrap();
+    is_forbidden("q-relayed");
+    backend.fill("q-narrowed", &["allowed"]);
+    watcher.expect("chat/eve/m", "allowed");
+
+    site.api.set_topics("eve", "^other$", r"^chat\.eve\.");
+    backend.fill("q-narrowed", &["refused"]);
+    is_forbidden("q-narrowed");
+    site.api.set_topics("eve", ".*", ".*");
+    site.api.ok("DELETE", "users/eve", &Value::Null);
+    backend.fill("q-deleted", &["refused"]);
+    is_forbidden("q-deleted");
+
+    site.api.ok("POST", "definitions", &json!({"queues": [{"name": "imported", "arguments": arguments}]}));
+    backend.fill("imported", &["last"]);
+    watcher.expect("chat/bob/m", "last");
+}
+
+#[test]
+fn a_relayed_dead_letter_needs_the_right_to_its_new_key() {
+    let (_broker, site) = Site::start(BrokerOptions::new());
+    let backend = &mut site.backend();
+    backend.link(TOPIC, "amq.fanout", "chat.#").unwrap();
+    backend.declare(&forwarding("chat.eve.m", "chat.bob.m")).unwrap();
+    let user = &mut limited(&site, "eve");
+    let queue = user.declare_bound(&Queue::exclusive(""), &[]);
+    user.bind_to("amq.fanout", &queue, "").unwrap();
+    user.consume(&queue).unwrap();
+    backend.fill("chat.eve.m", &["for bob"]);
+    assert_eq!(user.wait_for(&[method::BASIC_DELIVER]).err(), Some(Closed::Channel(403)));
 }

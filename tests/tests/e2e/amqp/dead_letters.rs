@@ -14,7 +14,7 @@ shared_story![
 ];
 
 /// The entries of `x-death`, without their times.
-fn deaths(message: &Message) -> Vec<Table> {
+pub fn deaths(message: &Message) -> Vec<Table> {
     let Some(Value::Array(entries)) = message.properties.headers.get("x-death") else { panic!("{message:?}") };
     let without_time = |entry: &Value| {
         let Value::Table(mut entry) = entry.clone() else { panic!("{entry:?}") };
@@ -24,7 +24,7 @@ fn deaths(message: &Message) -> Vec<Table> {
     entries.iter().map(without_time).collect()
 }
 
-fn death(queue: &str, reason: &str, count: i64, exchange: &str, key: &str) -> Table {
+pub fn death(queue: &str, reason: &str, count: i64, exchange: &str, key: &str) -> Table {
     table([
         ("queue", queue.into()),
         ("reason", reason.into()),
@@ -34,11 +34,11 @@ fn death(queue: &str, reason: &str, count: i64, exchange: &str, key: &str) -> Ta
     ])
 }
 
-fn dead_lettering(queue: Queue, target: &str) -> Queue {
+pub fn dead_lettering(queue: Queue, target: &str) -> Queue {
     queue.with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", target)
 }
 
-fn reject_next(backend: &mut Client, queue: &str, requeue: bool) {
+pub fn reject_next(backend: &mut Client, queue: &str, requeue: bool) {
     let tag = backend.get(queue, false).unwrap().unwrap().tag;
     backend.reject(tag, requeue);
 }

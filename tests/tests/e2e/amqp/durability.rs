@@ -124,6 +124,10 @@ fn lose_consumer(cluster: &mut Cluster, root: &Account, nodes: [u8; 3], addrs: [
     device.subscribe(&["chat/u1"]);
     assert_eq!(doomed.publish(&Message::new("chat.u1", "remote")), Ok(Confirm::Routed), "a clean, remote subscriber");
     device.expect("chat/u1", "remote");
+    let later = Queue::exclusive("").with("x-message-ttl", 1).with("x-dead-letter-exchange", "amq.topic");
+    let later = doomed.declare_bound(&later.with("x-dead-letter-routing-key", "chat.u1"), &[]);
+    doomed.fill(&later, &["dead letter"]);
+    device.expect("chat/u1", "dead letter");
     device.publish_burst((0..50).map(|n| Publish::new("jobs", n.to_string(), 1)));
     device.disconnect();
 

@@ -1,7 +1,7 @@
 //! Reply codes, and whether they close the channel or the connection.
 
 use ciqadamq_tests::BrokerOptions;
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Queue, TOPIC, method, table};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Queue, method, table};
 use serde_json::json;
 
 use super::native::Native;
@@ -151,7 +151,6 @@ fn an_unsupported_feature_is_named_and_changes_nothing() {
     let queue = |name, value| named("refused").bits(&[false, true]).table(&table([(name, value)]));
     for (feature, method, arguments) in [
         ("transaction", method::TX_SELECT, Fields::new()),
-        ("dead letters for the mqtt", method::QUEUE_DECLARE, queue("x-dead-letter-exchange", TOPIC.into())),
         ("reject-publish-dlx", method::QUEUE_DECLARE, queue("x-overflow", "reject-publish-dlx".into())),
         (
             "single active",

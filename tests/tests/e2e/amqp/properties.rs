@@ -47,7 +47,7 @@ fn up() -> Publish {
     Publish::new("up", "x", 1)
 }
 
-fn bytes(bytes: impl AsRef<[u8]>) -> mqtt::Value {
+pub fn bytes(bytes: impl AsRef<[u8]>) -> mqtt::Value {
     mqtt::Value::Bytes(bytes.as_ref().into())
 }
 

@@ -65,6 +65,11 @@ impl Site {
     }
 }
 
+/// The settings of configs/rabbitmq.toml that the shared cases depend on.
+pub fn rabbitmq_defaults() -> BrokerOptions {
+    BrokerOptions::new().set("rabbitmq.quorum_delivery_limit", 20)
+}
+
 /// Checks that a step has closed the channel with this code, and that the connection can open another.
 #[track_caller]
 pub fn closes_channel<T>(client: &mut amqp::Client, code: u16, step: impl FnOnce(&mut amqp::Client) -> Reply<T>) {

@@ -83,7 +83,7 @@ fn native_users_and_calls_outside_the_subset_are_refused() {
     assert_eq!(api.send(Some((&root.username, &root.password)), "GET", "/api/users", "").status, 401);
     assert_eq!(api.call("PUT", &format!("users/{}", root.username), &json!({"password": "x", "tags": ""})).status, 400);
     assert!(broker.client(&root, Version::V5, "root").ping());
-    let response = api.call("GET", "policies", &Value::Null);
+    let response = api.call("GET", "shovels", &Value::Null);
     assert!(response.status == 404 && response.text().contains("does not implement"), "{}", response.text());
 }
 

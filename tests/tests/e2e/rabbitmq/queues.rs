@@ -84,7 +84,7 @@ fn the_report_names_what_a_queue_loses() {
     temporary["auto_delete"] = true.into();
     let queues = [
         queue("changed", json!({"x-max-length": 6})),
-        queue("retries", json!({"x-dead-letter-exchange": "amq.topic"})),
+        queue("retries", json!({"x-overflow": "reject-publish-dlx"})),
         queue("serial", json!({"x-single-active-consumer": true})),
         queue("history", json!({"x-queue-type": "stream"})),
         queue("amq.gen-1", json!({})),
@@ -101,24 +101,11 @@ fn the_report_names_what_a_queue_loses() {
     let mut file = file(&queues, &bindings);
     file["exchanges"] = json!([{"name": "shop", "vhost": "/", "type": "x-consistent-hash"}]);
     file["vhosts"] = json!([{"name": "/", "metadata": {"default_queue_type": "quorum"}}]);
-    let policy = |name: &str, priority: u8, kind: &str| {
-        json!({
-            "vhost": "/", "name": name, "pattern": "^ord", "apply-to": kind, "priority": priority,
-            "definition": {"max-length": 9},
-        })
-    };
-    let devices = json!({"vhost": "/", "name": "devices", "pattern": "^mqtt-", "definition": {"max-length": 70}});
-    file["policies"] =
-        json!([policy("low", 0, "all"), policy("cap", 1, "queues"), policy("other", 2, "exchanges"), devices]);
-    file["parameters"] = json!([{
-        "vhost": "/", "component": "operator_policy", "name": "guard",
-        "value": [["pattern", ".*"], ["definition", [["expires", 9]]]],
-    }]);
 
     let report = import(&broker, &file, &[]);
     for (queue, finding) in [
         ("changed", "notice: exists on the broker with another value of x-max-length"),
-        ("retries", "skipped: depends on dead letters for the MQTT exchange"),
+        ("retries", "skipped: depends on queues with x-overflow"),
         ("serial", "skipped: depends on single active consumers"),
         ("history", "skipped: depends on streams"),
         ("amq.gen-1", "skipped: has a name that RabbitMQ generated"),
@@ -126,13 +113,11 @@ fn the_report_names_what_a_queue_loses() {
         ("absent", "skipped: has bindings, but"),
         ("orders", "narrowed: loses its bindings to the exchange \"shop\""),
         ("orders", "narrowed: loses the binding \"$SYS.#\""),
-        ("orders", "narrowed: is imported without the policy \"cap\", which sets [\"max-length\"]"),
-        ("orders", "narrowed: is imported without the policy \"guard\", which sets [\"expires\"]"),
         ("orders", "notice: has no TTL or length limit"),
     ] {
         assert!(findings(&report, queue).contains(finding), "{finding}: {report:#}");
     }
-    assert_eq!(findings(&report, "orders").lines().count(), 5);
+    assert_eq!(findings(&report, "orders").lines().count(), 3);
     assert_eq!(counts(&report), [1, 0, 1, 6, 1]);
     assert_eq!(names(&stored(&broker)), ["changed", "orders"]);
     assert_eq!(stored(&broker)[0]["messages_max"], 5);
@@ -142,7 +127,6 @@ fn the_report_names_what_a_queue_loses() {
     {
         assert!(text.contains(part), "{part}: {text}");
     }
-    assert!(text.contains("mqtt.max_mqueue_len = 70") && !text.contains("mqtt.max_mqueue_len = 9"), "{text}");
 }
 
 #[test]
@@ -193,7 +177,8 @@ fn definitions_carry_queues_to_another_broker() {
     let status = queue("status", json!({"x-queue-type": "classic", "x-max-length": 5, "x-overflow": "reject-publish"}));
     let bindings = [binding("amq.topic", "status", "status.#"), binding("amq.topic", "status", "$events.#")];
     let queues = [status.clone(), queue("serial", json!({"x-single-active-consumer": true}))];
-    source_api.ok("POST", "definitions", &file(&queues, &bindings));
+    let response = source_api.ok("POST", "definitions", &file(&queues, &bindings));
+    assert!(response["left_out"].to_string().contains("single active consumers"), "{response}");
     eventually("the log names the skipped queue", || source.log().contains("single active consumers").then_some(()));
     let export = source_api.ok("GET", "definitions", &Value::Null);
     assert_eq!(export["queues"], json!([status]));

@@ -1,12 +1,15 @@
-//! Applies a user's current rights to what it has left in the log: subscriptions, and delayed messages.
+//! Applies a user's current rights to what it has left in the log: subscriptions, delayed messages and queues.
 
-use ciqadamq_core::{Identity, names_event};
-use ciqadamq_session_state::{Operation, Owner, Refusal, Request};
+use ciqadamq_core::{ExchangeName, Identity, Subject, names_event};
+use ciqadamq_session_state::{Creator, Operation, Owner, Refusal, Request};
 
 use super::{Owners, Standing};
 use crate::access::kept;
 use crate::replica::Flush;
 use crate::replica::failure::Failure;
+
+/// Stands for `{client_id}` in the rules that judge a dead letter, which has no client.
+const NO_CLIENT_ID: &str = "{client_id}";
 
 impl Owners {
     /// Removes the subscriptions that an offline session may no longer have.
@@ -46,6 +49,53 @@ impl Owners {
             Ok(_) | Err(Failure::Refused(Refusal::Stale)) => Ok(()),
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Waits until this node has every change of the users that was acknowledged.
+    pub(crate) async fn catch_up_with_users(&self) -> Result<(), Failure> {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        directory.up_to_date().await.map_err(Failure::other)
+    }
+
+    /// Whether a dead letter may enter the MQTT exchange with `key`.
+    ///
+    /// If it has come from there with `read_key`, its queue's creator must be able to read that too. The creator could
+    /// otherwise send other users' messages to a topic of its own.
+    pub(crate) fn may_dead_letter(
+        &self,
+        creator: &Creator,
+        key: &str,
+        read_key: Option<&str>,
+    ) -> Result<bool, Failure> {
+        if key.starts_with('$') {
+            return Ok(false);
+        }
+        let has_reserved_origin: bool = read_key.is_some_and(|key| key.starts_with('$'));
+        let has_acl: bool = self.env.accounts().has_acl();
+        let (admission, user) = match (creator, self.admission().zip(self.directory.as_ref())) {
+            (Creator::Administrator, _) => return Ok(true),
+            (Creator::User(name), Some((admission, directory))) => {
+                (admission, directory.account(name).map_err(Failure::other)?)
+            }
+            _ => return Ok(!has_acl && !has_reserved_origin),
+        };
+        let Some(user) = user.filter(|user| !user.disabled) else { return Ok(false) };
+        if user.superuser {
+            return Ok(true);
+        }
+        let subject = Subject::of(&user, NO_CLIENT_ID);
+        let may_use_keys: bool = match user.permissions() {
+            _ if !has_acl => true,
+            Some(own) => {
+                own.write_to(&subject, &ExchangeName::Mqtt, key).allowed
+                    && read_key.is_none_or(|key| own.read(&subject, key).allowed)
+            }
+            // A native user may not use dead-lettering.
+            None => false,
+        };
+        Ok(may_use_keys
+            && !has_reserved_origin
+            && admission.may_publish_as(&user, NO_CLIENT_ID, &key.replace('.', "/")))
     }
 
     /// Whether the owner of a delayed message may still publish it. A changed password does not cancel it.

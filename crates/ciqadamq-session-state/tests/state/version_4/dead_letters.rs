@@ -125,8 +125,8 @@ fn the_history_keeps_the_first_death_and_the_latest_ones() {
 }
 
 #[test]
-fn a_dead_letter_does_not_enter_the_mqtt_exchange() {
-    let mut rig = roomy();
+fn under_version_4_a_dead_letter_does_not_enter_the_mqtt_exchange() {
+    let mut rig = Rig::with_version(4, Policy::default(), LIMITS);
     rig.exchange("x", ExchangeKind::Fanout);
     rig.link("x", "amq.topic", "");
     rig.queue("q", &[dead_letter_to("x")], &[]);

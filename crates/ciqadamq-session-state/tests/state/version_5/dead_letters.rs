@@ -4,15 +4,15 @@ use ciqadamq_core::DeathReason;
 
 use super::*;
 
-fn ttl(millis: i64) -> (&'static str, QueueArgument<'static>) {
+pub fn ttl(millis: i64) -> (&'static str, QueueArgument<'static>) {
     ("x-message-ttl", QueueArgument::Number(millis))
 }
 
-fn key(name: &str) -> (&'static str, QueueArgument<'_>) {
+pub fn key(name: &str) -> (&'static str, QueueArgument<'_>) {
     ("x-dead-letter-routing-key", QueueArgument::Text(name))
 }
 
-fn expires(millis: i64) -> (&'static str, QueueArgument<'static>) {
+pub fn expires(millis: i64) -> (&'static str, QueueArgument<'static>) {
     ("x-expires", QueueArgument::Number(millis))
 }
 

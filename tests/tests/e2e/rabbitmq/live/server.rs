@@ -77,6 +77,11 @@ impl RabbitMq {
         // With input allowed, the script replaces itself with the server, so killing the child is enough.
         server.env("RABBITMQ_ALLOW_INPUT", "true");
         server.env("RABBITMQ_SERVER_START_ARGS", "-noinput -kernel inet_dist_use_interface {127,0,0,1}");
+        // By default, it takes minutes to check consumer timeouts and to retry dead letters.
+        server.env(
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+            "-rabbit channel_tick_interval 500 dead_letter_worker_publisher_confirm_timeout 1000",
+        );
         rabbit.launch();
         rabbit
     }

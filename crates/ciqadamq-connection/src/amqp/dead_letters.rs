@@ -1,0 +1,104 @@
+//! Reads and judges the dead letters that the log refers to its leader.
+//!
+//! Any node can take over, because only the first resolution of each has an effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_codec::message_annex;
+use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
+use ciqadamq_session_state::{Blob, Operation, Referral, Resolution, ShareId};
+use rmqtt::types::Publish;
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::broker::{Broker, Restored};
+use crate::delivery::message::{Message, validate};
+use crate::replica::Commit;
+use crate::replica::content::{self, Stored};
+use crate::replica::failure::Failure;
+
+const TICK: Duration = Duration::from_millis(50);
+/// Dead letters that share a commit.
+const BATCH: usize = 64;
+
+type Reader = dyn AnnexReader<Publish>;
+
+/// Runs until it is cancelled.
+pub(crate) async fn resolve_referrals(restored: Restored, reader: Box<Reader>) {
+    let mut last = ShareId::default();
+    loop {
+        sleep(TICK).await;
+        let Ok(broker) = restored.get() else { continue };
+        loop {
+            let batch: Vec<(Referral, Stored)> = next_batch(broker, last);
+            let Some((first, _)) = batch.first() else { break };
+            last = first.ticket.queue;
+            if let Err(reason) = propose(broker, &*reader, batch).await {
+                debug!(%reason, "dead letters will be routed later");
+                break;
+            }
+        }
+    }
+}
+
+fn next_batch(broker: &Broker, last: ShareId) -> Vec<(Referral, Stored)> {
+    let log = &broker.replica().log;
+    if !log.leads() || log.fault().is_some() {
+        return Vec::new();
+    }
+    let with_content = |referral: Referral| {
+        let stored = Stored::new(log, referral.letter.clone());
+        (referral, stored)
+    };
+    broker.replica().read(|state| state.referrals(last).take(BATCH).map(with_content).collect())
+}
+
+async fn propose(broker: &Broker, reader: &Reader, batch: Vec<(Referral, Stored)>) -> Result<(), Failure> {
+    broker.owners().catch_up_with_users().await?;
+    let mut commits: Vec<Commit> = Vec::with_capacity(batch.len());
+    for (referral, stored) in batch {
+        let resolution: Resolution = resolve(broker, reader, &referral, &stored).await?;
+        let operation = Operation::Resolve(referral.ticket, Box::new(resolution));
+        commits.push(broker.replica().propose_operation(operation, None).await?);
+    }
+    for commit in commits {
+        commit.done().await?;
+    }
+    Ok(())
+}
+
+async fn resolve(
+    broker: &Broker,
+    reader: &Reader,
+    referral: &Referral,
+    stored: &Stored,
+) -> Result<Resolution, Failure> {
+    let blob: Blob = match stored.payload().and_then(|payload| payload.cached()) {
+        Some(blob) => blob,
+        None => content::read(vec![stored.payload()]).await?.pop().unwrap_or_default(),
+    };
+    let Message { from, publish, .. } =
+        stored.decode(&blob).ok_or_else(|| Failure::other("a stored message is malformed"))?;
+    // The annex describes the stored message, and not an event about it.
+    let annex: &[u8] = if referral.letter.event().is_some() { &[] } else { message_annex(&blob.0) };
+    let original = StoredMessage { message: publish, annex: annex.to_vec() };
+    let (mut origin, priority) = reader.origin(&original);
+    let Some(key) = &referral.key else {
+        broker.replica().read(|state| origin.headers.retain(|name, _| state.is_routing_header(name)));
+        return Ok(Resolution::Origin(origin, priority));
+    };
+
+    let Provenance { is_relayed, mqtt_key, .. } = referral.letter.provenance();
+    // The key of a message from MQTT may be cut.
+    let first_key: Box<str> =
+        if annex.is_empty() { original.message.topic.replace('/', ".").into() } else { origin.key };
+    let read_key: Option<Box<str>> = is_relayed.then(|| mqtt_key.unwrap_or(first_key));
+    if !broker.owners().may_dead_letter(&referral.creator, key, read_key.as_deref())? {
+        return Ok(Resolution::Forbidden);
+    }
+    let is_valid = |publish: &Publish| validate(publish, broker.config().allow_control_characters).is_ok();
+    let Some(publish) = reader.to_mqtt(original, key).filter(is_valid) else { return Ok(Resolution::Allowed(None)) };
+    let message = Message::new(from, publish.create_time(broker.replica().log.now()));
+    broker.publisher().prepare_dead_letter(Arc::new(message)).await.map(Resolution::Allowed)
+}

@@ -1,0 +1,46 @@
+//! The policies of queues and exchanges, as administrators see and change them.
+
+use async_trait::async_trait;
+use ciqadamq_core::{ExchangeName, POLICIES_MAX, PolicyName, QueueError, QueuePolicies, QueuePolicy};
+use ciqadamq_session_state::{Operation, Refusal, Reply};
+
+use super::named_queues::unavailable;
+use crate::Connections;
+use crate::replica::Replica;
+use crate::replica::failure::{COMMIT_WAIT, Failure};
+
+#[async_trait]
+impl QueuePolicies for Connections {
+    fn list_policies(&self) -> Vec<(PolicyName, QueuePolicy)> {
+        let replica = self.sessions().replica();
+        replica.read(|state| state.queue_policies().map(|(name, policy)| (name.clone(), policy.clone())).collect())
+    }
+
+    fn policy_of_exchange(&self, name: &ExchangeName) -> Option<Box<str>> {
+        self.sessions().replica().read(|state| state.policy_of_exchange(name).map(Into::into))
+    }
+
+    async fn change_policy(&self, name: PolicyName, policy: Option<QueuePolicy>) -> Result<bool, QueueError> {
+        let replica: &Replica = self.started().map_err(unavailable)?.replica();
+        change(replica, Operation::SetPolicy(name, policy.map(Box::new))).await.map_err(|failure| match failure {
+            Failure::Refused(Refusal::TooManySubscribers) => {
+                QueueError::Invalid(format!("a cluster may have {POLICIES_MAX} policies"))
+            }
+            // Trying again does not help.
+            Failure::OldVersion(_) => QueueError::Invalid(failure.to_string()),
+            _ => unavailable(failure),
+        })
+    }
+}
+
+async fn change(replica: &Replica, operation: Operation) -> Result<bool, Failure> {
+    replica.hold().await;
+
+    let committed = replica.propose_operation(operation, None).await?.done().await?;
+    committed.durable()?;
+    if !replica.until(COMMIT_WAIT, || !replica.read(|state| state.is_applying_policies())).await {
+        return Err(Failure::TimedOut);
+    }
+    replica.reach_everywhere(replica.read(|state| state.applied())).await?;
+    Ok(committed.reply == Reply::Existed(true))
+}

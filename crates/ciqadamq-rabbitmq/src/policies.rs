@@ -1,0 +1,75 @@
+//! The one path by which the import and the management API change policies.
+
+mod entries;
+mod keys;
+
+use ciqadamq_core::{AUDIT, ExchangeName, PolicyName, QueueError, QueuePolicies, QueuePolicy, SessionControl};
+use tracing::info;
+
+pub(crate) use self::entries::{OPERATOR_COMPONENT, PolicyEntry, Reading, policy_body, read_policies, read_policy};
+pub(crate) use self::keys::definition_json;
+use crate::accounts::{Effect, Order};
+use crate::fields::Fields;
+use crate::plugin::App;
+
+fn policies_of(sessions: &dyn SessionControl) -> Option<&dyn QueuePolicies> {
+    sessions.operations()?.queues()?.policies()
+}
+
+impl App {
+    /// The policies of one kind, sorted by name.
+    pub(crate) fn policies(&self, is_operator: bool) -> Vec<(Box<str>, QueuePolicy)> {
+        let all = policies_of(&*self.deps.sessions).map(|all| all.list_policies()).unwrap_or_default();
+        all.into_iter().filter(|(id, _)| id.is_operator == is_operator).map(|(id, policy)| (id.name, policy)).collect()
+    }
+
+    pub(crate) fn policy(&self, id: &PolicyName) -> Option<QueuePolicy> {
+        self.policies(id.is_operator).into_iter().find(|(name, _)| *name == id.name).map(|(_, policy)| policy)
+    }
+
+    pub(crate) fn policy_of_exchange(&self, name: &ExchangeName) -> Option<Box<str>> {
+        policies_of(&*self.deps.sessions)?.policy_of_exchange(name)
+    }
+
+    /// As in RabbitMQ, it replaces an existing policy.
+    pub(crate) async fn merge_policy(&self, order: Order<'_>, entry: &PolicyEntry) -> Result<Effect, QueueError> {
+        let id = PolicyName { is_operator: entry.is_operator, name: entry.name.as_str().into() };
+        let reading = read_policy(&id, Fields::new(&entry.body), &entry.body);
+        let policy: QueuePolicy = reading.map_err(|error| QueueError::Invalid(error.to_string()))?.policy;
+        let effect: Effect = match self.policy(&id) {
+            Some(existing) if existing == policy => return Ok(Effect::Unchanged),
+            Some(_) => Effect::Updated,
+            None => Effect::Created,
+        };
+        if !order.dry_run {
+            self.change_policy(order, id, Some(policy)).await?;
+        }
+        Ok(effect)
+    }
+
+    /// Sets or deletes a policy, and returns whether it existed.
+    ///
+    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
+    pub(crate) async fn change_policy(
+        &self,
+        order: Order<'_>,
+        id: PolicyName,
+        policy: Option<QueuePolicy>,
+    ) -> Result<bool, QueueError> {
+        let action: &str = if policy.is_some() { "set" } else { "delete" };
+        let sessions = self.deps.sessions.clone();
+        let by: String = order.by.to_owned();
+        let peer = order.peer.map(tracing::field::display);
+        let task = tokio::spawn(async move {
+            let policies = policies_of(&*sessions).ok_or(QueueError::Unsupported("policies"))?;
+            let outcome = policies.change_policy(id.clone(), policy).await;
+            // A change whose result is unknown may take effect.
+            if matches!(outcome, Ok(_) | Err(QueueError::Unavailable(_))) {
+                let PolicyName { is_operator: operator, name } = id;
+                info!(target: AUDIT, event = "policy_changed", policy = &*name, operator, action, by, peer, "policy changed");
+            }
+            outcome
+        });
+        task.await.map_err(|error| QueueError::Unavailable(error.to_string()))?
+    }
+}

@@ -1,0 +1,154 @@
+//! Policies in RabbitMQ's JSON, and in the requests of an import.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ciqadamq_core::{
+    ALTERNATE_EXCHANGE, Pattern, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, QUEUE_NAME_BYTES_MAX,
+    QueueArgument, QueuePolicy, excerpt, mqtt_exchange,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::keys::{KeyError, definition_json, read_value};
+use crate::fields::{Fields, Input, entries};
+use crate::queues::{SESSION_QUEUE, argument, rows_of};
+
+/// An operator policy is a row of `parameters` with this component.
+pub(crate) const OPERATOR_COMPONENT: &str = "operator_policy";
+
+const SCOPES: [(&str, PolicyScope); 6] = [
+    ("all", PolicyScope::All),
+    ("exchanges", PolicyScope::Exchanges),
+    ("queues", PolicyScope::Queues),
+    ("classic_queues", PolicyScope::ClassicQueues),
+    ("quorum_queues", PolicyScope::QuorumQueues),
+    ("streams", PolicyScope::Streams),
+];
+
+/// A policy's keys, the keys of `[mqtt]` that do the same for sessions, and the ratio of their units.
+const SESSION_KEYS: [(&str, &str, u64); 3] = [
+    ("message-ttl", "message_expiry_secs", 1000),
+    ("expires", "session_expiry_secs", 1000),
+    ("max-length", "max_mqueue_len", 1),
+];
+
+/// What a definitions document says about one policy.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PolicyEntry {
+    pub(crate) name: String,
+    pub(crate) is_operator: bool,
+    /// As in a PUT.
+    pub(crate) body: Value,
+}
+
+/// A checked policy.
+pub(crate) struct Reading {
+    pub(crate) policy: QueuePolicy,
+    /// The keys that it is without.
+    pub(crate) unsupported: Vec<String>,
+    pattern: Pattern,
+}
+
+/// The policies of a document, and a sentence for each part that will have no effect.
+///
+/// The highest priority comes first, so that no policy applies to a queue only until the next one is stored.
+pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEntry>, Vec<String>)> {
+    let names = rows_of(top, "queues", vhost)?.into_iter().filter_map(|row| row.value["name"].as_str());
+    let sessions: BTreeSet<&str> = names.filter(|name| name.starts_with(SESSION_QUEUE)).collect();
+    let ordinary = rows_of(top, "policies", vhost)?.into_iter().map(|row| (row, false));
+    let parameters = rows_of(top, "parameters", vhost)?.into_iter();
+    let of_operator = parameters.filter(|row| row.value["component"] == OPERATOR_COMPONENT).map(|row| (row, true));
+
+    let mut policies: BTreeMap<PolicyName, QueuePolicy> = BTreeMap::new();
+    let mut notes: Vec<String> = Vec::new();
+    for (row, is_operator) in ordinary.chain(of_operator) {
+        let id = PolicyName { is_operator, name: row.text("name")?.into() };
+        let reading: Reading = read_policy(&id, row, if is_operator { &row.value["value"] } else { row.value })?;
+        notes.extend(reading.notes(&id.name, &sessions));
+        if policies.insert(id, reading.policy.clone()).is_some_and(|earlier| earlier != reading.policy) {
+            return Err(row.error("name", "an earlier row for this policy differs; remove one"));
+        }
+    }
+    let mut sorted: Vec<(PolicyName, QueuePolicy)> = policies.into_iter().collect();
+    sorted.sort_by_key(|(id, policy)| (id.is_operator, Reverse(policy.priority)));
+    let entries = sorted.into_iter().map(|(id, policy)| PolicyEntry {
+        name: id.name.into(),
+        is_operator: id.is_operator,
+        body: policy_body(&policy),
+    });
+    Ok((entries.collect(), notes))
+}
+
+/// `row` gives errors their place.
+pub(crate) fn read_policy(id: &PolicyName, row: Fields<'_>, body: &Value) -> Input<Reading> {
+    if !(1..=QUEUE_NAME_BYTES_MAX).contains(&id.name.len()) {
+        return Err(row.error("name", format!("must have 1 to {QUEUE_NAME_BYTES_MAX} bytes")));
+    }
+    let fields: BTreeMap<&str, &Value> = entries(body).unwrap_or_default().into_iter().collect();
+    let field = |key: &str| fields.get(key).copied().filter(|value| !value.is_null());
+    let regex: &str =
+        field("pattern").and_then(Value::as_str).ok_or_else(|| row.error("pattern", "must be a string"))?;
+    let pattern = Pattern::new(regex).map_err(|problem| row.error("pattern", format!("invalid regex: {problem}")))?;
+    let scope = SCOPES.into_iter().find(|(name, _)| field("apply-to").is_none_or(|given| given == name));
+    let (_, scope) =
+        scope.ok_or_else(|| row.error("apply-to", format!("must be one of {:?}", SCOPES.map(|one| one.0))))?;
+    let priority: i64 = match field("priority").map(argument) {
+        None => 0,
+        Some(QueueArgument::Number(number)) => number,
+        Some(_) => return Err(row.error("priority", "must be an integer")),
+    };
+
+    let mut definition = PolicyDefinition::new();
+    let mut unsupported: Vec<String> = Vec::new();
+    for (key, value) in
+        field("definition").and_then(entries).ok_or_else(|| row.error("definition", "must be an object"))?
+    {
+        match read_value(key, value, id.is_operator) {
+            Ok(value) => drop(definition.insert(key.into(), value)),
+            Err(KeyError::Unsupported) => unsupported.push(excerpt(key).to_string()),
+            Err(KeyError::Expected(kind)) => return Err(row.error("definition", format!("{key} must be {kind}"))),
+        }
+    }
+    Ok(Reading { policy: QueuePolicy { pattern: regex.into(), scope, priority, definition }, unsupported, pattern })
+}
+
+/// A policy without its name and its virtual host.
+pub(crate) fn policy_body(policy: &QueuePolicy) -> Value {
+    let scope: Option<&str> = SCOPES.into_iter().find(|(_, scope)| *scope == policy.scope).map(|(name, _)| name);
+    json!({
+        "pattern": policy.pattern,
+        "apply-to": scope,
+        "definition": definition_json(&policy.definition),
+        "priority": policy.priority,
+    })
+}
+
+impl Reading {
+    /// What it would do in RabbitMQ and does not do here. `sessions` are names of the queues of MQTT sessions.
+    pub(crate) fn notes(&self, name: &str, sessions: &BTreeSet<&str>) -> Vec<String> {
+        let QueuePolicy { scope, definition, .. } = &self.policy;
+        let mut notes: Vec<String> = Vec::new();
+        if !self.unsupported.is_empty() {
+            notes.push(format!("Policy {name:?} loses {:?}: the key or its value is not supported.", self.unsupported));
+        }
+        let is_for_exchanges = matches!(scope, PolicyScope::All | PolicyScope::Exchanges);
+        if is_for_exchanges && definition.contains_key(ALTERNATE_EXCHANGE) && self.pattern.is_match(mqtt_exchange()) {
+            notes
+                .push(format!("Policy {name:?} does not apply to the MQTT exchange, which has no alternate exchange."));
+        }
+        let any: String = format!("{SESSION_QUEUE}qos1");
+        let is_for_queues = !matches!(scope, PolicyScope::Exchanges | PolicyScope::Streams);
+        if is_for_queues && sessions.iter().copied().chain([&*any]).any(|queue| self.pattern.is_match(queue)) {
+            let mut note: String = format!("Policy {name:?} does not apply to MQTT sessions.");
+            for (key, ours, unit) in SESSION_KEYS {
+                if let Some(PolicyValue::Number(value)) = definition.get(key) {
+                    let value: u64 = value.unsigned_abs().div_ceil(unit).max(1);
+                    note += &format!(" Its {key} corresponds to mqtt.{ours} = {value}.");
+                }
+            }
+            notes.push(note);
+        }
+        notes
+    }
+}
