@@ -17,6 +17,7 @@ use prometheus::IntGauge;
 use tracing::{info, warn};
 
 use crate::certificates::Certificates;
+use crate::limits::monitor::MonitorGuard;
 
 /// How long clients may take to go.
 const CLIENTS: Duration = Duration::from_secs(5);
@@ -45,6 +46,7 @@ pub struct Running {
     pub reload_failed: IntGauge,
     pub secrets: Arc<Secrets>,
     pub cluster: Option<Arc<Cluster>>,
+    pub _monitor: MonitorGuard,
 }
 
 impl Running {

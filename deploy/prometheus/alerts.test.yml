@@ -357,3 +357,30 @@ tests:
         exp_samples:
           - {labels: '{alertname="CiqadamqCertificateExpired"}', value: 1}
           - {labels: '{alertname="CiqadamqCertificateNotRenewed"}', value: 1}
+
+  - name: a node nears its limits of memory and open files after 10 minutes
+    interval: 1m
+    input_series:
+      - series: ciqadamq_memory_bytes
+        values: 500+0x10 950+0x10
+      - series: ciqadamq_memory_limit_bytes
+        values: 1000+0x21
+      - series: ciqadamq_open_files
+        values: 500+0x10 840+0x10
+      - series: ciqadamq_open_files_limit
+        values: 1000+0x21
+      - series: ciqadamq_queues_shed_total
+        values: 0+0x10 1+1x10
+      - series: ciqadamq_gate_refused_total{listener="tcp",reason="memory"}
+        values: 0+0x10 1+1x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqMemoryHigh"}', value: 1}
+          - {labels: '{alertname="CiqadamqOpenFilesHigh"}', value: 1}
+          - {labels: '{alertname="CiqadamqQueuesShed"}', value: 1}
+          - {labels: '{alertname="CiqadamqNodeAtLimit"}', value: 1}

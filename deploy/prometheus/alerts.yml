@@ -105,6 +105,25 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a user change"
+      - alert: CiqadamqMemoryHigh
+        # Queues are shed from 0.75 on, and clients are refused from 0.9 on.
+        expr: ciqadamq_memory_bytes / (ciqadamq_memory_limit_bytes > 0) > 0.7
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+      - alert: CiqadamqOpenFilesHigh
+        expr: ciqadamq_open_files / (ciqadamq_open_files_limit > 0) > 0.8
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files; raise LimitNOFILE"
+      - alert: CiqadamqQueuesShed
+        expr: increase(ciqadamq_queues_shed_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} disconnected slow clients for lack of memory; its log names them"
+      - alert: CiqadamqNodeAtLimit
+        expr: sum without (listener) (increase(ciqadamq_gate_refused_total{reason=~"memory|open_files"}[5m])) > 0
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients for lack of {{ $labels.reason }}"
       - alert: CiqadamqSessionStoreReadOnly
         expr: ciqadamq_session_store_writable == 0
         for: 30s

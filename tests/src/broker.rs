@@ -352,6 +352,10 @@ impl Broker {
         if let Some(uid) = self.options.uid {
             become_user(&mut command, uid, self.dir.path());
         }
+        #[cfg(unix)]
+        if let Some(limit) = self.options.open_files {
+            limit_open_files(&mut command, limit);
+        }
         self.child = Some(command.spawn().map_err(|e| format!("the broker cannot be started: {e}"))?);
         Ok(from)
     }
@@ -469,6 +473,17 @@ impl Signal {
 /// It stays in the test's process group, so that whoever ends a hanging test ends the broker too.
 pub fn command(dir: &Path) -> Command {
     command_for(binary(), dir)
+}
+
+#[cfg(unix)]
+fn limit_open_files(command: &mut Command, limit: u64) {
+    use std::os::unix::process::CommandExt as _;
+
+    use rustix::process::{Resource, Rlimit, setrlimit};
+
+    let lower = move || Ok(setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum: Some(limit) })?);
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(lower) };
 }
 
 fn command_for(binary: PathBuf, dir: &Path) -> Command {

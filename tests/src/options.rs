@@ -51,6 +51,8 @@ pub struct BrokerOptions {
     pub(crate) own_token: bool,
     pub(crate) outside_token: Option<String>,
     pub(crate) uid: Option<u32>,
+    #[cfg(unix)]
+    pub(crate) open_files: Option<u64>,
 }
 
 impl BrokerOptions {
@@ -84,6 +86,14 @@ impl BrokerOptions {
     #[must_use]
     pub fn set(mut self, key: &str, value: impl Into<Toml>) -> Self {
         self.keys.insert(key.into(), value.into());
+        self
+    }
+
+    /// Starts the process with this soft and hard limit of open files.
+    #[cfg(unix)]
+    #[must_use]
+    pub fn open_files(mut self, limit: u64) -> Self {
+        self.open_files = Some(limit);
         self
     }
 

@@ -28,6 +28,7 @@ use rmqtt::context::ServerContext;
 
 use crate::certificates::Certificates;
 use crate::drain::Running;
+use crate::limits::monitor;
 use crate::lost::{lost, unless};
 
 /// The condition of readiness that stands for the MQTT listeners.
@@ -63,6 +64,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let (mut node, mut gate, old_store) = Node::open(config).await?;
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;
     let connections = node.register_connections().await.context("ciqadamq-connection")?;
+    let monitor = monitor::start(config, connections.clone(), node.health.clone(), &node.metrics)?;
     let cluster = node.prepare_cluster(connections.clone())?;
     node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
@@ -113,6 +115,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         certificates,
         reload_failed,
         cluster,
+        _monitor: monitor,
     })
 }
 

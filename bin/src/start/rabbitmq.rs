@@ -65,10 +65,6 @@ impl Node<'_> {
         facts.connections_max = config.mqtt.max_connections;
         facts.has_quorum_default = config.rabbitmq.default_queue_type == "quorum";
         facts.cluster_size = self.peers.others().len() + 1;
-        #[cfg(unix)]
-        if let Ok((soft, _)) = rlimit::Resource::NOFILE.get() {
-            facts.open_files_max = soft.try_into().unwrap_or(u32::MAX);
-        }
         facts
     }
 }

@@ -1,10 +1,8 @@
 //! `ciqadamq check-config`
 
-mod capacity;
-
 use std::process::ExitCode;
 
-use ciqadamq_config::{effective, load, plugins, settings};
+use ciqadamq_config::{capacity, effective, load, plugins, settings};
 
 use crate::args::Global;
 use crate::print::{failed, said};

@@ -6,9 +6,11 @@
 //! This crate is a part of the `ciqadamq` program. Its items are wiring and may change in any release; the keys and
 //! environment variables are the stable interface.
 
+pub mod capacity;
 pub mod official;
 pub mod plugins;
 pub mod settings;
+mod system_limits;
 mod values;
 
 pub use values::{
@@ -20,6 +22,7 @@ pub use values::{
 pub fn load(overrides: &Overrides) -> Result<Loaded, Problems> {
     let mut loaded = values::load(overrides, &official::names(), inspect)?;
     loaded.warnings.extend(official::warnings(&loaded.config));
+    loaded.warnings.extend(system_limits::warnings(&loaded.config));
     Ok(loaded)
 }
 

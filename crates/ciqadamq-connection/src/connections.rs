@@ -28,7 +28,7 @@ use crate::cluster::Cluster;
 use crate::cluster::calls::{self, Calls};
 use crate::cluster::handover::HandoverService;
 use crate::cluster::surveys::{self, Surveys};
-use crate::delivery::turns;
+use crate::delivery::{shedding, turns};
 use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
@@ -236,6 +236,13 @@ impl Connections {
     /// Gives sessions to the clients of the plugin that speaks AMQP.
     pub fn queue_connector(&self) -> Arc<dyn QueueConnector<Publish>> {
         Arc::new(Connector(self.restored.clone()))
+    }
+
+    /// Closes the connections with the largest queues in memory, with DISCONNECT 0x97 in MQTT 5, and returns their number.
+    ///
+    /// It stops once they free `excess_bytes`, or the other queues take at most `kept_bytes`. Stored messages stay.
+    pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
+        shedding::shed(&self.env, self.sessions.table().all(), excess_bytes, kept_bytes)
     }
 
     /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.

@@ -5,6 +5,7 @@ pub(crate) mod mailbox;
 pub(crate) mod message;
 pub(crate) mod queue;
 pub(crate) mod routing;
+pub(crate) mod shedding;
 pub(crate) mod turns;
 
 use std::num::NonZeroU32;

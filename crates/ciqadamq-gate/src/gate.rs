@@ -290,7 +290,7 @@ async fn accept(listener: TcpListener, door: Arc<Door>, shared: Arc<Shared>, mut
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
                     door.metrics.accepted.inc();
-                    match shared.admit(&door, peer.ip()) {
+                    match shared.admit(&door, &socket, peer.ip()) {
                         Ok(permit) => {
                             let new = NewConnection { socket, peer, permit, accepted_at: Instant::now() };
                             tasks.spawn(serve(shared.clone(), door.clone(), new, connections.clone()));

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use ciqadamq_resources::Shortage;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use tracing::warn;
@@ -14,16 +15,29 @@ pub(crate) enum Refusal {
     PerIp,
     /// Unfinished CONNECTs occupy all the memory they may.
     Memory,
+    OpenFiles,
+    ProcessMemory,
+}
+
+impl From<Shortage> for Refusal {
+    fn from(shortage: Shortage) -> Self {
+        match shortage {
+            Shortage::OpenFiles => Self::OpenFiles,
+            Shortage::Memory => Self::ProcessMemory,
+        }
+    }
 }
 
 impl Refusal {
-    const ALL: [Self; 3] = [Self::Total, Self::PerIp, Self::Memory];
+    const ALL: [Self; 5] = [Self::Total, Self::PerIp, Self::Memory, Self::OpenFiles, Self::ProcessMemory];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Total => "max_pending",
             Self::PerIp => "max_pending_per_ip",
             Self::Memory => "max_pending_bytes",
+            Self::OpenFiles => "open_files",
+            Self::ProcessMemory => "memory",
         }
     }
 }

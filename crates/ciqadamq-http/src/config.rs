@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
+use ciqadamq_resources::Caller;
 use prometheus::IntGauge;
 
 /// The limits and transport of one listener.
@@ -10,6 +11,8 @@ use prometheus::IntGauge;
 pub struct ListenerConfig {
     /// Names the listener in logs.
     pub name: &'static str,
+    /// Decides how many of the last open files its connections may take.
+    pub caller: Caller,
     /// Connections served at once, at least 1. Further ones wait in the kernel's queue.
     pub max_connections: usize,
     /// Connections of one IPv4 address or IPv6 /64 network. A further one is closed. 0 means no limit.

@@ -88,6 +88,11 @@ impl Listener {
         let permit = self.slots.reserve().await;
         loop {
             match self.socket.accept().await {
+                Ok((tcp, _)) if ciqadamq_resources::admit(&tcp, self.config.caller).is_err() => {
+                    if let Some(suppressed) = self.log.spend() {
+                        warn!(listener = self.config.name, suppressed, "HTTP connection refused: too many open files");
+                    }
+                }
                 Ok((tcp, addr)) => {
                     let peer = Peer { addr, local_addr: self.local_addr, is_tls: self.config.tls.is_some() };
                     return Accepted { tcp, peer, slot: self.slots.occupy(permit) };

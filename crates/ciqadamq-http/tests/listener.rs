@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ciqadamq_gate::ProxyProtocol;
-use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
+use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use hyper::Response;
 use hyper::service::service_fn;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn direct() -> ListenerConfig {
     ListenerConfig {
         name: "test",
+        caller: Caller::Api,
         max_connections: 16,
         max_connections_per_address: 0,
         header_timeout: HOUR,

@@ -77,7 +77,7 @@ pub struct NodeFacts {
     pub auth_backends: Option<AuthBackends>,
     /// The number of configured nodes.
     pub cluster_size: usize,
-    /// The process's limit on file descriptors.
+    /// Has no effect: the API reports the limit that is in force.
     pub open_files_max: u32,
     /// `rabbitmq.default_queue_type` is `quorum`.
     pub has_quorum_default: bool,

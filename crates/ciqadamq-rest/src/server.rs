@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::LogBudget;
-use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
+use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use parking_lot::RwLock;
 use salvo::Service;
 use salvo::http::uri::Scheme;
@@ -116,12 +116,14 @@ impl Server {
 
     pub(crate) async fn open(app: Arc<App>) -> Result<Self, RestError> {
         let addr = app.config.addr;
-        let listener = bind(&app, addr).await.map_err(|source| RestError::Bind { addr, source })?;
+        let listener = bind(&app, addr, Caller::Api).await.map_err(|source| RestError::Bind { addr, source })?;
         let local_addr = listener.local_addr();
         *app.this.local_addr.write() = Some(local_addr);
 
         let internal = match app.config.internal_addr {
-            Some(addr) => Some(bind(&app, addr).await.map_err(|source| RestError::BindInternal { addr, source })?),
+            Some(addr) => {
+                Some(bind(&app, addr, Caller::Node).await.map_err(|source| RestError::BindInternal { addr, source })?)
+            }
             None => None,
         };
         let (stop, stopped) = watch::channel(false);
@@ -193,9 +195,10 @@ impl Drop for Server {
     }
 }
 
-async fn bind(app: &App, addr: SocketAddr) -> io::Result<Listener> {
+async fn bind(app: &App, addr: SocketAddr, caller: Caller) -> io::Result<Listener> {
     let config = ListenerConfig {
         name: "api",
+        caller,
         max_connections: app.config.max_connections,
         max_connections_per_address: app.config.max_connections_per_address,
         header_timeout: app.config.header_timeout,

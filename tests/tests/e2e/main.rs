@@ -106,6 +106,8 @@ mod refusals;
 #[cfg(unix)]
 mod reload;
 mod replication;
+#[cfg(target_os = "linux")]
+mod resources;
 mod rest;
 mod rest_misuse;
 mod restarts;

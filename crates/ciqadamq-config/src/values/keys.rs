@@ -167,6 +167,7 @@ keys! {
     limits.unauthenticated = Int::<usize>(0, 10_000_000);
     limits.unauthenticated_per_address = Int::<usize>(0, 10_000_000);
     limits.lag_secs = Secs::<u32>(0, 3600);
+    limits.memory_bytes = LargeSize(0, i64::MAX as u64);
 
     auth.cache_ttl_secs ("AUTH_CACHE_TTL_SECS") = Secs::<u64>(0, YEAR_SECS);
     auth.hash_concurrency ("AUTH_HASH_CONCURRENCY") = Int::<usize>(1, 1024);

@@ -469,6 +469,8 @@ pub struct Limits {
     pub unauthenticated_per_address: usize,
     /// how far an online client may be behind with its messages; 0 = no limit. Seconds.
     pub lag_secs: u32,
+    /// The memory that the node keeps within; 0 = that of its cgroup or machine.
+    pub memory_bytes: u64,
 }
 
 impl Default for Limits {
@@ -490,6 +492,7 @@ impl Default for Limits {
             unauthenticated: 4096,
             unauthenticated_per_address: 256,
             lag_secs: 20,
+            memory_bytes: 0,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
+use std::sync::Arc;
 
 use ciqadamq_session_state::{Millis, PACKET_IDS};
 use rmqtt::types::{HashMap, QoS};
@@ -12,6 +13,8 @@ use crate::delivery::message::Delivery;
 pub(crate) const BATCH: usize = 32;
 /// Entries for which an empty collection keeps its memory.
 const IDLE_CAPACITY: usize = 8;
+/// The messages from which a queue's memory is estimated.
+const SAMPLES: usize = 16;
 /// The Packet Identifiers above those of the log.
 const DIRECT_IDS: u16 = u16::MAX - PACKET_IDS;
 
@@ -70,6 +73,19 @@ impl Queue {
     /// The number of messages that wait, and the number in flight.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.waiting.len(), self.in_flight.len())
+    }
+
+    /// The size of the messages that wait or are in flight.
+    pub(crate) fn bytes(&self) -> usize {
+        self.waiting_bytes + self.in_flight_bytes
+    }
+
+    /// Estimates the memory that it takes. The queues that hold a message share its size.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let waiting = self.waiting.iter().step_by(self.waiting.len() / SAMPLES + 1);
+        let in_flight = self.in_flight.values().take(SAMPLES).map(|sent| &sent.delivery);
+        let entries: usize = (self.waiting.len() + self.in_flight.len()) * size_of::<Delivery>();
+        entries + own_share(self.waiting_bytes, waiting) + own_share(self.in_flight_bytes, in_flight)
     }
 
     pub(crate) fn is_full(&self, limit: Limit) -> bool {
@@ -223,6 +239,17 @@ impl Queue {
             }
         }
     }
+}
+
+/// One queue's share of `bytes`, if its messages have as many holders as these samples.
+fn own_share<'a>(bytes: usize, samples: impl Iterator<Item = &'a Delivery>) -> usize {
+    let mut sampled: f64 = 0.0;
+    let mut own: f64 = 0.0;
+    for delivery in samples {
+        sampled += f64::from(delivery.size);
+        own += f64::from(delivery.size) / Arc::strong_count(&delivery.message) as f64;
+    }
+    (bytes as f64 * own / sampled.max(1.0)) as usize
 }
 
 /// The topic and payload of a message that was published with the RETAIN flag.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::num::NonZero;
 
 use ciqadamq_core::{AMQP_PROTOCOL, Condition};
+use ciqadamq_resources::Usage;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -46,24 +47,26 @@ impl Call {
         self.list(vec![(name(self.app.scx.node.id()), self.node())], Value::clone).await
     }
 
-    /// Typed clients need every field. Those that describe Erlang or RabbitMQ's watermarks are 0 or empty.
+    /// Typed clients need every field. Those that describe Erlang are 0 or empty.
     pub(super) fn node(&self) -> Value {
-        let facts = &self.app.listener.node;
+        let usage: Usage = Usage::current();
         json!({
             "name": name(self.app.scx.node.id()), "type": "disc", "running": true, "being_drained": false, "partitions": [],
             "uptime": self.app.started.elapsed().as_millis() as u64,
             "os_pid": std::process::id().to_string(),
             "processors": std::thread::available_parallelism().map_or(1, NonZero::get),
-            "fd_total": facts.open_files_max,
-            "mem_alarm": false, "disk_free_alarm": self.has_disk_alarm(),
-            "run_queue": 0, "proc_total": 0, "mem_limit": 0, "disk_free_limit": 0,
+            "fd_used": usage.open_files, "fd_total": usage.open_files_max.min(u32::MAX.into()),
+            "mem_used": usage.memory_bytes, "mem_limit": usage.memory_bytes_max,
+            "disk_free": usage.disk_free_bytes, "disk_free_limit": usage.disk_reserve_bytes,
+            "mem_alarm": usage.has_memory_alarm, "disk_free_alarm": self.has_disk_alarm(),
+            "run_queue": 0, "proc_total": 0,
             "rates_mode": "none", "enabled_plugins": [], "applications": [],
             "rabbitmq_version": API_VERSION,
         })
     }
 
     fn has_disk_alarm(&self) -> bool {
-        self.app.deps.directory.status().read_only.is_some()
+        Usage::current().has_disk_alarm() || self.app.deps.directory.status().read_only.is_some()
     }
 
     /// An MQTT session counts as a queue, and its connection as a consumer. Rates and churn are not measured, but typed clients need their fields.
@@ -156,9 +159,17 @@ impl Call {
         unmet.collect()
     }
 
-    /// Each unmet condition of `/ready` is an alarm.
+    /// Each unmet condition of `/ready` is an alarm, and so is each resource that is nearly used up.
     fn alarm_check(&self) -> Response {
-        let unmet = self.unmet_conditions();
+        let usage: Usage = Usage::current();
+        let resources: [(&str, bool); 3] = [
+            ("memory", usage.has_memory_alarm),
+            ("disk", self.has_disk_alarm()),
+            ("file descriptors", usage.has_file_alarm()),
+        ];
+        let short = resources.into_iter().filter(|(_, is_short)| *is_short);
+        let mut unmet: Vec<(String, String)> = self.unmet_conditions();
+        unmet.extend(short.map(|(resource, _)| (resource.into(), "nearly used up".into())));
         let Some((first, reason)) = unmet.first() else { return passed() };
         let node = name(self.app.scx.node.id());
         let alarms: Vec<_> = unmet.iter().map(|(resource, _)| json!({"node": node, "resource": resource})).collect();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ciqadamq_core::{AUDIT, Account, LogBudget, Profile, Secret, excerpt};
-use ciqadamq_http::{Listener, ListenerConfig, Peer, ProxyHeader};
+use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, ORIGIN};
@@ -41,6 +41,7 @@ struct Server {
 pub(crate) async fn bind(addr: SocketAddr, settings: &ManagementListener) -> io::Result<Listener> {
     let config = ListenerConfig {
         name: "rabbitmq",
+        caller: Caller::Management,
         max_connections: settings.max_connections,
         max_connections_per_address: settings.max_connections_per_address,
         header_timeout: HEAD_TIMEOUT,

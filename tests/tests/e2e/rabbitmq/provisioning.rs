@@ -192,8 +192,12 @@ fn nodes_and_vhost_limits_have_the_types_that_tools_decode() {
     assert_eq!(api.call("GET", "vhost-limits/other", &Value::Null).status, 404);
 
     let node = api.ok("GET", "nodes", &Value::Null)[0].take();
-    for field in ["uptime", "run_queue", "processors", "fd_total", "proc_total", "mem_limit", "disk_free_limit"] {
+    for field in ["uptime", "run_queue", "processors", "fd_total", "proc_total", "disk_free_limit"] {
         assert!(node[field].as_u64().is_some_and(|number| u32::try_from(number).is_ok()), "{field}: {node}");
+    }
+    #[cfg(target_os = "linux")]
+    for (lower, higher) in [("mem_used", "mem_limit"), ("fd_used", "fd_total"), ("disk_free_limit", "disk_free")] {
+        assert!((1..node[higher].as_u64().unwrap()).contains(&node[lower].as_u64().unwrap()), "{lower}: {node}");
     }
     for field in ["mem_alarm", "disk_free_alarm", "being_drained"] {
         assert_eq!(node[field], false, "{field}");

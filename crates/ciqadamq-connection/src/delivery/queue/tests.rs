@@ -115,3 +115,14 @@ fn a_full_queue_drops_qos_0_then_broadcasts_then_its_oldest() {
     assert_eq!(push(message(7, AtLeastOnce)), [0]);
     assert_eq!(numbers(queue.drain()), [4, 5, 7]);
 }
+
+#[test]
+fn queues_share_the_memory_of_a_common_message() {
+    let mut first = queue_of(100, AtMostOnce);
+    let alone = first.memory_bytes();
+    let mut second = Queue::default();
+    first.newest_first().for_each(|delivery| second.append(delivery.clone()));
+    assert_eq!(second.memory_bytes(), alone - second.bytes() / 2);
+    first.drain();
+    assert_eq!([first.memory_bytes(), second.memory_bytes()], [0, alone]);
+}

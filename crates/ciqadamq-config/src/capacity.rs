@@ -15,27 +15,23 @@ const PEAK: f64 = 1.5;
 const DEVICES: f64 = 3.0;
 
 /// A few lines of text. `None` if the node keeps no sessions.
-pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
+pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
     if !keeps_sessions {
         return None;
     }
     if log.limits.store_bytes == 0 {
         return Some("store: mqtt.msg_max_bytes is 0, so its size has no limit".into());
     }
-    let bytes = log.limits.store_bytes as f64;
-    let messages_max = Some(log.limits.store_messages as f64).filter(|max| *max > 0.0);
-    let messages = messages_max.unwrap_or(f64::MAX).min(bytes / ENTRY_CHARGE);
-    let most_entries = bytes / ENTRY_CHARGE;
-    let usual_entries = most_entries.min(messages * DEVICES);
-    let content_in_memory = if log.durability == Durability::Memory { bytes } else { 0.0 };
-    let memory = |entries: f64| content_in_memory + PEAK * (messages * MESSAGE_MEMORY + entries * ENTRY_MEMORY);
-    let cause = if Some(messages) == messages_max { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
+    let store: FullStore = FullStore::new(log);
+    let FullStore { bytes, messages, usual_entries, most_entries, .. } = store;
+    let cause =
+        if messages == log.limits.store_messages as f64 { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
     let mut text = format!(
         "store: up to {messages:.0} messages{cause}\n  \
          peak memory: {} if each message waits for three devices, and up to {} with more devices\n  \
          add 100 MB for the node, 3 kB for each session, and 8 kB for each connection",
-        show_bytes(memory(usual_entries)),
-        show_bytes(memory(most_entries)),
+        show_bytes(store.memory(usual_entries)),
+        show_bytes(store.memory(most_entries)),
     );
     if log.durability != Durability::Memory {
         // Files may be half garbage, and a node that catches up receives all messages beside its own.
@@ -49,16 +45,45 @@ pub(super) fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> 
     Some(text)
 }
 
+/// The peak memory of a full store in which each message waits for three devices. 0 if the store has no limit.
+pub(crate) fn usual_memory(log: &LogConfig) -> f64 {
+    let store: FullStore = FullStore::new(log);
+    store.memory(store.usual_entries)
+}
+
+struct FullStore {
+    bytes: f64,
+    messages: f64,
+    usual_entries: f64,
+    most_entries: f64,
+    content_in_memory: f64,
+}
+
+impl FullStore {
+    fn new(log: &LogConfig) -> Self {
+        let bytes = log.limits.store_bytes as f64;
+        let messages_max = Some(log.limits.store_messages as f64).filter(|max| *max > 0.0);
+        let messages = messages_max.unwrap_or(f64::MAX).min(bytes / ENTRY_CHARGE);
+        let most_entries = bytes / ENTRY_CHARGE;
+        let usual_entries = most_entries.min(messages * DEVICES);
+        let content_in_memory = if log.durability == Durability::Memory { bytes } else { 0.0 };
+        Self { bytes, messages, usual_entries, most_entries, content_in_memory }
+    }
+
+    fn memory(&self, entries: f64) -> f64 {
+        self.content_in_memory + PEAK * (self.messages * MESSAGE_MEMORY + entries * ENTRY_MEMORY)
+    }
+}
+
 /// Rounds up.
-fn show_bytes(bytes: f64) -> String {
+pub(crate) fn show_bytes(bytes: f64) -> String {
     if bytes < 1e9 { format!("{} MB", (bytes / 1e6).ceil()) } else { format!("{:.1} GB", (bytes / 1e8).ceil() / 10.0) }
 }
 
 #[cfg(test)]
 mod tests {
-    use ciqadamq_config::{Config, settings};
-
     use super::*;
+    use crate::{Config, settings};
 
     #[test]
     fn it_follows_the_limits_and_the_durability() {

@@ -1,0 +1,70 @@
+//! Warns of settings that do not fit the process's limits of memory and open files.
+
+use ciqadamq_resources::memory::MemoryLimit;
+use ciqadamq_resources::{Caller, files};
+
+use crate::capacity::{show_bytes, usual_memory};
+use crate::{Config, settings};
+
+/// A lower limit is worth a warning even without `mqtt.max_connections`.
+const OPEN_FILES_LOW: u64 = 4096;
+const NODE_MEMORY: f64 = 100e6;
+const CONNECTION_MEMORY: f64 = 8e3;
+
+pub(crate) fn warnings(config: &Config) -> Vec<String> {
+    let memory: Option<u64> = MemoryLimit::find(config.limits.memory_bytes).bytes();
+    let mut warnings: Vec<String> = memory.map(|limit| memory_warnings(config, limit)).unwrap_or_default();
+    // The broker raises its soft limit when it starts.
+    warnings.extend(files::limits().and_then(|limits| file_warning(config, limits.hard)));
+    warnings
+}
+
+fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
+    let mut warnings: Vec<String> = Vec::new();
+    let shown: String = show_bytes(limit as f64);
+    if config.limits.memory_bytes > limit {
+        warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
+    }
+    let connections: f64 = config.mqtt.max_connections as f64 * CONNECTION_MEMORY;
+    let needed: f64 = NODE_MEMORY + connections + usual_memory(&settings::session_log(config));
+    if needed > limit as f64 {
+        warnings.push(format!(
+            "the memory limit is {shown}, but this node needs about {} with a full store; \
+             add memory, or lower mqtt.msg_max_msgs, mqtt.msg_max_bytes or mqtt.max_connections",
+            show_bytes(needed)
+        ));
+    }
+    warnings
+}
+
+fn file_warning(config: &Config, limit: u64) -> Option<String> {
+    let allowed: u64 = files::allowed(limit, Caller::Client);
+    let is_low: bool = match config.mqtt.max_connections as u64 {
+        0 => limit < OPEN_FILES_LOW,
+        wanted => wanted >= allowed,
+    };
+    is_low.then(|| {
+        format!(
+            "the open file limit of {limit} allows fewer than {allowed} connections; \
+             raise the hard limit (ulimit -Hn, LimitNOFILE), or set a lower mqtt.max_connections"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_limits_that_do_not_fit_are_warned_of() {
+        let mut config = Config::default();
+        assert!(memory_warnings(&config, 1 << 30).is_empty() && file_warning(&config, 4096).is_none());
+        assert!(memory_warnings(&config, 256 << 20)[0].contains("needs about 340 MB"));
+        assert!(file_warning(&config, 400).is_some_and(|text| text.contains("fewer than 240 connections")));
+
+        config.mqtt.max_connections = 100_000;
+        config.limits.memory_bytes = 2 << 30;
+        assert_eq!(memory_warnings(&config, 1 << 30).len(), 2);
+        assert!(file_warning(&config, 100_000).is_some() && file_warning(&config, 101_000).is_none());
+    }
+}
