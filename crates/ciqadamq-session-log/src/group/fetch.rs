@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::Group;
 use crate::Payload;
 use crate::digests::Digest;
+use crate::error::is_damage;
 use crate::protocol::{Fetch, Fetched, History, Link, MemberCall, Reply, unexpected_reply};
 use crate::types::Applied;
 
@@ -72,7 +73,7 @@ impl Group {
             let payloads = self.replica.payloads.read();
             let handles = fetch.ids.iter().take(IDS_PER_CALL).map(|id| payloads.get(*id)).collect();
             drop((payloads, position));
-            Ok(read_reply(handles, fetch.offset as usize))
+            read_reply(handles, fetch.offset as usize)
         })
         .await
     }
@@ -87,11 +88,14 @@ impl Group {
 }
 
 /// A failed read also starts the repair of this node's copy.
-fn read_reply(handles: Vec<Option<Payload>>, mut offset: usize) -> Vec<Fetched> {
+fn read_reply(handles: Vec<Option<Payload>>, mut offset: usize) -> io::Result<Vec<Fetched>> {
     let mut reply = Vec::new();
     let mut room = REPLY_BYTES;
     for handle in handles {
-        let content = handle.and_then(|handle| handle.read().ok());
+        let content: Option<Blob> = match handle.map(|handle| handle.read()) {
+            Some(Err(error)) if is_damage(&error) => None,
+            read => read.transpose()?,
+        };
         let start = std::mem::take(&mut offset);
         match content.as_ref().and_then(|content| content.0.get(start..)) {
             None => reply.push(Fetched::Absent),
@@ -99,9 +103,9 @@ fn read_reply(handles: Vec<Option<Payload>>, mut offset: usize) -> Vec<Fetched> 
                 room -= rest.len();
                 reply.push(Fetched::Rest(rest.into()));
             }
-            Some(rest) if reply.is_empty() => return vec![Fetched::Piece(rest[..room].into())],
+            Some(rest) if reply.is_empty() => return Ok(vec![Fetched::Piece(rest[..room].into())]),
             Some(_) => break,
         }
     }
-    reply
+    Ok(reply)
 }

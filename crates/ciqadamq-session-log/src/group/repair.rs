@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fetch::fetch;
 use super::{DAMAGE, Group, TICK};
+use crate::error::is_damage;
 use crate::protocol::{History, Link};
 use crate::store::payloads::Readers;
 use crate::store::{SEGMENT_BYTES, Store};
@@ -92,7 +93,8 @@ impl Group {
         let replica = &self.replica;
         let mut attempt =
             Attempt { store, generation: replica.generation.load(SeqCst), history: None, missing: Vec::new() };
-        let is_damaged = |id: &&PayloadId| self.read_payload(**id).is_some_and(|read| read.is_err());
+        let is_damaged =
+            |id: &&PayloadId| self.read_payload(**id).is_some_and(|read| read.as_ref().is_err_and(is_damage));
         let damaged: Vec<_> = reported.iter().filter(is_damaged).collect();
 
         let position = replica.position.lock();

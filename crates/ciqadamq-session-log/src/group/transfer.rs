@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::install::ABANDONED_AFTER;
 use crate::Payload;
+use crate::error::is_damage;
 use crate::protocol::{Link, MemberCall, Reply, SnapshotStep, unexpected_reply};
 use crate::replica::Replica;
 use crate::store::{Payloads, Spool, Store};
@@ -150,7 +151,7 @@ fn read_batch(
         && let Some((id, payload)) = payloads.next()
     {
         let content = match payload.read() {
-            Err(_) if can_repair => continue,
+            Err(error) if can_repair && is_damage(&error) => continue,
             read => read?,
         };
         bytes += size_of_val(&id) + content.0.len();

@@ -13,6 +13,7 @@ use ciqadamq_core::NodeId;
 use ciqadamq_session_state::PayloadId;
 use parking_lot::{Mutex, RwLock};
 
+use super::file_cache::{CachedFile, FileCache};
 use super::payloads::{COMPACTING, Reports};
 use crate::error::damaged;
 use crate::{DiskHook, Fault, LogConfig};
@@ -103,6 +104,7 @@ pub(crate) struct Disk {
     pub(crate) path: PathBuf,
     pub(super) faults: Arc<Faults>,
     hook: Option<Arc<dyn DiskHook>>,
+    cache: FileCache,
     /// The lock file. `None` after `close`, which keeps unfinished background work out of a successor's files.
     lock: RwLock<Option<File>>,
 }
@@ -110,8 +112,16 @@ pub(crate) struct Disk {
 /// An open file. It stays readable after it has been renamed or removed.
 pub(crate) struct DiskFile {
     pub(super) disk: Arc<Disk>,
-    file: File,
+    file: Arc<File>,
     pub(crate) name: String,
+}
+
+/// An immutable file that need not be open. It too stays readable after it has been renamed or removed.
+pub(super) struct SealedFile {
+    pub(super) disk: Arc<Disk>,
+    cached: Arc<CachedFile>,
+    /// For error messages.
+    name: String,
 }
 
 impl Disk {
@@ -122,7 +132,13 @@ impl Disk {
         }
         let lock = options().create(true).open(path.join("lock"))?;
         lock.try_lock()?;
-        Ok(Arc::new(Self { path, faults, hook: config.disk_hook.clone(), lock: RwLock::new(Some(lock)) }))
+        Ok(Arc::new(Self {
+            cache: FileCache::new(&path),
+            path,
+            faults,
+            hook: config.disk_hook.clone(),
+            lock: RwLock::new(Some(lock)),
+        }))
     }
 
     /// Waits for running operations, fails all later ones and unlocks the directory.
@@ -132,7 +148,7 @@ impl Disk {
 
     pub(crate) fn create(self: &Arc<Self>, name: String) -> io::Result<DiskFile> {
         let file = self.change("create", &name, |path| options().create(true).truncate(true).open(path))?;
-        Ok(DiskFile { disk: self.clone(), file, name })
+        Ok(DiskFile { disk: self.clone(), file: file.into(), name })
     }
 
     pub(crate) fn create_dir(&self, name: &str) -> io::Result<()> {
@@ -143,12 +159,12 @@ impl Disk {
     pub(crate) fn open(self: &Arc<Self>, name: String) -> io::Result<DiskFile> {
         match options().open(self.path.join(&name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(damaged(format!("{name} is missing"))),
-            file => Ok(DiskFile { disk: self.clone(), file: file?, name }),
+            file => Ok(DiskFile { disk: self.clone(), file: file?.into(), name }),
         }
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.change("rename", from, |from| fs::rename(from, self.path.join(to)))
+        self.change("rename", from, |from| self.cache.rename(from, self.path.join(to)))
     }
 
     pub(crate) fn sync_dir(&self, name: &str) -> io::Result<()> {
@@ -157,11 +173,7 @@ impl Disk {
 
     /// Removes a file or a directory, if it exists.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
-        match self.change(
-            "remove",
-            name,
-            |path| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) },
-        ) {
+        match self.change("remove", name, |path| self.cache.remove(path)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             result => result,
         }
@@ -218,7 +230,27 @@ impl Disk {
     }
 }
 
+impl SealedFile {
+    /// Only a file that is missing from an open store is damage. Other failures, such as too many open files, can pass.
+    pub(super) fn open(&self) -> io::Result<DiskFile> {
+        let Self { disk, cached, name } = self;
+        let has_store = || disk.lock.read().is_some() && disk.path.join(PAYLOADS).is_dir();
+        match disk.cache.open(cached) {
+            Err(error) if error.kind() == ErrorKind::NotFound && has_store() => {
+                Err(damaged(format!("{name} is missing")))
+            }
+            file => Ok(DiskFile { disk: disk.clone(), file: file?, name: name.clone() }),
+        }
+    }
+}
+
 impl DiskFile {
+    /// Closes a file that no longer changes. Errors call it `name` from now on.
+    pub(super) fn seal(self, name: String) -> SealedFile {
+        let cached: Arc<CachedFile> = self.disk.cache.handle(self.disk.path.join(&self.name));
+        SealedFile { disk: self.disk, cached, name }
+    }
+
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.disk.change("write", &self.name, |_| write_at(&self.file, bytes, offset))
     }

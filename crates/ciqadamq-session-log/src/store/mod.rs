@@ -3,6 +3,7 @@
 pub(crate) mod checkpoint;
 mod disk;
 mod entries;
+mod file_cache;
 mod format;
 mod frames;
 pub(crate) mod payloads;
@@ -114,6 +115,7 @@ impl Store {
         if let Some(covered) = covered {
             entries.purge(covered);
         }
+        disk.remove(file_cache::RETIRED)?;
         checkpoint::clean(&disk, &image.listed)?;
         self.replaces_lost_store =
             self.config.is_clustered && meta.identity.lineage.is_none() && disk.replaces_lost_store()?;

@@ -140,3 +140,18 @@ fn compaction_finds_a_damaged_payload_and_goes_on_without_it() {
     store.wait_until_compact();
     assert!(store.node.has("kept/0", &[0; 100]) && store.node.payload("kept/1").is_none());
 }
+
+#[test]
+#[cfg(unix)]
+fn a_segment_that_cannot_be_opened_for_a_while_loses_nothing() {
+    let store = Store::new(1, 1, 200_000);
+    let segment = std::fs::read_dir(&store.payloads).unwrap().next().unwrap().unwrap().path();
+    let aside = store.dir.path().join("aside");
+    std::fs::rename(&segment, &aside).unwrap();
+    // A link to itself cannot be opened, and is not missing either.
+    std::os::unix::fs::symlink(&segment, &segment).unwrap();
+    let payload = store.node.payload("kept/0").unwrap();
+    assert!(payload.read().is_err() && store.node.run(payload.repaired()).is_err());
+    std::fs::rename(&aside, &segment).unwrap();
+    assert!(store.is_kept_by(&store.node));
+}

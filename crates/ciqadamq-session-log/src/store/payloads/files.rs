@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 
 use super::segment::{self, Opening, Segment};
 use super::{Payload, Payloads, merge};
+use crate::error::is_damage;
 use crate::store::disk::{Disk, PAYLOADS};
 
 /// Indexes the segments that the checkpoint with this state lists. The first segment that has a payload supplies it.
@@ -72,9 +73,14 @@ pub(super) fn readable(
     payloads: impl Iterator<Item = (PayloadId, Payload)>,
     unreadable: &mut Vec<PayloadId>,
 ) -> impl Iterator<Item = (PayloadId, Payload)> {
-    payloads.filter_map(|(id, payload)| {
-        let content = payload.read().inspect_err(|_| unreadable.push(id)).ok()?;
-        Some((id, Payload::in_memory(content)))
+    payloads.filter_map(|(id, payload)| match payload.read() {
+        Ok(content) => Some((id, Payload::in_memory(content))),
+        Err(error) if is_damage(&error) => {
+            unreadable.push(id);
+            None
+        }
+        // The caller reads it again, and fails if the fault has not passed.
+        Err(_) => Some((id, payload)),
     })
 }
 

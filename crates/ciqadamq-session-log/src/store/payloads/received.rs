@@ -12,6 +12,7 @@ use parking_lot::RwLock;
 use super::files::readable;
 use super::segment::{self, Segment};
 use super::{Payload, Payloads};
+use crate::error::is_damage;
 use crate::store::disk::{Disk, Faults, INCOMING, PAYLOADS};
 
 pub(crate) struct Received {
@@ -41,7 +42,10 @@ impl Received {
     pub(crate) fn agrees_with(&self, own: &RwLock<Payloads>, checksums: &[(PayloadId, u32)]) -> bool {
         checksums.iter().all(|(id, checksum)| {
             let copy = if Some(*id) <= self.own_until { own.read().get(*id) } else { self.payloads.get(*id) };
-            copy.and_then(|copy| copy.read().ok()).is_none_or(|content| crc32fast::hash(&content.0) == *checksum)
+            copy.is_none_or(|copy| match copy.read() {
+                Ok(content) => crc32fast::hash(&content.0) == *checksum,
+                Err(error) => is_damage(&error),
+            })
         })
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use self::index::{Index, Slot};
 use super::handle::{Payload, Place};
 use crate::error::is_damage;
-use crate::store::disk::{Disk, DiskFile, Faults, PAYLOADS};
+use crate::store::disk::{Disk, DiskFile, Faults, PAYLOADS, SealedFile};
 use crate::store::format::{HEADER_BYTES, PIECE_BYTES, Tag, check_header, header};
 
 const TAG: Tag = b"CQLP";
@@ -29,7 +29,7 @@ pub(crate) struct Segment {
     pub(super) number: u64,
     /// Without the table of contents.
     bytes: u64,
-    file: Arc<DiskFile>,
+    file: Arc<SealedFile>,
     index: Index,
     /// The payloads that the stored checkpoint refers to, if it lists this segment. They include the live ones.
     covered: Option<Index>,
@@ -39,7 +39,7 @@ pub(crate) struct Segment {
 
 /// One payload in a segment.
 #[derive(Clone)]
-pub(super) struct Record(Arc<DiskFile>, Slot);
+pub(super) struct Record(Arc<SealedFile>, Slot);
 
 /// How to open the segments of a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Segment {
         bytes_max: u64,
         payloads: impl Iterator<Item = (PayloadId, Payload)>,
     ) -> io::Result<Self> {
-        let mut file = disk.create(file_name)?;
+        let file = disk.create(file_name)?;
         let mut slots = Vec::new();
         let mut piece = header(TAG);
         let mut written = 0;
@@ -108,8 +108,6 @@ impl Segment {
         }
         file.write(&piece, written)?;
         file.sync()?;
-        // A received or compacted segment gets this name before it is in use.
-        file.name = name(PAYLOADS, number);
         Ok(Self::new(number, file, bytes, &slots))
     }
 
@@ -131,7 +129,8 @@ impl Segment {
     /// A failed read is only an error unless `has_copies`, because a passing fault must not cost the only copy.
     pub(crate) fn scrub(&self, has_copies: bool) -> io::Result<()> {
         *self.verified_at.lock() = Some(Instant::now());
-        let bytes = self.file.read_all().or_else(|error| if has_copies { Ok(Vec::new()) } else { Err(error) })?;
+        let read: io::Result<Vec<u8>> = self.file.open().and_then(|file| file.read_all());
+        let bytes = read.or_else(|error| if has_copies && is_damage(&error) { Ok(Vec::new()) } else { Err(error) })?;
         for slot in self.index.live() {
             let record = bytes.get(slot.offset as usize..).and_then(|rest| rest.get(..slot.len as usize));
             if record.and_then(|record| records::content(record, slot.id)).is_none() {
@@ -227,6 +226,8 @@ impl Segment {
 
     fn new(number: u64, file: DiskFile, bytes: u64, slots: &[Slot]) -> Self {
         let verified_at = Arc::new(Mutex::new(Some(Instant::now())));
+        // A received or compacted segment gets this name before it is in use.
+        let file: SealedFile = file.seal(name(PAYLOADS, number));
         Self { number, bytes, file: Arc::new(file), index: Index::new(slots), covered: None, verified_at }
     }
 
@@ -251,7 +252,8 @@ impl Record {
     /// The record with its head. A failed read or a wrong checksum is reported.
     fn read(&self) -> io::Result<Vec<u8>> {
         let Self(file, slot) = self;
-        let read = file.read(slot.offset.into(), slot.len as usize).and_then(|record| {
+        let read = file.open().and_then(|file| {
+            let record: Vec<u8> = file.read(slot.offset.into(), slot.len as usize)?;
             let is_intact = records::content(&record, slot.id).is_some();
             if is_intact { Ok(record) } else { Err(file.damaged(slot.offset.into(), "wrong checksum")) }
         });
