@@ -66,6 +66,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Probe(mount),
         &[
             "disk::a_",
+            // A network namespace needs the same right.
+            "middleboxes::",
             "faults::the_reserve_is_used_to_its_end_",
             "faults::a_checkpoint_that_might_fill_the_disk_is_put_off_until_there_is_less_to_write",
         ],
@@ -75,6 +77,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         &[
             "failover::a_node_that_is_cut_off_",
             "forgotten_entry::",
+            "middleboxes::",
             "leadership::link_",
             "stale_node::partitioned_",
             "user_changes::partitioned_",
@@ -82,6 +85,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "retained::a_partitioned_node_",
         ],
     ),
+    (Requirement::Programs(&["ip"]), &["middleboxes::"]),
     (
         Requirement::Probe(procfs),
         &[

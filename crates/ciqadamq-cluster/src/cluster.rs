@@ -25,7 +25,7 @@ use crate::routes::{LocalFilters, Table};
 use crate::voters::RoutesRaft;
 use crate::watch::Verdict;
 use crate::wire::{Answer, Ask, Phase};
-use crate::{port, tunnel};
+use crate::{introduction, port, tunnel};
 
 /// The most sessions in one response.
 const LIST_MAX: usize = 10_000;
@@ -115,6 +115,7 @@ impl Cluster {
         let member = &self.member;
         for node in &member.others {
             tokio::spawn(member.liveness.clone().follow(*node));
+            tokio::spawn(introduction::request(member.clone(), *node));
         }
         tokio::spawn(member.clone().watch_reach(self.links.clone()));
         let say = |why: String| member.deps.health.set(CONDITION, Condition::Unmet(why));
@@ -190,6 +191,10 @@ impl Cluster {
                 Answer::Sessions(deps.sessions.list(&query).await)
             }
             Ask::End { client_id } => Answer::Ended(deps.sessions.end(&client_id).await),
+            Ask::Introduce { to } => {
+                introduction::introduce(&self.member, to).await;
+                Answer::Introduced
+            }
         }
     }
 }

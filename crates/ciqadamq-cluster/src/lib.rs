@@ -14,9 +14,12 @@ mod cluster;
 #[cfg(feature = "compat")]
 mod compat;
 mod config;
+#[cfg(target_os = "linux")]
+mod dead_connections;
 mod fallback;
 mod formation;
 mod forwarder;
+mod introduction;
 mod link;
 mod liveness;
 mod loopback;

@@ -42,6 +42,8 @@ impl Plugin for ClusterPlugin {
         tokio::spawn(member.clone().supervise());
         tokio::spawn(member.clone().keep_voters(self.cluster.raft.clone()));
         tokio::spawn(send_at_once(member.plugin_raft_addr()));
+        #[cfg(target_os = "linux")]
+        tokio::spawn(crate::dead_connections::watch(member.clone()));
         info!(plugin = NAME, "started");
         Ok(())
     }

@@ -11,6 +11,7 @@ use ciqadamq_core::{LogBudget, NodeId};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
@@ -24,6 +25,10 @@ use crate::sources::Sources;
 const RESOLVED_FOR: Duration = Duration::from_secs(1);
 /// The time limit for one lookup.
 const LOOKUP: Duration = Duration::from_secs(2);
+/// How long a connection from an unknown address waits for an [introduction](crate::introduction).
+const INTRODUCTION_WAIT: Duration = Duration::from_secs(3);
+/// The connections that may wait for that. Further ones are refused at once.
+const WAITING_MAX: usize = 16;
 
 pub(crate) struct RaftGuard {
     /// Where the plugin listens.
@@ -35,13 +40,15 @@ pub(crate) struct RaftGuard {
     reservation: Mutex<Option<TcpSocket>>,
     /// The task that owns the listener.
     accepting: Mutex<Option<JoinHandle<()>>>,
-    sources: Mutex<Sources>,
+    sources: watch::Sender<Sources>,
+    unknown_callers: watch::Sender<()>,
+    waiting: Semaphore,
     resolved: tokio::sync::Mutex<Resolved>,
     refusals: LogBudget,
 }
 
 struct Resolved {
-    ips: Vec<IpAddr>,
+    addrs: Vec<SocketAddr>,
     expires: Instant,
 }
 
@@ -54,8 +61,10 @@ impl RaftGuard {
             configured: configured.map(|(_, addr)| addr.to_owned()).collect(),
             reservation: Mutex::new(Some(plugin.socket)),
             accepting: Mutex::default(),
-            sources: Mutex::default(),
-            resolved: Resolved { ips: Vec::new(), expires: Instant::now() }.into(),
+            sources: watch::Sender::default(),
+            unknown_callers: watch::Sender::default(),
+            waiting: Semaphore::new(WAITING_MAX),
+            resolved: Resolved { addrs: Vec::new(), expires: Instant::now() }.into(),
             refusals: port::refusals(),
         }
     }
@@ -80,25 +89,44 @@ impl RaftGuard {
 
     /// Allows the address from which a node has just authenticated.
     pub fn trust(&self, node: NodeId, boot: u64, ip: IpAddr) {
-        self.sources.lock().note(node, boot, ip);
+        self.sources.send_modify(|sources| sources.note(node, boot, ip));
+    }
+
+    /// Changes when an unknown address calls.
+    pub fn unknown_callers(&self) -> watch::Receiver<()> {
+        self.unknown_callers.subscribe()
     }
 
     /// Whether `ip` may connect. The nodes' names are resolved only if nothing else allows it.
     pub async fn allows(&self, ip: IpAddr) -> bool {
-        if self.sources.lock().allows(ip, &[]) {
+        if self.sources.borrow().allows(ip, &[]) {
             return true;
         }
+        let configured: Vec<IpAddr> = self.raft_addrs().await.iter().map(SocketAddr::ip).collect();
+        self.sources.borrow().allows(ip, &configured)
+    }
+
+    /// What the nodes' raft addresses resolve to.
+    pub async fn raft_addrs(&self) -> Vec<SocketAddr> {
         // The lock is held during the lookups, so that concurrent connections share them.
         let mut resolved = self.resolved.lock().await;
         if resolved.expires <= Instant::now() {
-            let ips = join_all(self.configured.iter().map(|addr| resolve(addr))).await.concat();
-            *resolved = Resolved { ips, expires: Instant::now() + RESOLVED_FOR };
+            let addrs = join_all(self.configured.iter().map(|addr| resolve(addr))).await.concat();
+            *resolved = Resolved { addrs, expires: Instant::now() + RESOLVED_FOR };
         }
-        self.sources.lock().allows(ip, &resolved.ips)
+        resolved.addrs.clone()
+    }
+
+    /// Whether a node authenticates from `ip` when it is asked to show its addresses.
+    async fn is_introduced(&self, ip: IpAddr) -> bool {
+        self.unknown_callers.send_replace(());
+        let Ok(_waiting) = self.waiting.try_acquire() else { return false };
+        let mut sources: watch::Receiver<Sources> = self.sources.subscribe();
+        matches!(timeout(INTRODUCTION_WAIT, sources.wait_for(|sources| sources.allows(ip, &[]))).await, Ok(Ok(_)))
     }
 
     async fn serve(self: Arc<Self>, mut socket: TcpStream, peer: SocketAddr) -> anyhow::Result<()> {
-        if !self.allows(peer.ip()).await {
+        if !self.allows(peer.ip()).await && !self.is_introduced(peer.ip()).await {
             if let Some(suppressed) = self.refusals.spend() {
                 warn!(%peer, suppressed, "connection to the routing raft refused; the address belongs to no node");
             }
@@ -110,9 +138,9 @@ impl RaftGuard {
 }
 
 /// Returns nothing on failure: the name of a node that is down may not exist.
-async fn resolve(addr: &str) -> Vec<IpAddr> {
+async fn resolve(addr: &str) -> Vec<SocketAddr> {
     match timeout(LOOKUP, lookup_host(addr)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(found) => found.map(|addr| addr.ip()).collect(),
+        Ok(found) => found.collect(),
         Err(error) => {
             debug!(addr, %error, "cannot resolve a node's raft address");
             Vec::new()

@@ -23,6 +23,8 @@ pub enum Ask {
     Sessions(SessionQuery),
     /// Ends a session if the node has it.
     End { client_id: String },
+    /// See [`crate::introduction`]. Since version 2.4.
+    Introduce { to: NodeId },
 }
 
 impl Ask {
@@ -43,6 +45,7 @@ pub enum Answer {
     Promised(bool),
     Sessions(Vec<SessionInfo>),
     Ended(bool),
+    Introduced,
 }
 
 impl Answer {

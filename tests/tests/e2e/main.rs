@@ -86,6 +86,8 @@ mod malformed;
 mod manual;
 mod membership;
 mod metrics;
+#[cfg(target_os = "linux")]
+mod middleboxes;
 mod moved;
 mod names;
 mod nodes;

@@ -15,6 +15,9 @@ use crate::member::Member;
 /// The pause before reconnecting. It doubles with each failure.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(1);
+/// A connection fails when its data stays unacknowledged for this long. A tunnel has no other way to notice that.
+#[cfg(target_os = "linux")]
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Retries until it succeeds. The caller cancels it when the node stops being a target.
 pub(crate) async fn connect(member: &Member, node: NodeId, magic: &Magic) -> Socket {
@@ -72,6 +75,8 @@ pub(crate) async fn authenticated(
 pub(crate) async fn plain(member: &Member, node: NodeId) -> anyhow::Result<TcpStream> {
     let socket = TcpStream::connect(address(member, node)?).await?;
     socket.set_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    crate::dead_connections::limit_silence(&socket, SILENCE_MAX);
     Ok(socket)
 }
 
