@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::{AUDIT, User, UserDirectory, UserQuery};
-use ciqadamq_session_log::CapturedPayloads;
-use ciqadamq_session_state::{Millis, Owner, Saved, SavedExtra, State};
+use ciqadamq_session_log::{CapturedPayloads, Payload};
+use ciqadamq_session_state::{Blob, Millis, Owner, Saved, SavedExtra, State};
+use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -33,7 +34,7 @@ impl Backup {
         spawn_blocking(move || Self::new(state, payloads, all_users(&*directory)?, logs_retained, now)).await?
     }
 
-    /// Blocks for the disk. Returns no bytes after the end.
+    /// Blocks for the disk, and for another node's copy of a damaged message. Returns no bytes after the end.
     pub(super) fn next_piece(&mut self) -> anyhow::Result<Vec<u8>> {
         while let Some(records) = self.records.as_mut().filter(|_| self.encoder.output.len() < PIECE_BYTES) {
             match records.next() {
@@ -98,7 +99,8 @@ impl Backup {
             Ok(Record::User(SavedUser { username, userid, password: password.portable(), superuser, admin, disabled }))
         });
         let contents = sizes.into_iter().map(move |(id, size)| {
-            let content = payloads.get(id).context("a stored message is missing")?.read()?;
+            let payload: Payload = payloads.get(id).context("a stored message is missing")?;
+            let content: Blob = payload.read().or_else(|_| Handle::current().block_on(payload.repaired()))?;
             anyhow::Ok(Record::Item(Saved::Content(id, size, content)))
         });
         let items = items.iter().zip(is_kept).filter_map(|(item, is_kept)| is_kept.then_some(Record::Item(item)));

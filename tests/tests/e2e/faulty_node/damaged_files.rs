@@ -57,7 +57,7 @@ fn single_node_with_a_damaged_checkpoint_refuses_to_start_until_it_is_discarded(
 }
 
 #[test]
-fn each_node_repairs_a_damaged_payload_while_its_client_waits() {
+fn each_node_repairs_a_damaged_payload_while_its_client_or_a_backup_waits() {
     let (mut site, nodes @ [first, ..]) = Site::start(store::options().set("mqtt.max_packet_size", "2MB"));
     let queue = Queue::create(&site.cluster[first]);
     let mut backend = queue.backend(&site.cluster[first]);
@@ -71,6 +71,9 @@ fn each_node_repairs_a_damaged_payload_while_its_client_waits() {
         store::find(node, "payloads", id.into()).unwrap().flip_bit();
     }
 
+    let backups = tempfile::tempdir().unwrap();
+    site.cluster.order(first, &["backup", backups.path().join("backup").to_str().unwrap()]);
+    assert!(store::find_in(backups.path(), first.into()).is_some(), "the backup lacks the damaged message");
     for node in site.cluster.nodes() {
         assert_eq!(queue.read(node), Vec::from_iter(0..MESSAGES));
         let counts =
