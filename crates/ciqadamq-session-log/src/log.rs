@@ -214,7 +214,7 @@ impl SessionLog {
 
     /// Why new messages must be refused, if they must. Does not lock the state.
     pub fn fault(&self) -> Option<Fault> {
-        self.group.fault()
+        self.group.refusing_fault()
     }
 
     /// Figures for metrics.

@@ -10,7 +10,7 @@ use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError};
 use ciqadamq_session_state::{Blob, PayloadId, Process};
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Report, Summary};
+use crate::status::{Load, Report, Summary};
 use crate::store::checkpoint::Coverage;
 use crate::types::{Data, Lineage, Vote, transfer_time};
 
@@ -29,6 +29,8 @@ pub(crate) enum Call {
     Member(Lineage, MemberCall),
     /// A probe that also asks for the node's [`Report`].
     Report { lease_for: Option<Process> },
+    /// A probe that asks for the node's [`Load`] too. Since version 2.4.0.
+    Load { lease_for: Option<Process> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,6 +107,7 @@ pub(crate) enum Reply {
     Index(Option<u64>),
     Report(Summary, Report),
     Fetched(Vec<Fetched>),
+    Load(Summary, Option<Report>, Load),
 }
 
 impl Request for Call {

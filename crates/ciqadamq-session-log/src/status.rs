@@ -23,6 +23,16 @@ pub(crate) struct Details {
     pub(crate) leading: Option<Leading>,
     /// `None` from a node of version 2.1.0.
     pub(crate) figures: Option<Figures>,
+    pub(crate) load: Load,
+}
+
+/// The part of a [`Status`] that nodes before version 2.4.0 do not send.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Load {
+    /// Its only fault is that its disk is below the reserve.
+    pub(crate) is_short_of_space: bool,
+    /// The time that the size of the entries explains which it is committing as the leader.
+    pub(crate) allowance: Duration,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -76,7 +86,7 @@ pub(crate) struct Report {
 pub(crate) fn split(status: Status) -> (Summary, Option<Report>) {
     let Status { node, incarnation, lineage, vote, last, applied, is_active, wants_election, .. } = status;
     let Status { agreed, may_have_forgotten, is_unable_to_lead, delay, reaches, details, .. } = status;
-    let Details { is_suspect, leading, figures } = details;
+    let Details { is_suspect, leading, figures, .. } = details;
     let reaches = reaches.unwrap_or_default();
     (
         Summary { node, incarnation, lineage, is_suspect, vote, last, applied, is_active, wants_election, leading },
@@ -84,7 +94,7 @@ pub(crate) fn split(status: Status) -> (Summary, Option<Report>) {
     )
 }
 
-pub(crate) fn join(summary: Summary, report: Option<Report>) -> Status {
+pub(crate) fn join(summary: Summary, report: Option<Report>, load: Load) -> Status {
     let status = Status {
         node: summary.node,
         incarnation: summary.incarnation,
@@ -95,7 +105,7 @@ pub(crate) fn join(summary: Summary, report: Option<Report>) -> Status {
         is_active: summary.is_active,
         is_leading: summary.leading.is_some(),
         wants_election: summary.wants_election,
-        details: Details { is_suspect: summary.is_suspect, leading: summary.leading, figures: None },
+        details: Details { is_suspect: summary.is_suspect, leading: summary.leading, figures: None, load },
         ..Status::default()
     };
     let Some(Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches }) = report else {

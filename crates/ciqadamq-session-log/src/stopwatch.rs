@@ -11,7 +11,7 @@ use crate::types::transfer_time;
 /// An operation is typically slow if this many in a row were.
 const SAMPLES: usize = 4;
 
-/// All durations exclude the time that the size of an operation explains.
+/// All durations exclude the time that the size of an operation, and of those that it waits behind, explains.
 #[derive(Default)]
 pub(crate) struct Stopwatch(Mutex<Timings>);
 
@@ -19,6 +19,8 @@ pub(crate) struct Stopwatch(Mutex<Timings>);
 struct Timings {
     /// When each running operation should have ended.
     running: Vec<Instant>,
+    /// The time that their sizes explain.
+    allowance: Duration,
     recent: VecDeque<Duration>,
 }
 
@@ -26,13 +28,22 @@ struct Timings {
 pub(crate) struct Lap<'a> {
     stopwatch: &'a Stopwatch,
     due: Instant,
+    allowance: Duration,
 }
 
 impl Stopwatch {
     pub(crate) fn start(&self, bytes: usize) -> Lap<'_> {
-        let due = Instant::now() + transfer_time(bytes);
-        self.0.lock().running.push(due);
-        Lap { stopwatch: self, due }
+        let allowance: Duration = transfer_time(bytes);
+        let mut timings = self.0.lock();
+        timings.allowance += allowance;
+        let due: Instant = Instant::now() + timings.allowance;
+        timings.running.push(due);
+        Lap { stopwatch: self, due, allowance }
+    }
+
+    /// The time that the sizes of the running operations explain.
+    pub(crate) fn allowance(&self) -> Duration {
+        self.0.lock().allowance
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -57,7 +68,22 @@ impl Drop for Lap<'_> {
         if let Some(at) = timings.running.iter().position(|due| *due == self.due) {
             timings.running.swap_remove(at);
         }
+        timings.allowance -= self.allowance;
         timings.recent.truncate(SAMPLES - 1);
         timings.recent.push_front(self.due.elapsed());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_operation_is_not_late_while_it_waits_behind_a_large_one() {
+        let stopwatch = Stopwatch::default();
+        let laps = [8 << 20, 0].map(|bytes| stopwatch.start(bytes));
+        assert!(laps[1].due >= laps[0].due);
+        drop(laps);
+        assert_eq!(stopwatch.allowance(), Duration::ZERO);
     }
 }

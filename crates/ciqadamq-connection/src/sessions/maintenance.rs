@@ -68,7 +68,8 @@ impl LogWatch {
             }
             if self.has_store_plugin.load(Ordering::Relaxed) || log.fault().is_some() {
                 // A single node stays ready: most of what its clients do needs no disk, and they have nowhere else to go.
-                let condition = if log.config().is_clustered && log.fault().is_some() {
+                // So does a cluster node that still follows the log, whose clients can free the disks.
+                let condition = if log.availability() == Availability::Excluded && log.fault().is_some() {
                     Condition::Unmet
                 } else {
                     Condition::Degraded

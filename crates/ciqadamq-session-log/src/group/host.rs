@@ -13,8 +13,11 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 use super::Group;
 use crate::lease::LEASE;
 use crate::protocol::{Call, MemberCall, Reply, unexpected_reply};
-use crate::status::{self, Details, Own, Status};
+use crate::status::{self, Details, Load, Own, Status};
 use crate::types::{Raft, Types};
+
+/// A node that accepts this cluster version knows [`Call::Load`].
+const LOAD_VERSION: u16 = 5;
 
 impl Host for Group {
     type Types = Types;
@@ -39,7 +42,9 @@ impl Host for Group {
     async fn probe(&self, node: NodeId) -> Result<Status, PeerError> {
         let transport = self.transport().ok_or(PeerError::NoAddress(node))?;
         let lease_for = self.is_active().then_some(self.replica.process);
-        let reply = match transport.call(node, None, Call::Report { lease_for }, LEASE).await {
+        // A node that is rolled back refuses the newer call, until its last response is no longer recent.
+        let call: Call = if self.reports_load(node) { Call::Load { lease_for } } else { Call::Report { lease_for } };
+        let reply = match transport.call(node, None, call, LEASE).await {
             // Version 2.1.0 cannot decode the call.
             Err(PeerError::Refused(_)) => {
                 transport.call(node, None, Call::Probe { state_format: FORMAT_VERSION, lease_for }, LEASE).await
@@ -47,8 +52,9 @@ impl Host for Group {
             reply => reply,
         };
         let status = match reply? {
-            Reply::Status(summary) => status::join(summary, None),
-            Reply::Report(summary, report) => status::join(summary, Some(report)),
+            Reply::Status(summary) => status::join(summary, None, Load::default()),
+            Reply::Report(summary, report) => status::join(summary, Some(report), Load::default()),
+            Reply::Load(summary, report, load) => status::join(summary, report, load),
             _ => return Err(unexpected_reply()),
         };
         if status.node == node { Ok(status) } else { Err(unexpected_reply()) }
@@ -80,6 +86,13 @@ impl Host for Group {
             tracing::warn!(cause, successor, "stepping down as the leader of the sessions");
         }
         self.counters.step_downs(reason).inc();
+    }
+}
+
+impl Group {
+    fn reports_load(&self, node: NodeId) -> bool {
+        let accepted = |status: &Status| status.details.figures.as_ref().map(|figures| figures.version_max);
+        self.leadership().recent(node).and_then(accepted) >= Some(LOAD_VERSION)
     }
 }
 

@@ -111,7 +111,7 @@ impl Group {
     /// Frees the space of a transfer that has failed or stalled. Blocks for the disk.
     pub(super) fn drop_abandoned_transfer(&self, store: &Store) -> io::Result<()> {
         let Ok(mut incoming) = self.incoming.try_lock() else { return Ok(()) };
-        incoming.take_if(|incoming| incoming.touched.elapsed() > ABANDONED_AFTER || self.fault().is_some());
+        incoming.take_if(|incoming| incoming.touched.elapsed() > ABANDONED_AFTER || self.excluding_fault().is_some());
         let disk = store.disk.as_ref().filter(|disk| incoming.is_none() && disk.path.join(INCOMING).exists());
         disk.map_or(Ok(()), |disk| disk.remove(INCOMING))
     }

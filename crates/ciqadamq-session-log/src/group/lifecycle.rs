@@ -94,7 +94,7 @@ impl Group {
     pub(super) fn is_active(&self) -> bool {
         let is_sound = || {
             let faults = &self.store().faults;
-            faults.first().is_none() && faults.divergence.get().is_none() && !faults.is_renounced.load(SeqCst)
+            self.excluding_fault().is_none() && faults.divergence.get().is_none() && !faults.is_renounced.load(SeqCst)
         };
         !self.is_closed.load(SeqCst) && (!self.config.is_clustered || is_sound())
     }

@@ -64,7 +64,9 @@ impl Group {
                 && garbage.abs_diff(std::mem::replace(&mut sample, garbage)) < IDLE_BYTES;
             let is_worthwhile = garbage >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
             let is_needed = self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint);
-            if garbage >= self.threshold(&store) || (is_idle && is_worthwhile) || is_needed {
+            // The log must not use up the reserve, and a purge must free its space soon.
+            let is_urgent: bool = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
+            if garbage >= self.threshold(&store) || ((is_idle || is_urgent) && is_worthwhile) || is_needed {
                 store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone()).await);
             } else if self.needs_flush(&store) {
                 let (replica, flushed) = (self.replica.clone(), store.clone());

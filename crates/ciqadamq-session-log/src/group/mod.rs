@@ -19,6 +19,7 @@ mod pacing;
 mod probes;
 mod proposer;
 mod repair;
+mod reserve;
 mod retention;
 mod service;
 #[cfg(test)]
@@ -109,6 +110,7 @@ pub(crate) struct Group {
     transfers: retention::Transfers,
     signals: Signals,
     needs_checkpoint: AtomicBool,
+    reserves: reserve::Reserves,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
     pub(crate) is_expiry_enabled: AtomicBool,
@@ -166,6 +168,7 @@ impl Group {
             transfers: retention::Transfers::default(),
             signals: Signals::default(),
             needs_checkpoint: AtomicBool::new(false),
+            reserves: reserve::Reserves::default(),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

@@ -99,6 +99,7 @@ impl Monitor {
         let leader = contacts.leadership.leader(&own.status).map(|leader| leader.node);
         group.keep_time(contacts, &self.directory, leader);
         group.compare_replicas(contacts, own);
+        group.reserves.review(own.status.node, &self.directory, contacts);
         self.follow_leader(group, own, observed, contacts);
         self.watch_commits(group, own, contacts);
         let is_member = !group.config.is_clustered || self.directory.contains(&own.status.node);
@@ -156,12 +157,14 @@ impl Monitor {
             leader.is_some_and(|leader| leader.node != node) && (node == own.status.node || responds)
         };
         let can_elect = is_elector(own.status.node) && is_quorum(&own.members, |node, _| is_elector(node));
+        let leader_status: &Status = contacts.leadership.leader(&own.status).unwrap_or(&own.status);
         let verdict = contacts.watchdog.review(&Observation {
             now: contacts.leadership.now(),
             leader: leader.filter(|_| group.config.is_clustered),
             can_elect: can_elect && own.is_voter() && Safeguard::Watchdog.is_on(),
             is_lease_current: group.replica.lease.is_current(),
             delay: group.delay(),
+            leader_allowance: leader_status.details.load.allowance,
         });
         self.has_doubt = verdict.raises_doubt;
         let Some(leader) = leader else { return };
@@ -261,7 +264,7 @@ impl Monitor {
         if self.has_joined && (self.is_removed || !self.directory.contains(&own.status.node)) {
             return Some("this node is not a member of the session log".into());
         }
-        group.fault().map(|fault| format!("this node does not follow the session log: {fault}"))
+        group.excluding_fault().map(|fault| format!("this node does not follow the session log: {fault}"))
     }
 
     fn has_left_lineage(&self, own: &Own) -> bool {

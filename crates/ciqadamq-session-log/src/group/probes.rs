@@ -13,18 +13,14 @@ use openraft::LogIdOptionExt;
 use super::Group;
 use super::contacts::DOWN_AFTER;
 use crate::lease::LEASE_OVER;
-use crate::status::{self, Details, Figures, Leading, Own, Report, Status, Summary};
+use crate::status::{Details, Figures, Leading, Load, Own, Status};
 use crate::store::Store;
 
 impl Group {
     /// Responds to the probe of another node.
-    pub(super) fn probed_by(
-        &self,
-        (node, incarnation): (NodeId, Incarnation),
-        lease_for: Option<Process>,
-    ) -> (Summary, Option<Report>) {
+    pub(super) fn probed_by(&self, (node, incarnation): (NodeId, Incarnation), lease_for: Option<Process>) -> Status {
         self.leadership().note_call(node);
-        status::split(self.describe(lease_for.map(|process| (process, incarnation))).status)
+        self.describe(lease_for.map(|process| (process, incarnation))).status
     }
 
     /// Describes this node, for a caller that may ask for a lease.
@@ -103,6 +99,7 @@ impl Group {
             digest,
             term_starts,
         };
+        let load: Load = Load { is_short_of_space: store.is_only_short_of_space(), allowance: self.writes.allowance() };
         // An older node needs a snapshot with all payloads.
         let is_damaged = store.faults.damage().is_some() || store.faults.needs_older_node.load(SeqCst);
         Status {
@@ -115,7 +112,7 @@ impl Group {
             may_have_forgotten: store.may_have_forgotten(),
             is_unable_to_lead: is_damaged || !self.has_room(),
             delay: self.delay(),
-            details: Details { is_suspect: identity.is_suspect, leading: None, figures: Some(figures) },
+            details: Details { is_suspect: identity.is_suspect, leading: None, figures: Some(figures), load },
             ..Status::default()
         }
     }

@@ -19,6 +19,7 @@ use super::install::ABANDONED_AFTER;
 use super::proposer::{Queue, SizedChanges};
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
+use crate::status::{Load, Status, split};
 use crate::store::Store;
 use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
@@ -53,12 +54,18 @@ impl InternalService for Service {
             call = blocking(move || Ok(decode(Call::VERSION, &whole))).await.map_err(unavailable)?.map_err(invalid)?;
         }
         let reply = match call {
-            Call::Report { lease_for } => match group.probed_by(from, lease_for) {
+            Call::Load { lease_for } => {
+                let status: Status = group.probed_by(from, lease_for);
+                let load: Load = status.details.load;
+                let (summary, report) = split(status);
+                Reply::Load(summary, report, load)
+            }
+            Call::Report { lease_for } => match split(group.probed_by(from, lease_for)) {
                 (summary, Some(report)) => Reply::Report(summary, report),
                 (summary, None) => Reply::Status(summary),
             },
             Call::Probe { state_format: FORMAT_VERSION, lease_for } if store.identity().version == FORMAT_VERSION => {
-                Reply::Status(group.probed_by(from, lease_for).0)
+                Reply::Status(split(group.probed_by(from, lease_for)).0)
             }
             Call::Probe { .. } => {
                 return Err(invalid("has an older session format than the cluster; upgrade the caller"));
@@ -93,7 +100,7 @@ impl Service {
         lineage: Lineage,
         call: MemberCall,
     ) -> Result<Reply, ServiceError> {
-        if let Some(fault) = group.fault() {
+        if let Some(fault) = group.excluding_fault() {
             return Err(unavailable(fault));
         }
         let raft = group.raft().filter(|_| Arc::ptr_eq(&store, &group.store()));

@@ -49,7 +49,7 @@ pub(super) struct Watchdog {
 /// The time from a proposal to the next commit of any proposal of this node. It spans retries and leaders.
 struct Wait {
     since: Uptime,
-    /// The time that the size of the proposal explains.
+    /// The time that the size of the proposal, or of the entries before it, explains.
     allowance: Duration,
     /// Canaries raise no doubts, or the nodes would keep each other busy.
     may_raise_doubt: bool,
@@ -65,6 +65,8 @@ pub(super) struct Observation {
     pub(super) is_lease_current: bool,
     /// How long this node takes to write or apply an entry.
     pub(super) delay: Duration,
+    /// The time that the size of the leader's uncommitted entries explains. Every proposal waits behind them.
+    pub(super) leader_allowance: Duration,
 }
 
 /// What the monitor must do.
@@ -133,6 +135,8 @@ impl Watchdog {
         let patience = own_share.max(GIVE_UP_AFTER * (1 << doublings));
         let doubt_after = (2 * self.last_wait).clamp(DOUBT_AFTER, patience);
         let Some(wait) = &mut self.wait else { return Verdict::default() };
+        // The allowances do not add up, so a leader cannot put the verdict off with one entry after another.
+        wait.allowance = wait.allowance.max(seen.leader_allowance);
         let waited = (seen.now - wait.since).min(led_for).saturating_sub(wait.allowance);
         let verdict = Verdict {
             raises_doubt: wait.may_raise_doubt && waited > doubt_after,

@@ -82,6 +82,10 @@ impl Faults {
         self.any.load(Ordering::Acquire) && self.all.lock().contains_key(&cause)
     }
 
+    pub(crate) fn has_only(&self, cause: Cause) -> bool {
+        self.any.load(Ordering::Acquire) && self.all.lock().keys().eq([&cause])
+    }
+
     pub(crate) fn set(&self, cause: Cause, fault: Option<Fault>) {
         let mut all = self.all.lock();
         match fault {

@@ -273,6 +273,11 @@ impl Store {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether it is below its reserve, but could go on writing. The last eighth is left to compaction and the user store.
+    pub(crate) fn is_only_short_of_space(&self) -> bool {
+        self.faults.has_only(Cause::Space) && self.free_bytes() >= self.config.reserve_bytes / 8
+    }
+
     pub(crate) fn check_stall(&self) {
         let is_stalled = self.wal.as_ref().is_some_and(|wal| wal.sync_time() > STALL);
         self.faults.set(Cause::Stall, is_stalled.then(|| Fault::Broken(format!("a sync has taken over {STALL:?}"))));

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cluster, Role, WAIT, eventually_within};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Role, Version, WAIT, eventually_within};
 
 use super::devices::{Devices, PAYLOAD};
 use super::files;
@@ -38,6 +38,42 @@ fn a_full_disk_is_reported_and_the_node_recovers() {
         cluster.wait_ready();
         devices.check(&cluster[victim]);
     }
+}
+
+#[test]
+fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
+    let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
+    let disks = [1, 2, 3].map(|node| SmallDisk::mount(&cluster[node], "sessions"));
+    cluster.ids().for_each(|node| cluster[node].spawn());
+    cluster.wait_ready();
+    let root = cluster[1].superuser("root");
+    let (mut device, _) = cluster[1].connect_when_available(&root.connect(Version::V5, "device").persistent(600));
+    device.subscribe(&["queue"]);
+    device.disconnect();
+    cluster[1].rest.wait_offline("device");
+    let backend = |node: &Broker| node.connect_when_available(&root.connect(Version::V5, "")).0;
+    let message = Publish::new("queue", vec![1; 500_000], 1);
+    let mut publisher = backend(&cluster[1]);
+    (0..80).for_each(|_| publisher.publish_burst([message.clone()]));
+    // The logs must have shrunk before the free space is set.
+    for node in cluster.nodes() {
+        let is_trimmed = || (40e6..50e6).contains(&node.rest.metric("ciqadamq_session_store_disk_bytes", &[]));
+        eventually_within(4 * WAIT, "the log is trimmed", || is_trimmed().then_some(()));
+    }
+
+    disks[..2].iter().for_each(|disk| disk.fill_but(44 << 20));
+    cluster.wait_why(3, "too few other nodes have free space");
+    assert_eq!(backend(&cluster[3]).publish(&message), Outcome::Acked(0x97));
+    disks[2].fill_but(44 << 20);
+    cluster.wait_why(3, "less than 64 MiB is free");
+    cluster.wait_ready();
+
+    assert_eq!(cluster[1].rest.delete("/api/v1/sessions/device/messages").json()["purged"], 80);
+    for node in cluster.nodes() {
+        let is_writable = || node.rest.metric("ciqadamq_session_store_writable", &[]) == 1.0;
+        eventually_within(4 * WAIT, "the disk has space", || is_writable().then_some(()));
+    }
+    backend(&cluster[2]).publish_burst([message]);
 }
 
 #[test]

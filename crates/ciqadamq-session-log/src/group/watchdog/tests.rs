@@ -11,8 +11,14 @@ struct Rig {
 impl Rig {
     fn new() -> Self {
         let leader = Some(Vote { term: 1, node: 1 });
-        let seen =
-            Observation { now: Duration::ZERO, leader, can_elect: true, is_lease_current: true, delay: Duration::ZERO };
+        let seen = Observation {
+            now: Duration::ZERO,
+            leader,
+            can_elect: true,
+            is_lease_current: true,
+            delay: Duration::ZERO,
+            leader_allowance: Duration::ZERO,
+        };
         let mut rig = Self { watchdog: Watchdog::default(), seen };
         rig.watchdog.review(&rig.seen);
         rig
@@ -61,6 +67,14 @@ fn a_waiting_proposal_raises_a_doubt_and_then_ends_the_leader_and_the_readiness(
     rig.watchdog.committed(rig.seen.now);
     assert!(!rig.watchdog.refuses(rig.seen.leader.unwrap()));
     assert!(!rig.watchdog.is_blocked(rig.seen.now) && !rig.watchdog.needs_canary());
+}
+
+#[test]
+fn another_nodes_large_message_gives_the_leader_more_time_once() {
+    let mut rig = Rig::new();
+    rig.propose(SMALL);
+    rig.seen.leader_allowance = Duration::from_secs(4);
+    assert_eq!(rig.until_given_up(), Some(5700));
 }
 
 #[test]
