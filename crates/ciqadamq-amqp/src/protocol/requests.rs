@@ -38,7 +38,7 @@ pub(super) enum Response {
     Purged,
     Deleted,
     Consuming {
-        consumer: Consumer,
+        consumer: Box<Consumer>,
         nowait: bool,
     },
     /// Nothing yet, whatever the result. The request only waits for the channel's messages.
@@ -119,7 +119,7 @@ impl Connection {
             Response::Consuming { consumer, nowait } => {
                 let consumer_tag = consumer.tag.clone();
                 let serial = self.next_serial();
-                self.consumers.add(serial, Consumer { queue: reply.id, is_quorum: reply.is_quorum, ..consumer });
+                self.consumers.add(serial, Consumer { queue: reply.id, is_quorum: reply.is_quorum, ..*consumer });
                 (!nowait).then_some(AMQPClass::Basic(Basic::ConsumeOk(basic::ConsumeOk { consumer_tag })))?
             }
             Response::Cancelling(cancellation) => {
@@ -191,7 +191,7 @@ impl Connection {
             request: QueueRequest::Consume { is_exclusive: consume.exclusive },
             channel,
             method,
-            response: Response::Consuming { consumer, nowait: consume.nowait },
+            response: Response::Consuming { consumer: Box::new(consumer), nowait: consume.nowait },
         };
         Ok(if wants_replies { self.consume_replies(request) } else { request })
     }
