@@ -13,7 +13,7 @@ use crate::replica::failure::Failure;
 /// The recipients that a message may have at no further cost.
 const FREE_WORK: usize = 100;
 /// So many further recipients count as one more message against the publish rate.
-const WORK_PER_MESSAGE: u32 = 200;
+const WORK_PER_MESSAGE: u32 = 50;
 /// A user may be this far ahead of its rate.
 const BURST: Duration = Duration::from_millis(100);
 /// The most that one message costs, so that a single connection never reaches [`WAIT_MAX`].
@@ -118,7 +118,7 @@ mod tests {
         let began = Instant::now();
         let mut now = began;
         for _ in 0..100 {
-            debts.charge(UserKey(1), cost_of(FREE_WORK + 10_000, 1000), now);
+            debts.charge(UserKey(1), cost_of(FREE_WORK + 2500, 1000), now);
             assert_eq!(debts.paused_until(UserKey(2), now), None);
             now = debts.paused_until(UserKey(1), now).unwrap_or(now);
         }

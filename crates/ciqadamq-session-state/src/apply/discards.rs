@@ -22,7 +22,9 @@ impl Apply<'_> {
     }
 
     pub(super) fn trace_shared(&mut self, id: ShareId, cause: DiscardCause, count: usize) {
-        if let Some(share) = self.data.shares.get(&id).filter(|_| count > 0) {
+        if count > 0
+            && let Some(share) = self.data.shares.get(&id)
+        {
             let (holder, name) = share.label();
             self.out.trace(holder, &name, cause, count as u64);
         }
