@@ -70,7 +70,7 @@ fn a_node_with_256_mb_sheds_subscribers_that_do_not_read_and_serves_one_that_doe
     // 500 MB in all.
     for round in 0..250 {
         let payload = vec![round; 100_000];
-        backend.publish_burst((0..20).map(|number| Publish::new(&format!("load/{number}"), payload.clone(), 1)));
+        backend.publish_burst((0..20).map(|number| Publish::new(format!("load/{number}"), payload.clone(), 1)));
         for number in 0..20 {
             let message = reader.message();
             assert!(message.topic == format!("load/{number}") && message.payload == payload, "round {round}");
