@@ -17,12 +17,17 @@ pub(crate) struct SmallDisk(PathBuf);
 impl SmallDisk {
     /// In the place of a directory, such as `sessions`, of a broker that does not run.
     pub(crate) fn mount(broker: &Broker, what: &str) -> Self {
+        Self::mount_with(broker, what, SIZE)
+    }
+
+    /// `options` are those of tmpfs.
+    pub(crate) fn mount_with(broker: &Broker, what: &str, options: &str) -> Self {
         let at = broker.dir().join("data").join(what);
         if at.exists() {
             fs::remove_dir_all(&at).unwrap();
         }
         fs::create_dir_all(&at).unwrap();
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", SIZE, "tmpfs"]).arg(&at).status();
+        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&at).status();
         assert!(mount.is_ok_and(|status| status.success()), "this test needs the right to mount a tmpfs");
         Self(at)
     }

@@ -43,7 +43,8 @@ fn a_full_disk_is_reported_and_the_node_recovers() {
 #[test]
 fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
-    let disks = [1, 2, 3].map(|node| SmallDisk::mount(&cluster[node], "sessions"));
+    // A follower keeps its log for a few seconds, so the messages must fit twice beside the reserve.
+    let disks = [1, 2, 3].map(|node| SmallDisk::mount_with(&cluster[node], "sessions", "size=256m"));
     cluster.ids().for_each(|node| cluster[node].spawn());
     cluster.wait_ready();
     let root = cluster[1].superuser("root");
