@@ -7,7 +7,7 @@ use ciqadamq_core::{ClusterPart, NodeId, UserDirectory};
 use ciqadamq_user_store::Timing;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Cluster, create};
+use crate::support::{Cluster, create, eventually};
 
 /// A cluster in which every node has heard from every other.
 async fn cluster(nodes: &[NodeId]) -> Cluster {
@@ -149,10 +149,12 @@ async fn nodes_that_refuse_statuses_take_part_and_are_rarely_asked() {
     cluster.net.old_version.lock().extend([2, 3]);
     let since = Instant::now();
     let mut cluster = cluster.started().await;
+    let refused = |cluster: &Cluster| cluster.net.refused_statuses.load(Ordering::Relaxed);
+    eventually(&|| "every node has asked every other".into(), || refused(&cluster) >= 6).await;
     let [dead, b, c] = cluster.by_role().await;
     cluster.crash(dead).await;
     take_users(&cluster, &[b, c]).await;
     // Each of six directions is tried every 10 s, and twice if a response is slow.
     let allowed = 6 * 2 * (1 + since.elapsed().as_secs() as usize / 10);
-    assert!((6..=allowed).contains(&cluster.net.refused_statuses.load(Ordering::Relaxed)));
+    assert!(refused(&cluster) <= allowed, "{} statuses were refused", refused(&cluster));
 }
