@@ -11,6 +11,8 @@ use ciqadamq_tests::{
 
 /// The broker keeps 64 MiB free, and its log wants some 48.
 const SIZE: &str = "size=160m";
+/// Until a checkpoint, the messages of the purge tests are both in the log and in payload files.
+pub(crate) const SIZE_FOR_PURGE: &str = "size=256m";
 
 pub(crate) struct SmallDisk(PathBuf);
 
@@ -44,6 +46,16 @@ impl SmallDisk {
         self.fill_with(free - left);
     }
 
+    /// Waits until the payload files have this many bytes and the log is trimmed. The free space is constant afterwards.
+    pub(crate) fn wait_for_checkpoint(&self, payload_bytes: usize) {
+        let size = |dir: &str| -> u64 {
+            fs::read_dir(self.0.join(dir)).unwrap().flat_map(|file| file?.metadata()).map(|file| file.len()).sum()
+        };
+        eventually_within(4 * WAIT, "the log is trimmed", || {
+            (size("raft/payloads") >= payload_bytes as u64 && size("raft/log") < 1 << 20).then_some(())
+        });
+    }
+
     fn fill_with(&self, bytes: usize) {
         fs::write(self.0.join("ballast"), vec![0; bytes]).unwrap();
     }
@@ -71,11 +83,11 @@ fn phone_of(ua: &Account) -> Connect {
 }
 
 /// A broker whose data is on a disk of its own, with a session that waits.
-fn on_a_small_disk() -> (Broker, SmallDisk, [Account; 2]) {
+fn on_a_small_disk(size: &str) -> (Broker, SmallDisk, [Account; 2]) {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     broker.sigterm();
-    let disk = SmallDisk::mount(&broker, "sessions");
+    let disk = SmallDisk::mount_with(&broker, "sessions", size);
     broker.start_again();
     let (mut phone, _) = broker.connect(&phone_of(&ua)).accepted();
     phone.subscribe(&["chat/ua/x"]);
@@ -88,7 +100,7 @@ fn on_a_small_disk() -> (Broker, SmallDisk, [Account; 2]) {
 fn a_purge_frees_a_full_disk() {
     const MESSAGE_BYTES: usize = 512 << 10;
     const PAIRS: u8 = 40;
-    let (broker, disk, [root, ua]) = on_a_small_disk();
+    let (broker, disk, [root, ua]) = on_a_small_disk(SIZE_FOR_PURGE);
     let tablet = ua.connect(Version::V5, "tablet").persistent(600);
     let (mut client, _) = broker.connect(&tablet).accepted();
     client.subscribe(&["chat/ua/purged"]);
@@ -100,10 +112,8 @@ fn a_purge_frees_a_full_disk() {
     }
     let kept_bytes = (usize::from(PAIRS) * MESSAGE_BYTES) as f64;
     let disk_bytes = || broker.rest.metric("ciqadamq_session_store_disk_bytes", &[]);
-    let has_checkpoint = || broker.rest.metric("ciqadamq_session_store_checkpoints_total", &[]) > 0.0;
-    eventually_within(4 * WAIT, "the log is purged", || {
-        (has_checkpoint() && disk_bytes() < 2.4 * kept_bytes).then_some(())
-    });
+    disk.wait_for_checkpoint(usize::from(PAIRS) * MESSAGE_BYTES * 9 / 4);
+    assert!(disk_bytes() > 2.0 * kept_bytes);
     disk.fill_but(10 << 20);
 
     assert_eq!(broker.rest.delete("/api/v1/sessions/tablet/messages").json()["purged"], PAIRS);
@@ -114,7 +124,7 @@ fn a_purge_frees_a_full_disk() {
 
 #[test]
 fn a_full_disk_refuses_what_would_have_to_be_kept_and_nothing_else_until_there_is_room() {
-    let (mut broker, disk, [root, ua]) = on_a_small_disk();
+    let (mut broker, disk, [root, ua]) = on_a_small_disk(SIZE);
     let connect = phone_of(&ua);
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     for n in 0..10 {
@@ -211,7 +221,7 @@ fn while_nothing_can_be_written_nothing_is_said_to_be_gone_that_a_restart_would_
 
 #[test]
 fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
-    let (mut broker, disk, [root, ua]) = on_a_small_disk();
+    let (mut broker, disk, [root, ua]) = on_a_small_disk(SIZE);
     let connect = phone_of(&ua);
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "kept", 1);
     broker.sigterm();

@@ -17,7 +17,7 @@ use super::Group;
 use crate::protocol::{Reply, SnapshotStep};
 use crate::store::checkpoint::{self, Image};
 use crate::store::payloads::Received;
-use crate::store::{Cause, INCOMING, Payloads, Spool, Store};
+use crate::store::{Allocation, Cause, INCOMING, Payloads, Spool, Store};
 use crate::types::Applied;
 
 /// A transfer without progress for this long is deleted.
@@ -219,7 +219,7 @@ impl Group {
             replica.install(image);
             let bytes = received_bytes + state.len();
             tracing::info!(index = last.index, bytes, "installed a snapshot of the sessions");
-            store.rotate();
+            store.rotate(Allocation::ByDemand);
             store.trim()?;
             store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::clean(disk, &numbers))
         })

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{Group, TICK};
 use crate::error::is_damage;
 use crate::store::payloads::{Space, compact};
-use crate::store::{Cause, SEGMENT_BYTES, Store};
+use crate::store::{Allocation, Cause, SEGMENT_BYTES, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ impl Group {
             let work = blocking(move || {
                 let mut result = if flush { store.flush() } else { Ok(()) };
                 if rotate {
-                    store.rotate();
+                    store.rotate(Allocation::ByDemand);
                 }
                 if check {
                     group.parts.lock().drop_abandoned();
@@ -62,12 +62,16 @@ impl Group {
             let (store, garbage) = (self.store(), self.replica.garbage_bytes.load(Relaxed));
             let is_idle = is_due(&mut sampled, self.config.idle_after)
                 && garbage.abs_diff(std::mem::replace(&mut sample, garbage)) < IDLE_BYTES;
-            let is_worthwhile = garbage >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
+            // The last checkpoint of a burst leaves little garbage, but can leave large log files.
+            let gain: u64 = if is_idle { garbage.max(self.reclaimable_log_bytes(&store).await) } else { garbage };
+            let is_worthwhile = gain >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
             let is_needed = self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint);
             // The log must not use up the reserve, and a purge must free its space soon.
             let is_urgent: bool = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
             if garbage >= self.threshold(&store) || ((is_idle || is_urgent) && is_worthwhile) || is_needed {
-                store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone()).await);
+                let allocation: Allocation =
+                    if is_idle || is_urgent { Allocation::Smallest } else { Allocation::ByDemand };
+                store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone(), allocation).await);
             } else if self.needs_flush(&store) {
                 let (replica, flushed) = (self.replica.clone(), store.clone());
                 store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);
@@ -88,6 +92,13 @@ impl Group {
         let backlog_bytes_max = self.threshold(&store).saturating_mul(4).max(BACKLOG_BYTES_MIN);
         let is_behind = self.replica.uncovered_bytes.load(Relaxed) > backlog_bytes_max;
         store.has_room() && (!is_behind || store.faults.has(Cause::Checkpoint))
+    }
+
+    async fn reclaimable_log_bytes(&self, store: &Arc<Store>) -> u64 {
+        let store: Arc<Store> = store.clone();
+        let applied: u64 = *self.replica.applied.borrow();
+        // This fails only while the runtime shuts down.
+        blocking(move || Ok(store.reclaimable_log_bytes(applied))).await.unwrap_or(0)
     }
 
     /// Payloads leave the memory long before a checkpoint is due.
@@ -112,10 +123,10 @@ impl Group {
         compacted
     }
 
-    async fn checkpoint(&self, store: Arc<Store>) -> std::io::Result<()> {
+    async fn checkpoint(&self, store: Arc<Store>, allocation: Allocation) -> std::io::Result<()> {
         let rotating = store.clone();
         blocking(move || {
-            rotating.rotate();
+            rotating.rotate(allocation);
             Ok(())
         })
         .await?;

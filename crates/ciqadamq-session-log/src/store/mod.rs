@@ -30,6 +30,7 @@ pub use self::payloads::Payload;
 pub(crate) use self::payloads::{Opening, Payloads, SEGMENT_BYTES};
 pub(crate) use self::remains::Remains;
 pub(crate) use self::spool::Spool;
+pub(crate) use self::wal::Allocation;
 use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
 use crate::stopwatch::Stopwatch;
@@ -245,8 +246,14 @@ impl Store {
         self.with_wal(Wal::flush)
     }
 
-    pub(crate) fn rotate(&self) {
-        self.faults.record(Cause::Rotation, &self.with_wal(Wal::rotate));
+    pub(crate) fn rotate(&self, allocation: Allocation) {
+        self.faults.record(Cause::Rotation, &self.with_wal(|wal| wal.rotate(allocation)));
+    }
+
+    /// The space of log files that a checkpoint at the index `applied` would free, with what they took in advance.
+    pub(crate) fn reclaimable_log_bytes(&self, applied: u64) -> u64 {
+        let covered: u64 = self.checkpoint.lock().last_log_id.index().unwrap_or(0);
+        self.wal.as_ref().map_or(0, |wal| wal.reclaimable_bytes(covered, applied))
     }
 
     /// Removes the log files that hold only purged entries.

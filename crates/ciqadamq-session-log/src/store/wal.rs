@@ -26,6 +26,14 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The write buffer keeps this much of its capacity between syncs.
 const BUFFER_BYTES_KEPT: usize = 256 << 10;
 
+/// The space that a new file takes in advance.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Allocation {
+    /// More than the previous file's, if that is full.
+    ByDemand,
+    Smallest,
+}
+
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) incarnation: Incarnation,
@@ -214,21 +222,22 @@ impl Wal {
         Ok(())
     }
 
-    /// Starts a new file, unless the current one is empty.
-    pub(super) fn rotate(&self) -> io::Result<()> {
+    /// Starts a new file, unless the current one is empty and has a suitable size.
+    pub(super) fn rotate(&self, allocation: Allocation) -> io::Result<()> {
         let mut meta = self.meta.lock();
-        let (number, used) = {
+        let (current, used) = {
             let writer = self.writer.lock();
-            (writer.file.listed.number, writer.end())
+            (writer.file.listed, writer.end())
         };
-        if used == HEADER_BYTES as u64 {
+        let is_too_large: bool = allocation == Allocation::Smallest && current.allocated > FILE_BYTES_MIN;
+        if used == HEADER_BYTES as u64 && !is_too_large {
             return Ok(());
         }
         self.check()?;
-        let is_busy = self.writer.lock().is_nearly_full();
+        let is_busy = allocation == Allocation::ByDemand && self.writer.lock().is_nearly_full();
         let bytes =
             if is_busy { (4 * used).next_multiple_of(FILE_BYTES_MIN).min(FILE_BYTES_MAX) } else { FILE_BYTES_MIN };
-        let file = LogFile::create(&self.disk, number + 1, bytes)?;
+        let file = LogFile::create(&self.disk, current.number + 1, bytes)?;
         self.sync()?;
 
         let (_syncing, mut writer) = (self.syncing.lock(), self.writer.lock());
@@ -241,6 +250,19 @@ impl Wal {
         meta.vote = writer.vote;
         (writer.file, writer.synced, writer.is_marked) = (file, HEADER_BYTES as u64, true);
         self.save(&meta)
+    }
+
+    /// How much smaller the files get if the checkpoint moves from the index `covered` to `applied`, and the next file
+    /// is the smallest.
+    pub(super) fn reclaimable_bytes(&self, covered: u64, applied: u64) -> u64 {
+        let meta: MutexGuard<'_, Meta> = self.meta.lock();
+        let is_all_applied: bool = self.writer.lock().highest_index <= applied;
+        let reclaimable = |file: &Listed| match file.sealed {
+            Some((len, highest)) if highest > covered && highest <= applied => len.max(file.allocated),
+            None if is_all_applied => file.allocated.saturating_sub(FILE_BYTES_MIN),
+            _ => 0,
+        };
+        meta.files.iter().map(reclaimable).sum()
     }
 
     /// Removes the files that have no entry after `index`, which a durable checkpoint must cover.

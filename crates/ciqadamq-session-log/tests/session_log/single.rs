@@ -109,6 +109,19 @@ fn expiry_frees_the_disk_of_an_idle_node_and_handles_stay_valid() {
     assert!(*handle.read().unwrap().0 == [0; 100_000]);
 }
 
+/// The message fills its log file, so the next one is allocated with 16 MiB. Its checkpoint leaves no garbage.
+#[test]
+fn an_idle_node_frees_the_log_files_of_a_burst() {
+    let dir = TempDir::new().unwrap();
+    let (idle_after, flush_every) = (Duration::from_millis(500), Duration::from_secs(600));
+    let node = Node::single(LogConfig { idle_after, flush_every, ..config(0, dir.path()) });
+    let payload = vec![1; 4 << 20];
+    assert!(node.put("large", &payload));
+    eventually(|| size(&dir.path().join("raft/log")) == 128 << 10);
+    drop(node);
+    assert!(Node::single(config(0, dir.path())).has("large", &payload));
+}
+
 #[test]
 fn memory_mode_creates_no_file() {
     let dir = TempDir::new().unwrap();

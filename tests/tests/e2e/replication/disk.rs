@@ -8,7 +8,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Role, Version, WAI
 use super::devices::{Devices, PAYLOAD};
 use super::files;
 use super::node_loss::survives;
-use crate::disk::SmallDisk;
+use crate::disk::{SIZE_FOR_PURGE, SmallDisk};
 
 #[test]
 fn a_full_disk_is_reported_and_the_node_recovers() {
@@ -43,8 +43,7 @@ fn a_full_disk_is_reported_and_the_node_recovers() {
 #[test]
 fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
-    // A follower keeps its log for a few seconds, so the messages must fit twice beside the reserve.
-    let disks = [1, 2, 3].map(|node| SmallDisk::mount_with(&cluster[node], "sessions", "size=256m"));
+    let disks = [1, 2, 3].map(|node| SmallDisk::mount_with(&cluster[node], "sessions", SIZE_FOR_PURGE));
     cluster.ids().for_each(|node| cluster[node].spawn());
     cluster.wait_ready();
     let root = cluster[1].superuser("root");
@@ -56,11 +55,7 @@ fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
     let message = Publish::new("queue", vec![1; 500_000], 1);
     let mut publisher = backend(&cluster[1]);
     (0..80).for_each(|_| publisher.publish_burst([message.clone()]));
-    // The logs must have shrunk before the free space is set.
-    for node in cluster.nodes() {
-        let is_trimmed = || (40e6..50e6).contains(&node.rest.metric("ciqadamq_session_store_disk_bytes", &[]));
-        eventually_within(4 * WAIT, "the log is trimmed", || is_trimmed().then_some(()));
-    }
+    disks.iter().for_each(|disk| disk.wait_for_checkpoint(80 * 500_000));
 
     disks[..2].iter().for_each(|disk| disk.fill_but(44 << 20));
     cluster.wait_why(3, "too few other nodes have free space");
