@@ -29,6 +29,7 @@ pub fn check(config: &Config) -> Vec<(&'static str, String)> {
         problems.extend(errors.into_iter().map(|error| ("plugins.enable", error)));
     }
     problems.extend(external::problem(config).map(|problem| ("auth.jwt_userid_claim", problem)));
+    problems.extend(external::trust_problem(config).map(|problem| ("limits.trusted_users", problem)));
     problems
 }
 

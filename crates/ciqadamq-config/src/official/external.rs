@@ -21,11 +21,21 @@ pub(super) fn problem(config: &Config) -> Option<String> {
     config.auth.jwt_userid_claim.as_ref().and_then(|_| obstacle(config)).map(String::from)
 }
 
+/// The reason why `limits.trusted_users` cannot be used.
+pub(super) fn trust_problem(config: &Config) -> Option<String> {
+    let is_exposed: bool = !config.limits.trusted_users.is_empty() && has_plugin(config);
+    let obstacle: &str = obstacle(config).filter(|_| is_exposed)?;
+    Some(format!("any client could claim these names: {obstacle}"))
+}
+
 pub(super) fn warning(config: &Config) -> Option<String> {
-    let has_plugin = [AUTH_HTTP, AUTH_JWT].iter().any(|name| config.plugins.starts(name, false));
     let has_acl = config.acl.enabled && config.plugins.starts("ciqadamq-topic-acl", true);
-    let obstacle = obstacle(config).filter(|_| has_plugin && has_acl)?;
+    let obstacle = obstacle(config).filter(|_| has_plugin(config) && has_acl)?;
     Some(format!("external users get no userid, so the ACL refuses all but superusers: {obstacle}"))
+}
+
+fn has_plugin(config: &Config) -> bool {
+    [AUTH_HTTP, AUTH_JWT].iter().any(|name| config.plugins.starts(name, false))
 }
 
 fn obstacle(config: &Config) -> Option<&'static str> {

@@ -247,6 +247,10 @@ fn external_users_get_a_userid_only_if_their_name_is_verified() {
         let mut config = with_files(dir.path(), files);
         assert_eq!(external_userid(&config).is_some(), is_verified, "{files:?}");
         assert_eq!(external::warning(&config).is_none(), is_verified, "{files:?}");
+        let refuses_trust = |config: &_| check(config).iter().any(|(key, _)| *key == "limits.trusted_users");
+        assert!(!refuses_trust(&config), "{files:?}");
+        config.limits.trusted_users = vec!["backend".into()];
+        assert_eq!(refuses_trust(&config), !is_verified, "{files:?}");
         config.auth.jwt_userid_claim = Some("uid".into());
         assert!(external::problem(&config).is_some(), "{files:?}");
     }
