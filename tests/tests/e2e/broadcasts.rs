@@ -67,20 +67,30 @@ fn private_messages_outlast_broadcasts_a_crash_and_a_restore() {
 }
 
 #[test]
+fn broadcasts_do_not_overtake_private_messages_at_qos_0() {
+    let broker = Broker::start(options());
+    let (mut device, _) = broker.connect_when_available(&devices(&broker)[0]);
+    let mut backend = backend(&broker);
+    let texts: Vec<String> = (0..16).map(|n| n.to_string()).collect();
+    for (text, topic) in texts.iter().zip(["fanout/a", "chat/ua/0"].into_iter().cycle()) {
+        backend.publish_ok(topic, text, 0);
+    }
+    backend.publish_ok("fanout/end", "end", 0);
+    assert_eq!(texts_until_end(&mut device), texts);
+}
+
+#[test]
 fn online_devices_get_every_broadcast_in_order_although_their_node_dies() {
     let mut cluster = Cluster::start(3, |_| options());
     let devices = devices(&cluster[1]);
     let mut backend = backend(&cluster[1]);
     let mut online: Vec<Client> = devices.iter().map(|connect| cluster[3].connect_when_available(connect).0).collect();
-    backend.publish_ok("fanout/a", "1", 1);
-    backend.publish_ok("chat/ua/0", "2", 0);
-    // The private QoS 0 message bypasses the log, so later stored messages could overtake it between the nodes.
-    online[0].expect("fanout/a", "1");
-    online[0].expect("chat/ua/0", "2");
-    backend.publish_ok("fanout/a", "3", 0);
-    backend.publish_ok("chat/ua/0", "4", 1);
+    for (topic, text, qos) in [("fanout/a", "1", 1), ("chat/ua/0", "2", 0), ("fanout/a", "3", 0), ("chat/ua/0", "4", 1)]
+    {
+        backend.publish_ok(topic, text, qos);
+    }
     backend.publish_ok("fanout/end", "end", 2);
-    assert_eq!(texts_until_end(&mut online[0]), ["3", "4"]);
+    assert_eq!(texts_until_end(&mut online[0]), ["1", "2", "3", "4"]);
     online[1..].iter_mut().for_each(|client| assert_eq!(texts_until_end(client), ["1", "3"]));
 
     // More than an offline queue holds, and more than the first window.

@@ -50,7 +50,7 @@ impl Client {
         }
         let within_limit =
             if publish.delay_interval.is_some() { Box::pin(self.limit_delay(&mut publish)).await? } else { Ok(()) };
-        if publish.retain && self.broker.retention().logs_retained() {
+        if self.broker.publisher().could_overtake(&publish, &self.pipeline) {
             Box::pin(self.complete_direct_messages()).await?;
         }
         let message = Arc::new(Message::new(from, publish));

@@ -73,8 +73,7 @@ async fn send(broker: &Broker, packets: Vec<Publish>, matched: &mut Vec<bool>) -
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
     let mut pipeline = Pipeline::new(0);
     for publish in packets {
-        if publish.retain {
-            // The log delivers a retained message to clean sessions, and it must not overtake the direct ones.
+        if broker.publisher().could_overtake(&publish, &pipeline) {
             if pipeline.has_overtakable_messages() {
                 complete(broker, &mut pipeline, matched).await?;
             }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use ciqadamq_session_state::{Refusal, Reply};
+use ciqadamq_session_state::{Matches, Refusal, Reply, State};
+use rmqtt::types::{Publish, QoS};
 
-use super::{Origin, Publisher};
+use super::{Origin, Pipeline, Publisher};
 use crate::delivery::message::Message;
 use crate::delivery::routing::Routed;
 use crate::replica::failure::Failure;
@@ -27,6 +28,8 @@ pub(crate) struct Order {
     pub(super) barrier: u64,
     /// Direct messages may be on their way to other nodes.
     pub(super) has_forwarded: bool,
+    /// Some of them are for persistent sessions or members of groups.
+    pub(super) has_forwarded_to_targets: bool,
 }
 
 /// What became of a message. A failure is logged.
@@ -93,12 +96,31 @@ impl Publisher {
             Outcome::Duplicate | Outcome::Refused(_) | Outcome::Unknown(_) => return outcome,
         }
         order.has_forwarded |= routed.is_for_other_nodes();
+        order.has_forwarded_to_targets |=
+            routed.targets.iter().any(|target| target.connection.0.node != self.env.scx().node.id());
         self.dispatcher.deliver(routed, order.barrier).await;
         outcome
     }
 
+    /// Whether the log could deliver this message before the sender's earlier direct ones, which must then complete first.
+    pub(crate) fn could_overtake<R>(&self, publish: &Publish, pipeline: &Pipeline<R>) -> bool {
+        if publish.retain && self.retention.logs_retained() {
+            return true;
+        }
+        // Streams and named queues take QoS 0 messages into the log.
+        let is_logged = |state: &State| {
+            let matches: Matches = state.matches(&publish.topic, "");
+            !matches.streams.is_empty() || !matches.queues.is_empty()
+        };
+        publish.qos == QoS::AtMostOnce
+            && pipeline.has_targeted_messages()
+            && self.replica.log.estimate(&publish.topic).is_none()
+            && self.replica.read(is_logged)
+    }
+
     /// Waits until the other nodes have queued the sender's direct messages, so that none is overtaken through the log.
     pub(crate) async fn flush_forwarded(&self, order: &mut Order) {
+        order.has_forwarded_to_targets = false;
         if std::mem::take(&mut order.has_forwarded) {
             self.dispatcher.flush_forwarded().await;
         }

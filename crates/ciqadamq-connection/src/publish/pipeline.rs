@@ -47,6 +47,8 @@ struct Weight {
     uncommitted: usize,
     /// Messages that a later Retained Message could overtake.
     overtakable: usize,
+    /// Those of them that any later message in the log could overtake, because it may have the same recipients.
+    targeted: usize,
 }
 
 impl Entry {
@@ -56,6 +58,7 @@ impl Entry {
             bytes: staged.routed.weight(),
             uncommitted: usize::from(staged.is_waiting() && !staged.is_best_effort),
             overtakable: usize::from(staged.routed.can_be_overtaken()),
+            targeted: usize::from(!staged.routed.targets.is_empty()),
         }
     }
 
@@ -80,7 +83,7 @@ impl Entry {
 impl<R> Pipeline<R> {
     /// `barrier` is the log entry that the sender's first message must follow.
     pub(crate) fn new(barrier: u64) -> Self {
-        Self { waiting: VecDeque::new(), totals: Weight::default(), order: Order { barrier, has_forwarded: false } }
+        Self { waiting: VecDeque::new(), totals: Weight::default(), order: Order { barrier, ..Order::default() } }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,6 +106,11 @@ impl<R> Pipeline<R> {
         self.totals.overtakable > 0
     }
 
+    /// Whether a direct message may still be on its way to a persistent session or a member of a group.
+    pub(super) fn has_targeted_messages(&self) -> bool {
+        self.totals.targeted > 0 || self.order.has_forwarded_to_targets
+    }
+
     /// The waiting responses, oldest first.
     pub(crate) fn responses(&self) -> impl DoubleEndedIterator<Item = &R> {
         self.waiting.iter().map(|waiting| &waiting.response)
@@ -118,6 +126,7 @@ impl<R> Pipeline<R> {
         self.totals.bytes += weight.bytes;
         self.totals.uncommitted += weight.uncommitted;
         self.totals.overtakable += weight.overtakable;
+        self.totals.targeted += weight.targeted;
         self.waiting.push_back(Waiting { entry, response, weight, deadline: Instant::now() + COMMIT_WAIT });
     }
 
@@ -141,6 +150,7 @@ impl<R> Pipeline<R> {
         self.totals.bytes -= weight.bytes;
         self.totals.uncommitted -= weight.uncommitted;
         self.totals.overtakable -= weight.overtakable;
+        self.totals.targeted -= weight.targeted;
         if self.waiting.is_empty() {
             self.clear();
         }
