@@ -37,6 +37,16 @@ fn messages_reach_every_node() {
 }
 
 #[test]
+fn stored_messages_are_the_same_on_every_node() {
+    Cluster::start_default().run_cases(&[
+        crate::moved::a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another,
+        crate::publisher_moves::a_qos_2_message_sent_again_on_another_node_is_delivered_once,
+        crate::shares::a_member_on_another_node_inherits_as_well,
+        crate::retained::what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere,
+    ]);
+}
+
+#[test]
 fn a_client_id_has_one_session_in_the_cluster() {
     Cluster::start_default().run_cases(&[
         sessions_of_all_nodes_are_listed_and_ended_from_any,

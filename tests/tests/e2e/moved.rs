@@ -93,9 +93,7 @@ fn what_a_killed_node_had_sent_comes_from_another_one_under_the_same_packet_iden
     }
 }
 
-#[test]
-fn a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another() {
-    let cluster = Cluster::start_default();
+pub(crate) fn a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[3].client(&root, Version::V5, "backend");
     let connect = ua.connect(Version::V311, "phone").persistent(600);

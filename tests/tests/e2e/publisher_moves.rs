@@ -46,27 +46,25 @@ fn message(id: u16) -> Publish {
     Publish::new(TOPIC, id.to_string(), 2)
 }
 
-#[test]
-fn a_qos_2_message_sent_again_on_another_node_is_delivered_once() {
-    let cluster = Cluster::start_default();
+pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
-    let mut readers = readers(&cluster, &root);
+    let mut readers = readers(cluster, &root);
     for version in Version::COMMON {
         let connect = ua.connect(version, "phone").persistent(600);
         let (mut phone, _) = cluster[1].connect(&connect).accepted();
         (1..4).for_each(|id| publish_and_hold(&mut phone, version, &message(id), id));
         // To another node while it is online, on to a third one after it has left, and back.
-        let moved = again(version, &connect, &cluster, 2, 1..4);
+        let moved = again(version, &connect, cluster, 2, 1..4);
         drop(phone);
         moved.cut();
         cluster[2].rest.wait_offline("phone");
-        again(version, &connect, &cluster, 3, 1..4).cut();
-        let mut phone = again(version, &connect, &cluster, 1, 1..4);
+        again(version, &connect, cluster, 3, 1..4).cut();
+        let mut phone = again(version, &connect, cluster, 1, 1..4);
         (1..4).for_each(|id| release(&mut phone, id));
         // What is released may be used again.
         publish_and_hold(&mut phone, version, &message(1), 1);
         release(&mut phone, 1);
-        all_get(&cluster, &root, &mut readers, version, &["1", "2", "3", "1"]);
+        all_get(cluster, &root, &mut readers, version, &["1", "2", "3", "1"]);
         phone.disconnect();
         cluster[1].rest.delete("/api/v1/sessions/phone");
         cluster[1].rest.wait_gone("phone");

@@ -277,9 +277,7 @@ fn a_partitioned_node_retains_nothing_and_catches_up() {
     }
 }
 
-#[test]
-fn what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere() {
-    let cluster = Cluster::start_default();
+pub(crate) fn what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere(cluster: &Cluster) {
     let root = cluster[1].superuser("root");
     let publishers: Vec<_> = [1, 2]
         .map(|node| {

@@ -153,9 +153,7 @@ fn members_that_die_one_after_the_other_lose_nothing() {
     assert_eq!(jobs(&mut busy, JOBS as usize), (0..JOBS).collect::<Vec<_>>());
 }
 
-#[test]
-fn a_member_on_another_node_inherits_as_well() {
-    let cluster = Cluster::start_default();
+pub(crate) fn a_member_on_another_node_inherits_as_well(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let worker = idle(&cluster[1], &root.connect(Version::V5, "idle").receive_maximum(2));
     publish(&mut cluster[3].client(&ua, Version::V5, "device"), 1);

@@ -12,6 +12,7 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     let mut victim = broker.client(&ub, Version::V5, "victim");
     victim.subscribe(&["+/ub/#"]);
+    let mut attackers = Vec::new();
     for version in Version::COMMON {
         for link in Link::both() {
             for topic in
@@ -23,7 +24,10 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
                         if let Some(secs) = delay {
                             will.properties = Properties::new().int(id::WILL_DELAY, secs);
                         }
-                        let connect = Connect::new(version, link.clone(), "attacker");
+                        // The broker delays the refusals of one Client Identifier.
+                        let client_id = format!("attacker{}", attackers.len());
+                        let connect = Connect::new(version, link.clone(), &client_id);
+                        attackers.push(client_id);
                         let connect = connect.login(&ua.username, &ua.password).persistent(60).will(will);
                         match broker.connect(&connect) {
                             Answer::Refused(code) => {
@@ -42,7 +46,7 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
             }
         }
     }
-    assert!(broker.rest.session("attacker").is_none());
+    assert!(attackers.iter().all(|client_id| broker.rest.session(client_id).is_none()));
     // A Will that is allowed, sent last: those before it would have come before it.
     let control = ua.connect(Version::V311, "control").will(Publish::new("updates", "control", 1));
     broker.connect(&control).accepted().0.cut();
