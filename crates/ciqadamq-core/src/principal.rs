@@ -1,11 +1,12 @@
 //! Who stands behind each session of this node.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use ahash::RandomState;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -240,14 +241,27 @@ pub struct TooManySessions;
 /// The principals of all sessions of this node, online or offline, by client id and by username.
 ///
 /// Bounded by the number of sessions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Principals {
-    by_client: DashMap<String, Arc<Principal>>,
+    by_client: DashMap<String, Arc<Principal>, RandomState>,
     // Touched at connect and at a user's change, never on a publish.
     by_user: Mutex<ByUser>,
 }
 
-type ByUser = HashMap<String, Vec<Arc<Principal>>>;
+/// A hash table would pause all logins while it grows.
+#[derive(Debug, Default)]
+struct ByUser {
+    names: BTreeMap<String, Vec<Arc<Principal>>>,
+    external: BTreeMap<UserId, Vec<Arc<Principal>>>,
+}
+
+impl Default for Principals {
+    fn default() -> Self {
+        /// With a million sessions, each still grows within a millisecond or two.
+        const SHARDS: usize = 256;
+        Self { by_client: DashMap::with_hasher_and_shard_amount(RandomState::new(), SHARDS), by_user: Mutex::default() }
+    }
+}
 
 impl Principals {
     /// Nobody.
@@ -284,7 +298,10 @@ impl Principals {
         if let Some(old) = self.by_client.insert(principal.client_id.clone(), principal.clone()) {
             forget(by_user, &old);
         }
-        by_user.entry(principal.username.clone()).or_default().push(principal);
+        if principal.login.is_external() {
+            by_user.external.entry(principal.userid.clone()).or_default().push(principal.clone());
+        }
+        by_user.names.entry(principal.username.clone()).or_default().push(principal);
     }
 
     /// Removes the principal behind a client id if it is still the login `tag`.
@@ -298,12 +315,11 @@ impl Principals {
     /// Applies a change of a user to all its sessions here; returns those whose right to act it took away.
     /// Disabling a user also revokes the external logins with its userid.
     pub fn follow(&self, change: &UserChange) -> Vec<Arc<Principal>> {
-        let mut all = self.by_user.lock().get(change.username.as_str()).cloned().unwrap_or_default();
+        let mut all = self.by_user.lock().names.get(change.username.as_str()).cloned().unwrap_or_default();
         if let Some(user) = change.after.as_ref().filter(|user| user.disabled) {
-            let is_same_person = |p: &Principal| {
-                p.login.is_external() && p.userid == user.userid && p.username != user.username.as_str()
-            };
-            all.extend(self.by_client.iter().filter(|p| is_same_person(p)).map(|p| p.value().clone()));
+            let external: Vec<Arc<Principal>> =
+                self.by_user.lock().external.get(&user.userid).cloned().unwrap_or_default();
+            all.extend(external.into_iter().filter(|principal| principal.username != user.username.as_str()));
         }
         let account = change.after.clone().map(Account::new);
         all.into_iter().filter(|principal| !principal.follow_account(account.as_ref())).collect()
@@ -312,7 +328,7 @@ impl Principals {
     /// The client ids of a user's sessions.
     pub fn client_ids(&self, username: &str) -> Vec<String> {
         let by_user = self.by_user.lock();
-        by_user.get(username).into_iter().flatten().map(|principal| principal.client_id.clone()).collect()
+        by_user.names.get(username).into_iter().flatten().map(|principal| principal.client_id.clone()).collect()
     }
 
     /// Number of sessions known.
@@ -327,7 +343,7 @@ impl Principals {
 }
 
 fn place_in(by_user: &ByUser, principal: &Principal, max: usize) -> Result<(), TooManySessions> {
-    match by_user.get(&principal.username) {
+    match by_user.names.get(&principal.username) {
         Some(all) if max > 0 && all.len() >= max && !all.iter().any(|p| p.client_id == principal.client_id) => {
             Err(TooManySessions)
         }
@@ -336,10 +352,15 @@ fn place_in(by_user: &ByUser, principal: &Principal, max: usize) -> Result<(), T
 }
 
 fn forget(by_user: &mut ByUser, principal: &Arc<Principal>) {
-    if let Some(all) = by_user.get_mut(&principal.username) {
+    remove_from(&mut by_user.names, &principal.username, principal);
+    remove_from(&mut by_user.external, &principal.userid, principal);
+}
+
+fn remove_from<K: Ord>(index: &mut BTreeMap<K, Vec<Arc<Principal>>>, key: &K, principal: &Arc<Principal>) {
+    if let Some(all) = index.get_mut(key) {
         all.retain(|p| !Arc::ptr_eq(p, principal));
         if all.is_empty() {
-            by_user.remove(&principal.username);
+            index.remove(key);
         }
     }
 }
@@ -380,6 +401,21 @@ mod tests {
         gone.sort();
         assert_eq!(gone, ["c1", "c2"]);
         assert!(all.get("c1").unwrap().is_withdrawn() && !all.get("c3").unwrap().is_withdrawn());
+    }
+
+    #[test]
+    fn disabling_a_user_revokes_the_current_external_logins_with_its_userid() {
+        let all = Principals::new();
+        all.insert(principal("built-in", "c0", 1, 1));
+        for client in ["stays", "leaves", "is-replaced"] {
+            all.insert(principal("external", client, 1, Revision::SERVICE.0));
+        }
+        all.remove("leaves", 1);
+        all.insert(principal("built-in", "is-replaced", 2, 1));
+        let mut disabling = change("a", 2, Some((1, false)));
+        Arc::get_mut(disabling.after.as_mut().unwrap()).unwrap().disabled = true;
+        let revoked: Vec<_> = all.follow(&disabling).iter().map(|p| p.client_id.clone()).collect();
+        assert_eq!(revoked, ["stays"]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ mod rights;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{
@@ -53,8 +52,8 @@ pub(crate) enum Standing {
 #[derive(Default)]
 pub(crate) struct ChangedUsers {
     names: Mutex<BTreeMap<Box<str>, Option<Revision>>>,
-    /// A disabled user also revokes the external logins with its userid, which have other names.
-    has_disabled: AtomicBool,
+    /// Disabling a user also revokes the external logins with its userid.
+    disabled_userids: Mutex<BTreeSet<UserId>>,
     /// The userids that no user has any more.
     removed_userids: Mutex<BTreeSet<UserId>>,
     changed: Notify,
@@ -77,7 +76,9 @@ impl ChangedUsers {
 
 impl UserObserver for ChangedUsers {
     fn user_changed(&self, change: &UserChange) {
-        self.has_disabled.fetch_or(change.after.as_ref().is_some_and(|user| user.disabled), Ordering::AcqRel);
+        if let Some(user) = change.after.as_ref().filter(|user| user.disabled) {
+            self.disabled_userids.lock().insert(user.userid.clone());
+        }
         self.add(change.username.as_str(), change.after.is_none().then_some(change.revision));
     }
 
@@ -219,16 +220,14 @@ impl Owners {
 
     /// Returns `false` if some must be checked again.
     async fn check_changed_users(&self) -> bool {
-        if self.changed_users.has_disabled.swap(false, Ordering::AcqRel) {
-            self.sessions
-                .replica()
-                .scan("", |session| {
-                    if session.owner.login.is_external() {
-                        self.changed_users.recheck(&session.owner.username);
-                    }
-                    true
-                })
-                .await;
+        let disabled: BTreeSet<UserId> = std::mem::take(&mut *self.changed_users.disabled_userids.lock());
+        for userid in disabled {
+            self.sessions.replica().read(|state| {
+                let external =
+                    state.sessions_with_userid(userid.as_str()).filter(|session| session.owner.login.is_external());
+                external.for_each(|session| self.changed_users.recheck(&session.owner.username));
+            });
+            tokio::task::consume_budget().await;
         }
         // The userids are taken first, so that the sessions of their users have ended when they are forgotten.
         let userids = std::mem::take(&mut *self.changed_users.removed_userids.lock());
