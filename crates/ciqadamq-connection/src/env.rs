@@ -1,6 +1,7 @@
 //! What every part works with: rmqtt's context, the settings, and the places that events are reported to.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -181,4 +182,10 @@ impl Env {
 /// Keeps a hook's panic, which is logged, from ending the calling task.
 pub(crate) async fn guarded<T: Default>(work: impl Future<Output = T>) -> T {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_default()
+}
+
+/// `Box::pin` for the path of every message. It allocates first, so that a large future is built in place and not copied.
+#[inline(always)]
+pub(crate) fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), make()))
 }

@@ -15,6 +15,7 @@ mod send;
 mod socket;
 
 use std::future::poll_fn;
+use std::num::NonZeroU16;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use self::pacer::Pacer;
 use self::responses::Response;
 use self::socket::Socket;
 use crate::broker::{Broker, Restored};
+use crate::env::boxed;
 use crate::publish::Pipeline;
 use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
@@ -69,6 +71,8 @@ struct Client {
     failure: Option<Box<Close>>,
     logged: Logged,
     pacer: Pacer,
+    /// The limit of `engine.fitter`, which is too slow to ask for each message.
+    in_flight_max: NonZeroU16,
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
     timer: Option<Pin<Box<Sleep>>>,
     throttled_until: Option<Instant>,
@@ -91,7 +95,7 @@ struct Client {
 
 /// Serves a connection in a task, which `Connections::drain` stops.
 pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
-    // The rare phases are boxed, so that an idle connection does not hold their memory.
+    // All work is boxed, so that an idle connection does not hold its memory.
     let handshake = Box::pin(async move {
         let Ok(broker) = restored.wait().await else {
             warn!(peer = %accepted.peer, "connection closed: the sessions are not restored yet");
@@ -118,17 +122,20 @@ impl Client {
             return close;
         }
         loop {
-            if let Err(close) = self.step().await {
+            let has_messages: bool = match poll_fn(|cx| self.poll_work(cx)).await {
+                Ok(has_messages) => has_messages,
+                Err(close) => return close,
+            };
+            if let Err(close) = boxed(|| self.step(has_messages)).await {
                 return close;
             }
         }
     }
 
-    async fn step(&mut self) -> Flow {
-        let has_messages = poll_fn(|cx| self.poll_work(cx)).await?;
+    async fn step(&mut self, has_messages: bool) -> Flow {
         self.spend(1).await;
         if !self.pipeline.is_empty() {
-            Box::pin(self.advance_pipeline()).await?;
+            boxed(|| self.advance_pipeline()).await?;
         }
         if has_messages {
             self.send_queued().await?;

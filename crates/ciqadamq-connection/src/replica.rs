@@ -10,7 +10,7 @@ pub(crate) mod failure;
 pub(crate) mod notices;
 mod schedule;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -76,7 +76,8 @@ impl_send_sync! {
 
 struct Inner {
     node: Node,
-    mailboxes: HashMap<ConnectionId, Arc<Mailbox>>,
+    /// A hash table would pause the log while it grows.
+    mailboxes: BTreeMap<ConnectionId, Arc<Mailbox>>,
     logins: HashMap<ConnectionId, oneshot::Sender<Result<Attached, Failure>>>,
     /// By sequence number.
     waiters: VecDeque<(u64, oneshot::Sender<Result<Committed, Failure>>)>,
@@ -305,8 +306,9 @@ impl Replica {
         self.read(|state| {
             let mut inner = self.inner.lock();
             inner.logins.remove(&id);
+            let session: Option<&state::Session> =
+                inner.mailboxes.remove(&id).and_then(|_| inner.node.session(state, id));
             inner.node.detach(id, detach);
-            let session = inner.mailboxes.remove(&id).and_then(|mailbox| state.session(&mailbox.id.client_id));
             // The end of a plain clean session frees only its Client Identifier, and logins wait briefly for that.
             let is_urgent = session.is_some_and(|session| {
                 session.is_persistent || session.has_will() || !session.subscriptions.is_empty()

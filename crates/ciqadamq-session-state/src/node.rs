@@ -17,8 +17,8 @@ use self::proposer::{Proposer, Purpose};
 use crate::rules::Rules;
 use crate::{
     Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
-    Identities, Inbound, Leave, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, SessionIdentity,
-    State,
+    Identities, Inbound, Leave, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, Session,
+    SessionIdentity, State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -144,6 +144,11 @@ impl Node {
     /// The identity of a connection's session.
     pub fn identity(&self, id: ConnectionId) -> Option<SessionIdentity> {
         self.connections.get(&id).map(|connection| connection.identity)
+    }
+
+    /// The session that a connection is attached to.
+    pub fn session<'a>(&self, state: &'a State, id: ConnectionId) -> Option<&'a Session> {
+        state.data.attached(self.connections.get(&id)?.handle, (self.process, id))
     }
 
     /// Asks for a session. `Accepted`, `Refused` or `Close` follows, unless the driver detaches first.

@@ -5,11 +5,25 @@
 
 use std::cell::LazyCell;
 use std::num::NonZeroU16;
+use std::sync::atomic::Ordering::SeqCst;
 
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 
 use crate::delivery::message::Message;
-use crate::sessions::session::EngineSession;
+use crate::sessions::session::{EngineSession, Session};
+
+/// Shows these lengths until the next sweep.
+pub(crate) fn fill(session: &Session, counts: (usize, usize)) {
+    resize(&session.engine, counts);
+    session.is_mirrored.store(true, SeqCst);
+}
+
+/// Reaching the collections takes several cache misses, so the sweep skips those that nobody has filled.
+pub(crate) fn clear(session: &Session) {
+    if session.is_mirrored.swap(false, SeqCst) {
+        resize(&session.engine, (0, 0));
+    }
+}
 
 /// The collections count their entries in the node's gauges. That is undone here, because the real queue counts too.
 pub(crate) fn resize(engine: &EngineSession, (waiting, in_flight): (usize, usize)) {

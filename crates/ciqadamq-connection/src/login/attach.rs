@@ -375,6 +375,7 @@ impl Attempt<'_> {
             slot: self.slot.clone(),
             changing: Default::default(),
             has_lost_group: Default::default(),
+            is_mirrored: Default::default(),
             gone: Default::default(),
         }))
     }

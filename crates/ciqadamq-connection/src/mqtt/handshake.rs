@@ -86,6 +86,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         encoder: Default::default(),
         logged: Default::default(),
         pacer: Default::default(),
+        in_flight_max: session.engine.fitter.max_inflight(),
         broker,
         session,
         principal: login.principal,

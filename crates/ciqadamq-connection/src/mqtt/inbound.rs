@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::responses::{Ack, Response};
 use super::{Client, Flow};
+use crate::env::boxed;
 use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
 
@@ -49,7 +50,7 @@ impl Client {
 
     async fn handle(&mut self, event: Event) -> Flow {
         match event {
-            Event::Publish(packet) => Box::pin(self.on_publish(packet)).await?,
+            Event::Publish(packet) => boxed(|| self.on_publish(packet)).await?,
             Event::DuplicatePublish(packet_id) => {
                 self.broker.scx().metrics.client_publish_duplicate_inc();
                 let code = self.waiting_code(packet_id).unwrap_or(code::SUCCESS);

@@ -10,7 +10,7 @@ use tracing::error;
 use super::{Client, Flow};
 use crate::delivery::mailbox::State;
 use crate::delivery::message::{Delivery, DropCause};
-use crate::delivery::queue::{InFlight, Outbound, Queue, Window};
+use crate::delivery::queue::{BATCH, InFlight, Outbound, Queue, Window};
 use crate::replica::content::Stored;
 use crate::replica::failure::Failure;
 
@@ -92,7 +92,7 @@ impl Client {
         let batch_bytes = self.socket.begin_batch(began);
         let (batch, has_logged) = match self.take_direct(self.budget(batch_bytes)) {
             Some(batch) => (batch, false),
-            None => (Box::pin(self.take_merged(self.budget(batch_bytes))).await?, true),
+            None => (self.take_merged(self.budget(batch_bytes)).await?, true),
         };
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
@@ -214,6 +214,7 @@ impl Client {
             if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
                 return None;
             }
+            batch.reserve_exact(state.queue.counts().0.min(BATCH));
             while !budget.is_spent()
                 && state.subscribing == 0
                 && let Some(next) = state.queue.pop(window)
@@ -255,8 +256,8 @@ impl Client {
         let mut taken = 0;
         let mut order = Vec::new();
         let mut stored = Vec::new();
+        let window_max = self.in_flight_max.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
         let Self { broker, session, logged, socket, engine, .. } = self;
-        let window_max = engine.fitter.max_inflight().saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
         broker.replica().with_outbox(&session.mailbox, |mut outbox| {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;

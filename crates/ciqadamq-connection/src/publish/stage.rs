@@ -14,6 +14,7 @@ use rmqtt::types::{self as engine, MsgID, QoS};
 use super::{Envelope, Origin, Publisher, Staged};
 use crate::delivery::message::Message;
 use crate::delivery::routing::{Logging, Plan, Routed};
+use crate::env::boxed;
 use crate::replica::failure::Failure;
 use crate::replica::notices::BEHIND;
 use crate::replica::{Commit, Flush};
@@ -105,7 +106,7 @@ impl Publisher {
         }
         let mut staged = Staged::new(routed, &origin);
         if let Some(plan) = plan {
-            match Box::pin(self.propose(message, origin, retain, plan)).await {
+            match boxed(|| self.propose(message, origin, retain, plan)).await {
                 Ok(commit) => staged.commit = commit,
                 Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
                 Err(failure) => return Err(failure),

@@ -24,8 +24,12 @@ pub(crate) struct Stored {
     generation: u64,
 }
 
-/// Lets the recipients of a message share one decoded copy. It keeps no message alive.
-pub(crate) struct Contents(Vec<Mutex<(Key, Weak<Message>)>>);
+/// Lets the recipients of a message share one decoded copy.
+pub(crate) struct Contents {
+    slots: Vec<Mutex<(Key, Weak<Message>)>>,
+    /// The last message that was decoded twice. Each recipient of a QoS 0 broadcast drops it before the next one asks.
+    kept: Mutex<Option<Arc<Message>>>,
+}
 
 /// A generation of the replica, and a payload in it.
 type Key = (u64, PayloadId);
@@ -79,7 +83,7 @@ impl Stored {
 
 impl Default for Contents {
     fn default() -> Self {
-        Self(std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect())
+        Self { slots: std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect(), kept: Mutex::default() }
     }
 }
 
@@ -109,13 +113,16 @@ impl Contents {
 
     fn decode(&self, stored: &Stored, content: impl FnOnce() -> Option<Blob>) -> Option<Delivery> {
         let id = (stored.generation, stored.delivery.payload);
-        let mut slot = self.0[stored.delivery.payload.0 as usize % CACHE_SLOTS].lock();
+        let mut slot = self.slots[stored.delivery.payload.0 as usize % CACHE_SLOTS].lock();
         if slot.0 == id
             && let Some(message) = slot.1.upgrade()
         {
             return Some(stored.with(message));
         }
         let message = Arc::new(decode(&content()?.0)?);
+        if slot.0 == id {
+            *self.kept.lock() = Some(message.clone());
+        }
         *slot = (id, Arc::downgrade(&message));
         Some(stored.with(message))
     }

@@ -131,18 +131,16 @@ impl Maintenance {
             sleep(interval).await;
             let now = self.sessions.replica().log.now();
             for session in self.sessions.table().all() {
-                mirror::resize(&session.engine, (0, 0));
+                mirror::clear(&session);
                 let (expired, is_blocked) = session.mailbox.with(|state| (state.queue.expire(now), state.is_blocked));
                 if is_blocked {
                     // What held its messages up may have expired, here or in the log.
                     session.mailbox.signal();
                 }
-                guarded(self.dispatcher.discard(
-                    &session.mailbox,
-                    expired,
-                    DropCause::Other(Reason::MessageExpiration),
-                ))
-                .await;
+                if !expired.is_empty() {
+                    let cause: DropCause = DropCause::Other(Reason::MessageExpiration);
+                    guarded(self.dispatcher.discard(&session.mailbox, expired, cause)).await;
+                }
                 tokio::task::consume_budget().await;
             }
         }

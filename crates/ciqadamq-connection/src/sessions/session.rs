@@ -40,6 +40,8 @@ pub(crate) struct Session {
     pub(crate) changing: Mutex<()>,
     /// The ACL has removed one of its Shared Subscriptions. Its window may still hold messages of that group.
     pub(crate) has_lost_group: AtomicBool,
+    /// `engine` may hold the placeholders of [`crate::engine::mirror`].
+    pub(crate) is_mirrored: AtomicBool,
     /// Set when the connection has detached and left the table.
     pub(crate) gone: SetOnce<()>,
 }

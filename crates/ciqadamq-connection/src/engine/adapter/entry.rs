@@ -129,7 +129,7 @@ impl Entry for SessionEntry {
         if let Some(session) = self.local() {
             // Automatic subscription asks for the session at every CONNECT, and does not read the lengths.
             if session.mailbox.with(|state| state.subscribing == 0) {
-                mirror::resize(&session.engine, self.parts.sessions.counts(&session));
+                mirror::fill(&session, self.parts.sessions.counts(&session));
             }
             return Some(session.engine.clone());
         }
