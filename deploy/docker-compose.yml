@@ -22,7 +22,7 @@ x-node: &node
   image: ${CIQADAMQ_IMAGE:-ciqadamq}
   restart: unless-stopped
   # Longer than a drain takes; see docs/operating/deploy.md.
-  stop_grace_period: 30s
+  stop_grace_period: 90s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -23,8 +23,8 @@ use crate::limits::monitor::MonitorGuard;
 const CLIENTS: Duration = Duration::from_secs(5);
 /// Each connection adds this much, up to [`CLIENTS_MAX`].
 const PER_CLIENT: Duration = Duration::from_micros(50);
-/// Leaves time to close the logs before a service manager kills the process.
-const CLIENTS_MAX: Duration = Duration::from_secs(15);
+/// Leaves time to close the logs within the 90 s that the files in `deploy/` allow.
+const CLIENTS_MAX: Duration = Duration::from_secs(60);
 /// How long the gate may take to forward what is on its way.
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.

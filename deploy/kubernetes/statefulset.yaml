@@ -24,7 +24,7 @@ spec:
       labels: *labels
     spec:
       # Longer than a drain takes.
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 90
       # The component in vault/ mounts a token for Vault's Kubernetes login.
       automountServiceAccountToken: false
       # Service links would add dozens of unused environment variables.
