@@ -15,6 +15,9 @@ use crate::dist::Features;
 const FILE_NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 /// A bundled library has its licence at most this many directories below the root of its crate.
 const DEPTH_MAX: usize = 2;
+/// Bundled libraries whose licence is only in the comments at the start of a header, by crate.
+const HEADERS: [(&str, &str); 2] =
+    [("pcre2-sys", "upstream/include/pcre2.h"), ("pcre2-sys", "upstream/deps/sljit/sljit_src/sljitLir.h")];
 const HEADING: &str = "ciqadamq is built from the following crates, whose sources are at https://crates.io.\n\
     Their licence files and notices follow the list.\n\n";
 
@@ -40,9 +43,10 @@ pub fn text(features: &Features) -> anyhow::Result<String> {
         }
         notices += &format!("{name}: {} {}\n", field("license"), field("repository"));
         let dir: &Path = Path::new(field("manifest_path")).parent().context("a package has no directory")?;
-        for file in licence_files(dir, DEPTH_MAX).with_context(|| dir.display().to_string())? {
-            let content: Vec<u8> = fs::read(&file).with_context(|| file.display().to_string())?;
-            let content: String = String::from_utf8_lossy(&content).trim().into();
+        let mut files: Vec<PathBuf> = licence_files(dir, DEPTH_MAX).with_context(|| dir.display().to_string())?;
+        files.extend(HEADERS.iter().filter(|(owner, _)| *owner == field("name")).map(|(_, path)| dir.join(path)));
+        for file in files {
+            let content: String = read_licence(&file).with_context(|| file.display().to_string())?;
             let label: String = format!("{name}: {}\n", file.strip_prefix(dir)?.display());
             files_by_content.entry(content).or_default().insert(label);
         }
@@ -51,6 +55,14 @@ pub fn text(features: &Features) -> anyhow::Result<String> {
         notices += &format!("\n{}\n{}\n{content}\n", "=".repeat(80), String::from_iter(files));
     }
     Ok(notices)
+}
+
+fn read_licence(file: &Path) -> io::Result<String> {
+    let mut text: String = String::from_utf8_lossy(&fs::read(file)?).into_owned();
+    if file.extension().is_some_and(|extension| extension == "h") {
+        text.truncate(text.find("\n#ifndef").unwrap_or(text.len()));
+    }
+    Ok(text.trim().into())
 }
 
 fn licence_files(dir: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {

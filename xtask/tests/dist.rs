@@ -15,7 +15,7 @@ for prefix in usr usr/local; do
   grep -q "^ExecStart=/$prefix/bin/ciqadamq " $prefix/lib/systemd/system/ciqadamq.service
   zgrep -q userid $prefix/share/man/man1/ciqadamq-users-add.1*
   grep -q check-config $prefix/share/bash-completion/completions/ciqadamq
-  for part in rdkafka-sys.*librdkafka/LICENSES.txt libz-sys.*zlib/LICENSE openssl-src.*openssl/LICENSE.txt; do
+  for part in rdkafka-sys.*librdkafka/LICENSES.txt libz-sys.*zlib/LICENSE openssl-src.*openssl/LICENSE.txt pcre2-sys.*pcre2.h; do
     grep -q "^$part" $prefix/share/doc/ciqadamq/THIRD-PARTY-NOTICES
   done
 done
