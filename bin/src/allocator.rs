@@ -5,6 +5,7 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Memory of a storm of logins or messages goes back to the system within seconds, from a thread of the allocator's own.
-#[cfg(all(unix, not(target_env = "musl"), feature = "jemalloc"))]
+/// jemalloc has no such thread on macOS.
+#[cfg(all(unix, not(target_vendor = "apple"), not(target_env = "musl"), feature = "jemalloc"))]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";

@@ -32,7 +32,7 @@ pub(crate) async fn send_at_once(addr: SocketAddr) {
 
 #[cfg(unix)]
 mod imp {
-    use ciqadamq_sockets::{local, own};
+    use ciqadamq_sockets::{is_listener, local, own};
     use rustix::net::sockopt;
 
     /// Sets it on all TCP sockets with this port on this side; whether a listener was among them.
@@ -40,7 +40,7 @@ mod imp {
         let mut listens = false;
         for socket in own(|fd| local(fd).is_some_and(|addr| addr.port() == port)) {
             let done = sockopt::set_tcp_nodelay(&socket, true).is_ok();
-            listens |= done && sockopt::socket_acceptconn(&socket).unwrap_or(false);
+            listens |= done && is_listener(&socket);
         }
         listens
     }

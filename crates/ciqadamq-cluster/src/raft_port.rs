@@ -15,11 +15,10 @@ pub(crate) fn close(addr: SocketAddr) -> anyhow::Result<()> {
 
     use anyhow::Context as _;
     use rustix::io::{FdFlags, dup2, fcntl_setfd};
-    use rustix::net::sockopt::socket_acceptconn;
 
     let found = Cell::new(None);
     let note_listener = |fd: BorrowedFd<'_>| {
-        if ciqadamq_sockets::local(fd) == Some(addr) && socket_acceptconn(fd).unwrap_or(false) {
+        if ciqadamq_sockets::local(fd) == Some(addr) && ciqadamq_sockets::is_listener(fd) {
             found.set(Some(fd.as_raw_fd()));
         }
         // A duplicate would keep the port open.

@@ -33,6 +33,18 @@ pub fn local(socket: impl AsFd) -> Option<SocketAddr> {
     SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()
 }
 
+/// Whether a bound TCP socket accepts connections.
+#[cfg(not(target_vendor = "apple"))]
+pub fn is_listener(socket: impl AsFd) -> bool {
+    rustix::net::sockopt::socket_acceptconn(socket).unwrap_or(false)
+}
+
+/// Whether a bound TCP socket accepts connections. macOS has no `SO_ACCEPTCONN`, so any socket without a peer counts.
+#[cfg(target_vendor = "apple")]
+pub fn is_listener(socket: impl AsFd) -> bool {
+    matches!(rustix::net::getpeername(socket), Err(rustix::io::Errno::NOTCONN))
+}
+
 /// `/dev/fd` names the open descriptors on Linux and macOS.
 fn open_descriptors() -> Vec<RawFd> {
     let Ok(entries) = std::fs::read_dir("/dev/fd") else { return Vec::new() };
