@@ -19,7 +19,7 @@ use clap::Parser;
 use crate::phases::Benchmark;
 use crate::site::Site;
 
-/// Measures one node with many online connections. It needs Linux, and about 10 kB of memory for each connection.
+/// Measures one node with many online connections. It needs Linux, and about 8 kB of memory for each connection.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask perf-million")]
 struct Args {
