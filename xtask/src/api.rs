@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use toml_edit::{DocumentMut, value};
 
-use crate::cargo::{cargo, execute, output, root, target_directory};
+use crate::cargo::{cargo, execute, output, root, target_directory, write_script};
 use crate::tools;
 
 /// The commit of the last release, 2.3.0.
@@ -140,8 +140,8 @@ fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Resul
     let target = work.join("rustdoc");
     // No file of the other side, or of an earlier run, may be left.
     recreate(&target)?;
-    let mut doc =
-        cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq", "--exclude=ciqadamq-tests"])?;
+    // Without the launcher, the dependencies would have other features than in lint, and be checked again.
+    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq-tests"])?;
     // Cargo checks the dependencies of every crate that it documents, and the internal crates have the most.
     for entry in fs::read_dir(workspace.join("crates"))? {
         let entry = entry?;
@@ -160,9 +160,7 @@ fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Resul
 /// watch that variable, and every dependency would be compiled again.
 fn unstable_rustdoc(work: &Path) -> anyhow::Result<PathBuf> {
     let script = work.join("unstable-rustdoc");
-    let text = format!("#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec '{}' \"$@\"\n", rustdoc());
-    fs::write(&script, text).with_context(|| script.display().to_string())?;
-    output(Command::new("chmod").arg("+x").arg(&script))?;
+    write_script(&script, &format!("RUSTC_BOOTSTRAP=1 exec '{}' \"$@\"", rustdoc()))?;
     Ok(script)
 }
 

@@ -2,6 +2,7 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -39,7 +40,17 @@ pub fn cargo(args: &[&str]) -> anyhow::Result<Command> {
 
 /// A cargo command for a binary that other machines run, which must not need their OpenSSL.
 pub fn portable_cargo(args: &[&str]) -> anyhow::Result<Command> {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    prepare(Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())), args)
+}
+
+/// Like [`portable_cargo`], with the toolchain in `sysroot`.
+pub fn toolchain_cargo(sysroot: &Path, args: &[&str]) -> anyhow::Result<Command> {
+    let mut command: Command = Command::new(sysroot.join("bin/cargo"));
+    command.env("RUSTC", sysroot.join("bin/rustc"));
+    prepare(command, args)
+}
+
+fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
     command.args(args).current_dir(root());
     // `cargo run` says to us who we are. Some build scripts ask for these variables, and would run again, with all that
     // depends on them, whenever cargo is started from here and not from a shell.
@@ -87,6 +98,13 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
         bail!("`{program}` failed: {status}");
     }
     Ok(String::from_utf8_lossy(&output).trim().into())
+}
+
+/// Writes an executable shell script with one command.
+pub fn write_script(path: &Path, command: &str) -> anyhow::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all).with_context(|| path.display().to_string())?;
+    fs::write(path, format!("#!/bin/sh\n{command}\n")).with_context(|| path.display().to_string())?;
+    output(Command::new("chmod").arg("+x").arg(path)).map(drop)
 }
 
 /// Whether a program can be started (it is asked for its version).
@@ -157,7 +175,7 @@ fn on_path(program: &OsStr) -> bool {
 /// `program` itself if it may be executed, else a copy that may: registries on odd file systems lose that bit.
 #[cfg(unix)]
 fn executable(program: &Path) -> anyhow::Result<PathBuf> {
-    use std::fs::{self, Permissions};
+    use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
 
     if fs::metadata(program).with_context(|| program.display().to_string())?.permissions().mode() & 0o111 != 0 {

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, execute, locate, portable_cargo, root};
+use crate::cross::arm;
 use crate::{notices, tools};
 
 /// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
@@ -23,9 +24,12 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// What to package.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Package this binary instead of making a release build; it must run on this machine
+    /// Package this binary instead of making a release build
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Package for this system instead of this machine's
+    #[arg(long, value_parser = [arm::TARGET])]
+    target: Option<String>,
     #[command(flatten)]
     features: Features,
     /// Build only the tarball
@@ -40,7 +44,7 @@ pub struct Args {
 }
 
 /// The Cargo features of a package or an image.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Features {
     /// Cargo features besides the default ones and bridge-kafka, separated by commas
     #[arg(long = "features", value_name = "LIST", default_value = "", hide_default_value = true)]
@@ -62,6 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let documents = output(Command::new("git").args(["ls-files", "-z"]).args(DOCUMENTATION).current_dir(root()))?;
     let binary = match &args.binary {
         Some(binary) => path::absolute(binary)?,
+        None if args.target.is_some() => arm::build("release", &args.features)?.binary,
         None => {
             ensure!(locate("cmake").is_some(), "the Kafka bridges need cmake; install it");
             let mut build: Command = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
@@ -69,7 +74,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             broker_binary(true)?
         }
     };
-    let version = output(Command::new(&binary).arg("--version"))?;
+    let runnable: PathBuf = if args.target.is_some() { arm::emulated(&binary)? } else { binary.clone() };
+    let version = output(Command::new(&runnable).arg("--version"))?;
     let version = version.strip_prefix("ciqadamq ").and_then(|rest| rest.split_whitespace().next());
     let version = version.with_context(|| format!("`{}` is not a ciqadamq binary", binary.display()))?;
 
@@ -78,19 +84,19 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     if stage.exists() {
         fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())?;
     }
-    fill(&stage.join("tree"), &binary, &documents)?;
+    copy(&binary, &stage.join("tree/bin/ciqadamq"))?;
+    fill(&stage.join("tree"), &runnable, &documents)?;
     write(&stage.join("tree/share/doc/ciqadamq/THIRD-PARTY-NOTICES"), &notices::text(&args.features)?)?;
     let out = path::absolute(args.out.clone().unwrap_or_else(|| root().join("target/dist")))?;
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
-    tarball(&stage, version, &out, args.fast)?;
+    tarball(&stage, version, &out, args)?;
     if !args.no_deb {
-        deb(&stage, version, &out, args.fast)?;
+        deb(&stage, version, &out, args)?;
     }
     fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())
 }
 
 fn fill(tree: &Path, binary: &Path, documents: &str) -> anyhow::Result<()> {
-    copy(binary, &tree.join("bin/ciqadamq"))?;
     copy(&root().join("deploy/systemd/ciqadamq.service"), &tree.join("lib/systemd/system/ciqadamq.service"))?;
     for document in documents.split_terminator('\0') {
         copy(&root().join(document), &tree.join("share/doc/ciqadamq").join(document))?;
@@ -101,19 +107,20 @@ fn fill(tree: &Path, binary: &Path, documents: &str) -> anyhow::Result<()> {
     execute(Command::new(binary).arg("man").arg(tree.join("share/man/man1")))
 }
 
-fn tarball(stage: &Path, version: &str, out: &Path, fast: bool) -> anyhow::Result<()> {
-    let name = format!("ciqadamq-{version}-{ARCH}-{OS}");
+fn tarball(stage: &Path, version: &str, out: &Path, args: &Args) -> anyhow::Result<()> {
+    let architecture: &str = args.target.as_deref().and_then(|target| target.split('-').next()).unwrap_or(ARCH);
+    let name = format!("ciqadamq-{version}-{architecture}-{OS}");
     let path = out.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--mode=u+rw,go=rX", &format!("--transform=s/^tree/{name}/")]);
-    tar.arg(if fast { "--use-compress-program=gzip -1" } else { "--gzip" });
+    tar.arg(if args.fast { "--use-compress-program=gzip -1" } else { "--gzip" });
     execute(tar.arg("-cf").arg(&path).arg("tree").current_dir(stage))?;
     println!("{}", path.display());
     Ok(())
 }
 
 /// Adapts the files to Debian's paths and runs cargo-deb, which prints the package's path.
-fn deb(stage: &Path, version: &str, out: &Path, fast: bool) -> anyhow::Result<()> {
+fn deb(stage: &Path, version: &str, out: &Path, args: &Args) -> anyhow::Result<()> {
     let unit = fs::read_to_string(stage.join("tree/lib/systemd/system/ciqadamq.service"))?;
     write(&stage.join("debian/ciqadamq.service"), &unit.replace("/usr/local/bin/", "/usr/bin/"))?;
     let zsh = stage.join("tree/share/zsh");
@@ -121,8 +128,9 @@ fn deb(stage: &Path, version: &str, out: &Path, fast: bool) -> anyhow::Result<()
 
     let mut deb = Command::new(tools::CARGO_DEB.provide()?);
     deb.args(["--package", "ciqadamq", "--no-build", "--no-strip", "--locked"]);
+    deb.args(args.target.iter().flat_map(|target| ["--target", target]));
     // Our copy of cargo-deb is not optimised, so the system's xz compresses.
-    deb.arg("--compress-system").args(fast.then_some("--fast"));
+    deb.arg("--compress-system").args(args.fast.then_some("--fast"));
     // In Debian's ordering, `~` marks a pre-release.
     deb.arg("--deb-version").arg(format!("{}-1", version.replace('-', "~")));
     execute(deb.arg("--output").arg(out).current_dir(root()))

@@ -8,6 +8,7 @@ mod cargo;
 mod changed;
 mod chat;
 mod cluster;
+mod cross;
 mod dist;
 mod e2e;
 mod faults;
@@ -53,6 +54,8 @@ enum Task {
     Test(test::Args),
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
+    /// Build for 64-bit ARM Linux and run the quick start under QEMU; type-check for macOS and Windows
+    Cross(cross::Args),
     /// Print the licences and notices of the third-party code in the packages and the image
     Notices(dist::Features),
     /// Build the container image, with Docker or Buildah
@@ -140,6 +143,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Chat => chat::run(),
         Task::Test(args) => test::run(&args),
         Task::Dist(args) => dist::run(&args),
+        Task::Cross(args) => cross::run(&args),
         Task::Notices(features) => notices::run(&features),
         Task::Image(args) => image::run(&args),
         Task::Simulate(args) => simulate::run(&args),
