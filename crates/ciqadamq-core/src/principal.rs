@@ -450,6 +450,6 @@ mod tests {
         assert_eq!(all.get("c1").unwrap().username, "b");
         assert!(all.follow(&change("a", 3, None)).is_empty());
         all.remove("c1", 2);
-        assert!(all.is_empty() && all.by_user.lock().is_empty());
+        assert!(all.is_empty() && all.by_user.lock().names.is_empty());
     }
 }
