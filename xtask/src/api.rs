@@ -115,6 +115,7 @@ fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<
     for package in ["bin", "tests", "xtask"] {
         mark(&source.join(package), commit)?;
     }
+    copy_profiles(&source)?;
     // The new versions change the lock file, but only in our own crates.
     let described = describe(&source, work, &[])?;
     let incomplete = cache.join("incomplete");
@@ -133,6 +134,13 @@ fn mark(package: &Path, commit: &str) -> anyhow::Result<()> {
     let mut marked = manifest(package)?;
     marked["package"]["version"] = value(format!("{}+{commit}", version(package)?));
     fs::write(package.join("Cargo.toml"), marked.to_string()).with_context(|| package.display().to_string())
+}
+
+/// Gives a baseline our profiles. With its own, cargo would check every dependency again.
+fn copy_profiles(workspace: &Path) -> anyhow::Result<()> {
+    let mut changed: DocumentMut = manifest(workspace)?;
+    changed["profile"] = manifest(root())?["profile"].clone();
+    fs::write(workspace.join("Cargo.toml"), changed.to_string()).with_context(|| workspace.display().to_string())
 }
 
 /// Runs rustdoc on the libraries of a workspace, and returns the directory of the JSON files.
