@@ -257,7 +257,7 @@ struct ByUser {
 
 impl Default for Principals {
     fn default() -> Self {
-        /// With a million sessions, each still grows within a millisecond or two.
+        /// A shard is locked while it grows. With a million sessions, each has about 4,000.
         const SHARDS: usize = 256;
         Self { by_client: DashMap::with_hasher_and_shard_amount(RandomState::new(), SHARDS), by_user: Mutex::default() }
     }
