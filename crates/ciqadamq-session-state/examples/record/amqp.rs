@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ciqadamq_core::{
     Address, Binding, ConsumerRank, DeadLettering, DeathReason, ExchangeKind, ExchangeName, ExchangeRequest,
-    ExchangeSettings, HeaderValue, Headers, QueueDeclaration, QueueRequest, QueueSettings, Routing,
+    ExchangeSettings, HeaderValue, Headers, QueueDeclaration, QueueOptions, QueueRequest, QueueSettings, Routing,
 };
 use ciqadamq_session_state::{
     ExchangeCommand, KeyedMessage, Message, Operation, QueueCommand, Retain, RoutedMessage, Session, ShareId,
@@ -15,8 +15,9 @@ use crate::history::{History, from_fields};
 
 const CLIENTS: [&str; 4] = ["r1", "r2", "a1", "b1"];
 const QUEUES: [&str; 4] = ["p", "q", "s", "t"];
-const EXCHANGES: [&str; 6] = ["", "amq.topic", "amq.topic", "amq.fanout", "e", "k"];
-const ROUTING_KEYS: [&str; 7] = ["p", "q", "s", "in", "u.a", "f.1", ""];
+const EXCHANGES: [&str; 7] = ["", "", "amq.topic", "amq.topic", "amq.fanout", "e", "k"];
+pub const DEAD_LETTER_EXCHANGES: [&str; 6] = ["", "", "amq.fanout", "amq.topic", "e", "k"];
+pub const ROUTING_KEYS: [&str; 9] = ["p", "p", "q", "s", "t", "in", "u.a", "f.1", ""];
 const BINDING_KEYS: [&str; 8] = ["p", "in", "in", "u.*", "f.#", "#", "*", "$events.#"];
 const KINDS: [ExchangeKind; 4] =
     [ExchangeKind::Direct, ExchangeKind::Fanout, ExchangeKind::Topic, ExchangeKind::Headers];
@@ -25,11 +26,12 @@ impl History {
     pub fn use_amqp(&mut self) {
         let client_id = self.pick(&CLIENTS);
         let session = self.state.session(client_id).filter(|session| session.connection().is_some());
-        let Some(session) = session.cloned() else { return };
+        let Some(session) = session.cloned() else { return self.connect(client_id) };
         match self.rng.random_range(0..100) {
-            0..42 => self.change_queue(&session),
-            42..50 => self.change_exchange(&session),
-            50..72 => self.settle(&session),
+            0..33 => self.change_queue(&session),
+            33..41 => self.change_exchange(&session),
+            41..44 if self.version >= 5 => self.change_policy(),
+            41..62 => self.settle(&session),
             _ => self.send(&session),
         }
     }
@@ -42,6 +44,9 @@ impl History {
                 let mut declaration = queue.declaration();
                 declaration.settings.is_durable ^= self.rng.random_bool(0.3);
                 declaration.settings.is_exclusive ^= self.rng.random_bool(0.3);
+                if self.version >= 5 && self.rng.random_bool(0.3) {
+                    declaration.options = self.options();
+                }
                 declaration.into_request()
             }
             (_, 14..40) => QueueRequest::bind(self.binding()),
@@ -54,12 +59,18 @@ impl History {
             _ => QueueRequest::Get,
         };
         let session = self.rng.random_bool(0.9).then(|| session.handle());
-        self.operate(Operation::Queue(Box::new(QueueCommand { session, name: name.into(), request })));
+        let command = Box::new(QueueCommand { session, name: name.into(), request });
+        if session.is_none() && self.version >= 5 && self.rng.random() {
+            let user = self.pick(&["a", "r"]);
+            return self.operate(Operation::QueueFor(command, user.into()));
+        }
+        self.operate(Operation::Queue(command));
     }
 
     fn declaration(&mut self) -> QueueDeclaration {
         let mut settings = QueueSettings::default();
         settings.is_durable = self.rng.random();
+        settings.is_quorum = self.rng.random_bool(0.3);
         settings.is_exclusive = self.rng.random_bool(0.2);
         settings.is_auto_delete = self.rng.random_bool(0.2);
         settings.message_ttl_millis = self.maybe(0.4, &[0, 500, 3000]);
@@ -69,10 +80,31 @@ impl History {
         settings.expires_millis = self.maybe(0.3, &[2000, 10_000]);
         settings.delivery_limit = self.maybe(0.3, &[0, 1]);
         let dead_lettering = DeadLettering {
-            exchange: ExchangeName::new(self.pick(&["", "", "amq.fanout", "e"])),
-            key: self.maybe(0.6, &QUEUES).map(Into::into),
+            exchange: ExchangeName::new(self.pick(&DEAD_LETTER_EXCHANGES)),
+            key: self.maybe(0.6, &ROUTING_KEYS).map(Into::into),
         };
-        QueueDeclaration::new(settings, (self.version >= 4 && self.rng.random_bool(0.6)).then_some(dead_lettering))
+        let dead_lettering = (self.version >= 4 && self.rng.random_bool(0.6)).then_some(dead_lettering);
+        let options = if self.version >= 5 { self.options() } else { QueueOptions::default() };
+        if options.is_at_least_once == Some(true) && self.rng.random_bool(0.8) {
+            // The strategy has an effect only in such a queue.
+            settings.is_quorum = true;
+            settings.rejects_publish = true;
+        }
+        QueueDeclaration::new(settings, dead_lettering).with_options(options)
+    }
+
+    fn options(&mut self) -> QueueOptions {
+        let mut options = QueueOptions::default();
+        options.priority_max = self.pick(&[0, 0, 2, 9]);
+        options.is_at_least_once = self.maybe(0.4, &[true, true, true, false]);
+        options.consumer_timeout_millis = self.maybe(0.1, &[1000]);
+        options.has_no_delivery_limit = self.rng.random_bool(0.1);
+        options.drops_head = self.rng.random_bool(0.1);
+        options
+    }
+
+    pub fn address(&mut self) -> Address {
+        Address { exchange: self.exchange(), key: self.pick(&ROUTING_KEYS).into(), headers: self.headers() }
     }
 
     fn binding(&mut self) -> Binding {
@@ -101,30 +133,35 @@ impl History {
                 settings.alternate = self.rng.random_bool(0.3).then(|| self.exchange());
                 ExchangeRequest::Declare(settings)
             }
+            (Some(settings), 9) => ExchangeRequest::Declare(settings),
             (_, 1) => ExchangeRequest::Delete { if_unused: self.rng.random() },
             (_, 2..5) => ExchangeRequest::Unbind(self.binding()),
             _ => ExchangeRequest::Bind(self.binding()),
         };
-        self.operate(Operation::Exchange(Box::new(ExchangeCommand { session: Some(session.handle()), name, request })));
+        let session = self.rng.random_bool(0.9).then(|| session.handle());
+        self.operate(Operation::Exchange(Box::new(ExchangeCommand { session, name, request })));
     }
 
     fn send(&mut self, session: &Session) {
-        let message = Message { retain: Retain::No, ..self.message(&session.client_id) };
+        let message = Message { retain: Retain::No, ..self.live_message(&session.client_id) };
         let reaches_sessions = self.rng.random_bool(0.3);
-        let key = self.pick(&ROUTING_KEYS);
         let expiry_millis = self.maybe(0.2, &[0, 700]);
         if self.version < 4 || self.rng.random_bool(0.15) {
+            let key = self.pick(&ROUTING_KEYS);
             let is_direct = self.rng.random();
             let keyed = KeyedMessage { message, reaches_sessions, key: key.into(), is_direct, expiry_millis };
             return self.operate(Operation::PublishKeyed(session.handle(), Box::new(keyed)));
         }
         let routing = Routing {
-            address: Address { exchange: self.exchange(), key: key.into(), headers: self.headers() },
+            address: self.address(),
             may_enter_mqtt: self.rng.random_bool(0.8),
             body_bytes: message.size.get() / 2,
         };
-        let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
-        self.operate(Operation::PublishRouted(session.handle(), Box::new(routed)));
+        let routed = Box::new(RoutedMessage { message, reaches_sessions, routing, expiry_millis });
+        match self.maybe(0.5, &[1, 2, 5, 200]).filter(|_| self.version >= 5) {
+            Some(priority) => self.operate(Operation::PublishWithPriority(session.handle(), routed, priority)),
+            None => self.operate(Operation::PublishRouted(session.handle(), routed)),
+        }
     }
 
     /// Settles some messages, and gives credit to the queues.
@@ -135,7 +172,10 @@ impl History {
         for position in self.some_positions(session) {
             match self.rng.random_range(0..3) {
                 0 => returned.push((position, self.rng.random_bool(0.8))),
-                1 if self.version >= 4 => rejected.push((position, DeathReason::Rejected)),
+                1 if self.version >= 4 => {
+                    let reason = self.pick(&[DeathReason::Rejected, DeathReason::Rejected, DeathReason::Expired]);
+                    rejected.push((position, reason));
+                }
                 _ => removed.push(position),
             }
         }

@@ -3,29 +3,37 @@
 use std::collections::BTreeMap;
 
 use ciqadamq_session_state::{
-    Affinity, Blob, Change, Command, DeliveryPolicy, Identities, Limits, Millis, NodeId, Operation, Overflow, Policy,
-    Process, Record, State, VersionedEntry,
+    AccountPolicy, Affinity, Applied, Blob, Change, Command, DeliveryPolicy, Identities, Limits, Millis, NodeId,
+    Operation, Overflow, Policy, Process, Record, State, VersionedEntry,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::recording::{self, GROUP, Step};
+use crate::recording::{self, GROUP, REVIEW_INTERVAL, Review, Step};
 
-const NODES: NodeId = 3;
+pub const NODES: NodeId = 3;
+/// Limits that nothing reaches.
+pub const UNLIMITED: Limits =
+    Limits { queue_messages: 100_000, queue_bytes: 1 << 40, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
 
 pub struct History {
     pub steps: Vec<Step>,
+    reviews: Vec<Review>,
     pub state: State,
+    /// The result of the last entry.
+    pub applied: Applied,
     pub version: u16,
     pub now: Millis,
     pub rng: SmallRng,
-    limits: Limits,
+    pub limits: Limits,
+    /// The part of the clients' steps that use AMQP. It differs between logs, so that some go deep into one protocol.
+    amqp_share: f64,
     /// The boot of each node's process, and its last sequence number.
     processes: BTreeMap<NodeId, (u64, u64)>,
     /// The changes of the next entry.
-    changes: Vec<Change>,
+    pub changes: Vec<Change>,
 }
 
 impl History {
@@ -34,10 +42,13 @@ impl History {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut history = Self {
             steps: Vec::new(),
+            reviews: Vec::new(),
             state: State::default(),
+            applied: Applied::default(),
             version,
             now: 1_000_000,
             limits: random_limits(&mut rng),
+            amqp_share: [0.05, 0.3, 0.5, 0.8][rng.random_range(0..4)],
             rng,
             processes: BTreeMap::new(),
             changes: Vec::new(),
@@ -59,12 +70,24 @@ impl History {
             for _ in 0..self.rng.random_range(1..5) {
                 self.act();
             }
+            if self.rng.random_bool(0.4) {
+                self.resolve_referrals();
+            }
             if self.state.next_deadline().is_some_and(|at| at <= self.now) {
                 let limit = self.pick(&[1, 500, 500]);
                 self.changes.push(Record::Expire(limit).into());
             }
             self.commit();
             self.now += self.pick(&[0, 0, 0, 0, 1, 20, 20, 100, 300, 1500, -50]);
+        }
+    }
+
+    /// Passes the deadlines of revocations, and then those of the last-seen times.
+    pub fn age(&mut self) {
+        const HOUR: Millis = 3_600_000;
+        for pause in [2 * HOUR, 100 * 24 * HOUR] {
+            self.now += pause;
+            self.run(10);
         }
     }
 
@@ -77,8 +100,20 @@ impl History {
         entry.version -= u16::from(is_older);
         let bytes = entry.encode(GROUP).or_else(|_| VersionedEntry { version: self.version, ..entry }.encode(GROUP));
         let entry = Blob(bytes.expect("the version has these changes").into());
-        let checksums = recording::apply(&mut self.state, &entry);
+        let (checksums, applied) = recording::apply(&mut self.state, &entry);
+        self.applied = applied;
         self.steps.push(Step { entry, checksums });
+        if self.steps.len().is_multiple_of(REVIEW_INTERVAL) {
+            self.reviews.push(recording::review(recording::copy_of(&self.state)));
+        }
+    }
+
+    /// The contents of the log's file.
+    pub fn encode(mut self) -> postcard::Result<Vec<u8>> {
+        if !self.steps.len().is_multiple_of(REVIEW_INTERVAL) {
+            self.reviews.push(recording::review(recording::copy_of(&self.state)));
+        }
+        postcard::to_stdvec(&(self.steps, self.reviews))
     }
 
     pub fn propose(&mut self, command: Command) {
@@ -125,12 +160,12 @@ impl History {
                 self.changes.push(Change::DropUnreadable(damaged.into_iter().collect()));
             }
             39..43 => self.changes.extend(self.changes.last().cloned()),
-            43..350 if self.version >= 3 => self.use_amqp(),
+            _ if self.version >= 3 && self.rng.random_bool(self.amqp_share) => self.use_amqp(),
             _ => self.use_mqtt(),
         }
     }
 
-    fn restart(&mut self, node: NodeId) {
+    pub fn restart(&mut self, node: NodeId) {
         let replaces = self.processes.get(&node).map(|(boot, _)| *boot);
         self.processes.insert(node, (replaces.unwrap_or(0) + 1, 0));
         self.changes.push(Record::Join { process: self.process(node), replaces }.into());
@@ -156,9 +191,17 @@ impl History {
             policy.event_bytes = self.pick(&[0, 4000]);
             self.changes.push(Change::ConfigureDelivery(policy));
         }
+        if self.version >= 5 {
+            let mut policy = AccountPolicy::default();
+            policy.account_bytes = self.pick(&[0, 0, 5000, 9000, 25_000]);
+            policy.input_messages = self.pick(&[0, 0, 2, 8]);
+            policy.input_bytes = self.pick(&[0, 0, 2000]);
+            policy.quorum_delivery_limit = self.maybe(0.5, &[0, 2]);
+            self.changes.push(Change::ConfigureAccounts(policy));
+        }
     }
 
-    fn process(&self, node: NodeId) -> Process {
+    pub fn process(&self, node: NodeId) -> Process {
         Process { node, boot: self.processes.get(&node).map_or(0, |(boot, _)| *boot) }
     }
 
@@ -180,8 +223,8 @@ fn random_limits(rng: &mut SmallRng) -> Limits {
     Limits {
         queue_messages: pick(&[2, 5, 20]) as u32,
         queue_bytes: pick(&[0, 3000, 100_000]),
-        store_messages: pick(&[0, 32, 64, 160]),
-        store_bytes: pick(&[0, 8000, 20_000, 60_000]),
+        store_messages: pick(&[0, 16, 32, 64, 160]),
+        store_bytes: pick(&[0, 0, 4000, 8000, 20_000, 60_000]),
         retained_per_user: pick(&[0, 1, 3]) as u32,
     }
 }

@@ -1,64 +1,117 @@
-//! Records seeded random logs of every cluster version, for the replay test. Run it on the code of a release.
+//! Records the logs for the replay test. Run it on the code of a release.
+//!
+//! Seeded random logs mix all commands of a cluster version. Scripted logs cross its work budgets and fixed limits.
 //!
 //! `cargo run -p ciqadamq-session-state --example record -- tests/fixtures/COMMIT/logs`
 
 mod amqp;
 mod history;
 mod mqtt;
+mod policies;
+mod queue_scripts;
 #[path = "../../src/rules/recording.rs"]
 mod recording;
+mod script;
+mod session_scripts;
 mod transfers;
 
 use std::error::Error;
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-use ciqadamq_session_state::{Applied, Blob, Effect, LATEST_VERSION, Notice, RaftGroupId, State, StreamNotice};
+use ciqadamq_session_state::{
+    Applied, Blob, Discard, Effect, LATEST_VERSION, Notice, RaftGroupId, State, StreamNotice,
+};
 
 use self::history::History;
 
-const ENTRIES: usize = 400;
-const UPGRADE_LOGS: u64 = 4;
+const ENTRIES: usize = 500;
+const UPGRADE_LOGS: u64 = 8;
+
+/// A name, the first version, and a function that panics unless its log crosses the limit that it is written for.
+type Script = (&'static str, u16, fn(&mut History));
+
+const SCRIPTS: [Script; 14] = [
+    ("affinity", 4, session_scripts::many_affinity_keys),
+    ("crowd", 3, session_scripts::crowd_of_readers),
+    ("drops", 3, session_scripts::many_drops),
+    ("event-searches", 5, session_scripts::long_event_searches),
+    ("groups", 3, session_scripts::long_groups),
+    ("packet-ids", 5, session_scripts::wrapping_packet_ids),
+    ("cascade", 4, queue_scripts::cascade_of_dead_letters),
+    ("chains", 4, queue_scripts::chains_of_deaths),
+    ("held-letters", 5, queue_scripts::many_held_letters),
+    ("links", 5, queue_scripts::many_links),
+    ("policies", 5, queue_scripts::many_policies),
+    ("queues", 3, queue_scripts::long_queues),
+    ("store", 4, session_scripts::full_store),
+    ("restore", 4, transfers::oversized_restore),
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = PathBuf::from(std::env::args_os().nth(1).ok_or("name the directory for the logs")?);
     fs::create_dir_all(&dir)?;
     let save = |name: String, history: History| -> Result<(), Box<dyn Error>> {
-        Ok(fs::write(dir.join(name), postcard::to_stdvec(&history.steps)?)?)
+        println!("{name}: {} entries", history.steps.len());
+        Ok(fs::write(dir.join(name), history.encode()?)?)
     };
     for version in 1..=LATEST_VERSION {
-        // Later versions have more rules to cover.
-        for seed in 0..2 * u64::from(version).pow(2).min(8) {
-            save(format!("version-{version}-seed-{seed}.bin"), of_one_version(version, seed))?;
+        for seed in 0..random_logs_of(version) {
+            let mut history = of_one_version(version, seed);
+            history.age();
+            save(format!("version-{version}-seed-{seed}.bin"), history)?;
         }
     }
     for seed in 0..UPGRADE_LOGS {
         save(format!("upgrades-seed-{seed}.bin"), with_upgrades(seed))?;
     }
-    Ok(())
+    let mut failed = Vec::new();
+    for (name, first_version, script) in SCRIPTS {
+        for version in first_version..=LATEST_VERSION {
+            let mut history = History::scripted(version);
+            let file = format!("version-{version}-{name}.bin");
+            // One run reports all scripts that fail.
+            if catch_unwind(AssertUnwindSafe(|| script(&mut history))).is_err() {
+                failed.push(file.clone());
+            }
+            save(file, history)?;
+        }
+    }
+    if failed.is_empty() { Ok(()) } else { Err(format!("these logs do not cross their limits: {failed:?}").into()) }
+}
+
+/// Earlier releases have recorded many logs of the earlier versions.
+fn random_logs_of(version: u16) -> u64 {
+    if version == LATEST_VERSION { 32 } else { u64::from(version) }
 }
 
 /// Some logs start with the restore of a backup, and some with an import.
 fn of_one_version(version: u16, seed: u64) -> History {
     let mut history = History::new(version, u64::from(version) * 1000 + seed);
-    match seed % 4 {
-        1 => history.restore(of_one_version(version, seed - 1), version),
+    match seed % 8 {
+        1 | 5 => history.restore(of_one_version(version, seed - 1), version),
         3 => history.import(),
+        7 => history.restore(of_one_version(version - 1, seed - 1), version),
         _ => {}
     }
     history.run(ENTRIES);
     history
 }
 
-/// Every second log upgrades to version 3 during a restore.
+/// Half of the logs start one version before the latest. Every second log upgrades during a restore.
 fn with_upgrades(seed: u64) -> History {
-    let mut history = History::new(1, seed);
+    let previous = LATEST_VERSION - 1;
+    let first = [1, 2, previous, previous][seed as usize % 4];
+    let mut history = History::new(first, seed);
     if seed % 2 == 1 {
-        history.restore(of_one_version(2, seed), 3);
+        history.restore(of_one_version(first, 2 * seed), first + 1);
     }
-    for version in history.version..=LATEST_VERSION {
+    let versions = history.version..=LATEST_VERSION;
+    let entries = ENTRIES / versions.len();
+    for version in versions {
         history.upgrade(version);
-        history.run(ENTRIES / 3);
+        history.run(entries);
     }
     history
 }

@@ -17,7 +17,10 @@ const SUPERUSER: &str = "r";
 pub const CLIENTS: [&str; 10] = ["a1", "a2", "a3", "b1", "b2", "c1", "r1", "r2", "r3", "x1"];
 pub const TOPICS: [&str; 8] = ["u/a", "u/a", "u/b", "u/c", "f/1", "f/2", "in", "in"];
 const FILTERS: [&str; 7] = ["u/a", "u/b", "u/+", "f/#", "f/#", "f/#", "in"];
-const BACKEND_FILTERS: [&str; 6] = ["in", "in", "$events/#", "$events/#", "$events/offline/+", "$events/dropped/+"];
+const BACKEND_FILTERS: [&str; 8] =
+    ["in", "in", "#", "$events/#", "$events/#", "$events/offline/+", "$events/dropped/+", "$events/delivered/+"];
+/// It is neither a valid Topic Name nor a valid Topic Filter.
+const INVALID_TOPIC: &str = "u/#/a";
 const QOS: [QoS; 5] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
 impl History {
@@ -56,7 +59,7 @@ impl History {
             _ => Retain::No,
         };
         let mut message = Message {
-            topic: self.pick(&TOPICS).into(),
+            topic: self.maybe(0.01, &[INVALID_TOPIC, "$SYS/a"]).unwrap_or_else(|| self.pick(&TOPICS)).into(),
             qos: self.pick(&QOS),
             retain,
             publisher: publisher.into(),
@@ -70,15 +73,26 @@ impl History {
         message
     }
 
+    /// A message from a publisher that waits for the result. Only those come with a stub.
+    pub fn live_message(&mut self, publisher: &str) -> Message {
+        let mut message = self.message(publisher);
+        if self.state.wants_stubs() && message.size.get() >= 400 {
+            message.attach_stub(b"stub");
+        }
+        message
+    }
+
     pub fn owner(&mut self, client_id: &str) -> Owner {
         let user = &client_id[..1];
-        let login = Revision(self.steps.len() as u64);
+        let external = self.maybe(0.1, &[Revision::EXTERNAL, Revision::EXTERNAL_SUPERUSER, Revision(0)]);
+        let login = external.unwrap_or(Revision(self.steps.len() as u64));
         Owner { username: user.into(), userid: (user != "x").then(|| user.into()), login }
     }
 
     pub fn subscription(&mut self, client_id: &str) -> Subscription {
         let is_backend = client_id.starts_with(SUPERUSER);
         let filter = if is_backend { self.pick(&BACKEND_FILTERS) } else { self.pick(&FILTERS) };
+        let filter = self.maybe(0.01, &[INVALID_TOPIC]).unwrap_or(filter);
         let share = self.maybe(if is_backend { 0.7 } else { 0.15 }, &["g", "g", "h"]);
         let options = Options {
             qos: self.pick(&QOS),
@@ -108,7 +122,7 @@ impl History {
         }
     }
 
-    fn connect(&mut self, client_id: &str) {
+    pub fn connect(&mut self, client_id: &str) {
         let claim = self.maybe(0.1, &[Claim::Replace, Claim::Refuse]).unwrap_or(Claim::Resume);
         let will_delay_secs = self.maybe(0.2, &[0, 0, 2]);
         let attach = Box::new(Attach {
@@ -124,7 +138,8 @@ impl History {
             sessions_max: self.pick(&[0, 0, 0, 1]),
         });
         let receive_max = self.window();
-        let is_superuser = client_id.starts_with(SUPERUSER);
+        // A user may gain or lose the backend's trust between two logins.
+        let is_superuser = client_id.starts_with(SUPERUSER) ^ self.rng.random_bool(0.07);
         // A login that was proposed before an upgrade has an older form.
         let form = self.version - u16::from(self.rng.random_bool(0.1));
         match form {
@@ -167,7 +182,7 @@ impl History {
     }
 
     fn publish(&mut self, session: &Session) {
-        let message = self.message(&session.client_id);
+        let message = self.live_message(&session.client_id);
         let inbound = self.inbound(&message);
         self.request(session, Request::Publish(Box::new(message), inbound));
         if let Some(inbound) = inbound.filter(|_| self.rng.random()) {
@@ -181,13 +196,15 @@ impl History {
     }
 
     fn publish_from_api(&mut self) {
-        let message = self.message("");
+        // A client's QoS 0 message for offline recipients arrives this way too.
+        let publisher = self.maybe(0.2, &CLIENTS).unwrap_or_default();
+        let message = self.live_message(publisher);
         self.propose(Command::Publish(Box::new(message)));
     }
 
     fn delay(&mut self, session: &Session) {
         let message = self.message(&session.client_id);
-        let publisher = Some((session.handle(), self.inbound(&message)));
+        let publisher = self.rng.random_bool(0.9).then(|| (session.handle(), self.inbound(&message)));
         let secs = self.pick(&[1, 3, 20]);
         self.operate(Operation::Delay(Box::new(Delay { message, secs, publisher })));
     }
@@ -211,7 +228,7 @@ impl History {
         }
     }
 
-    /// No log is long enough for the Packet Identifiers to wrap.
+    /// No random log is long enough for the Packet Identifiers to wrap.
     pub fn some_positions(&mut self, session: &Session) -> Vec<u64> {
         let all = session.in_flight().map(|(packet_id, _)| u64::from(packet_id.get()) - 1);
         all.filter(|_| self.rng.random_bool(0.8)).collect()
@@ -225,7 +242,8 @@ impl History {
                 self.request(session, Request::End { publish_will });
             }
             1 => {
-                let Owner { username, login: before, .. } = self.owner(&session.client_id);
+                let username = session.owner.username.clone();
+                let before = Revision(self.steps.len() as u64);
                 let clear_retained = self.rng.random();
                 self.propose(Command::Revoke { username, before, clear_retained });
             }

@@ -5,15 +5,29 @@ use std::num::NonZeroU16;
 
 use ciqadamq_session_state::{
     Addressee, BackupId, Blob, Command, Identities, Import, ImportedDelivery, ImportedSession, Letter, NodeId,
-    Operation, QoS, Receipt, Restore, Saved, SavedExtra, Stage,
+    Operation, PayloadId, QoS, Receipt, Refusal, Restore, Saved, SavedExtra, Stage,
 };
 use rand::Rng as _;
 
-use crate::history::History;
+use crate::history::{History, UNLIMITED};
 use crate::mqtt::CLIENTS;
 
 const BACKUP: BackupId = [1; 32];
 const MESSAGES: u64 = 6;
+
+/// A scripted restore stops at the store's limit and its reserve, and continues once the limit is raised.
+pub fn oversized_restore(log: &mut History) {
+    const FITTING: u64 = 12;
+    let content = |number| Restore::Item(number, Some(Saved::Content(PayloadId(number + 1), 10, Blob::default())));
+    log.limits.store_messages = 10;
+    log.restore_step(Restore::Begin);
+    (0..=FITTING).for_each(|number| log.restore_step(content(number)));
+    assert_eq!((log.restored_items(), log.refused(Refusal::StoreFull)), (FITTING, 1));
+    log.limits = UNLIMITED;
+    log.restore_step(content(FITTING));
+    log.restore_step(Restore::End(FITTING + 1));
+    assert!(!log.state.is_restoring());
+}
 
 impl History {
     /// Restores a backup of another log, and upgrades to `version` before the last step.
@@ -26,6 +40,10 @@ impl History {
         let sizes: BTreeMap<_, _> = deliveries.map(|delivery| (delivery.payload, delivery.size)).collect();
         let contents = sizes.into_iter().map(|(id, size)| Saved::Content(id, size, Blob::default()));
 
+        let limits = self.limits;
+        if self.rng.random_bool(0.6) {
+            self.limits = UNLIMITED;
+        }
         self.restore_step(Restore::Begin);
         for item in contents.chain(items) {
             self.restore_step(Restore::Item(self.restored_items(), Some(item)));
@@ -34,11 +52,15 @@ impl History {
             self.operate(Operation::Restore(Box::new((BACKUP, self.restored_items(), extra))));
             self.commit();
         }
+        self.restore_step(Restore::Begin);
+        self.restore_step(Restore::Item(0, None));
+        self.restore_step(Restore::End(u64::MAX));
         self.now += 2000;
         self.drive();
-        self.commit();
+        self.run(5);
         self.upgrade(version);
         self.restore_step(Restore::End(self.restored_items()));
+        self.limits = limits;
     }
 
     /// Two nodes import overlapping sets of sessions.

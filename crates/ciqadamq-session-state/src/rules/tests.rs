@@ -3,27 +3,53 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::recording::{self, Step};
+use super::recording::{self, REVIEW_INTERVAL, Review, Step};
 use super::{Rules, TABLE};
 use crate::State;
 
 /// The highest version that a release has.
-const RELEASED_VERSION: u16 = 4;
+const RELEASED_VERSION: u16 = 5;
 
 struct Log {
     path: PathBuf,
     steps: Vec<Step>,
+    reviews: Vec<Review>,
 }
 
 impl Log {
-    /// The index of the first entry that has another result than in the release. `change` edits the rules in force.
-    fn first_difference(&self, change: impl Fn(&mut Rules)) -> Option<usize> {
+    fn read(path: PathBuf) -> Self {
+        let bytes = fs::read(&path).unwrap();
+        let (steps, rest) = postcard::take_from_bytes(&bytes).unwrap();
+        let reviews = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).unwrap() };
+        Self { path, steps, reviews }
+    }
+
+    fn name(&self) -> &str {
+        self.path.file_name().unwrap().to_str().unwrap()
+    }
+
+    /// The first result that differs from the release's. `change` edits the rules in force.
+    fn first_difference(&self, change: impl Fn(&mut Rules)) -> Option<String> {
         let mut state = State::default();
-        let position = self.steps.iter().position(|step| {
+        let mut reviews = self.reviews.iter();
+        for (index, step) in (1..).zip(&self.steps) {
             change(&mut state.data.rules);
-            recording::apply(&mut state, &step.entry) != step.checksums
-        });
-        position.map(|position| position + 1)
+            let (checksums, _) = recording::apply(&mut state, &step.entry);
+            if checksums != step.checksums {
+                return Some(format!("entry {index} gives {checksums:?} instead of {:?}", step.checksums));
+            }
+            if (index % REVIEW_INTERVAL == 0 || index == self.steps.len())
+                && let Some(recorded) = reviews.next()
+            {
+                let mut copy = recording::copy_of(&state);
+                change(&mut copy.data.rules);
+                let review = recording::review(copy);
+                if review != *recorded {
+                    return Some(format!("entry {index} gives {review:?} instead of {recorded:?}"));
+                }
+            }
+        }
+        None
     }
 }
 
@@ -32,62 +58,71 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
+/// The random logs come first, because the scripted ones take longer.
 fn recorded_logs() -> Vec<Log> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures");
-    let mut paths: Vec<_> = files_in(&fixtures).iter().flat_map(|release| files_in(&release.join("logs"))).collect();
-    paths.sort();
-    assert!(!paths.is_empty(), "{} has no logs", fixtures.display());
-    let read = |path: PathBuf| Log { steps: postcard::from_bytes(&fs::read(&path).unwrap()).unwrap(), path };
-    paths.into_iter().map(read).collect()
-}
-
-fn logs_of(version: u16) -> Vec<Log> {
-    let prefix = format!("version-{version}-");
-    let mut logs = recorded_logs();
-    logs.retain(|log| log.path.file_name().unwrap().to_string_lossy().starts_with(&prefix));
+    let paths = files_in(&fixtures).into_iter().flat_map(|release| files_in(&release.join("logs")));
+    let mut logs: Vec<_> = paths.map(Log::read).collect();
+    assert!(!logs.is_empty(), "{} has no logs", fixtures.display());
+    logs.sort_by_key(|log| (!log.name().contains("-seed-"), log.path.clone()));
     logs
 }
 
 #[test]
 fn every_recorded_entry_has_the_result_that_it_had_in_its_release() {
     for log in recorded_logs() {
-        assert_eq!(log.first_difference(|_| {}), None, "the index of the first difference in {}", log.path.display());
+        assert_eq!(log.first_difference(|_| {}), None, "{}", log.path.display());
     }
 }
 
+/// Decoding a snapshot rebuilds the indexes, counters and timers, so this also finds one that an entry has left wrong.
 #[test]
 fn a_replica_that_starts_from_a_snapshot_gets_the_same_results() {
-    let restart = |state: &State| State::decode(recording::GROUP, &state.encode(recording::GROUP).unwrap()).unwrap();
     for log in recorded_logs() {
+        let path = log.path.display();
         let mut state = State::default();
-        for (position, step) in log.steps.iter().enumerate() {
-            if position % 7 == 0 {
-                state = restart(&state);
+        for (index, step) in (1..).zip(&log.steps) {
+            if index % 7 == 1 {
+                let restarted = recording::copy_of(&state);
+                assert!(restarted == state, "a snapshot before entry {index} of {path} gives another state");
+                state = restarted;
             }
-            let checksums = recording::apply(&mut state, &step.entry);
-            assert_eq!(checksums, step.checksums, "entry {position} of {}", log.path.display());
+            let (checksums, _) = recording::apply(&mut state, &step.entry);
+            assert_eq!(checksums, step.checksums, "entry {index} of {path}");
         }
     }
 }
 
-/// This shows that the logs reach every rule, on both sides of the version that adds or ends it.
+/// This shows that the logs reach every rule, in each version that has it and in the version that ends it.
 #[test]
 fn a_change_to_any_rule_of_a_released_version_fails_the_replay() {
+    let logs = recorded_logs();
     let mut unnoticed = Vec::new();
     for version in 2..=RELEASED_VERSION {
-        let logs = logs_of(version);
-        for (_, name, field) in TABLE.iter().filter(|(group, ..)| *group == "entries") {
+        let prefix = format!("version-{version}-");
+        for (_, name, field) in TABLE.iter().filter(|(group, name, _)| can_be_inverted(group, name)) {
             let holds = *field(&mut Rules::of(version));
-            if holds == *field(&mut Rules::of(version - 1)) {
+            if !holds && !*field(&mut Rules::of(version - 1)) {
                 continue;
             }
-            let invert = |rules: &mut Rules| *field(rules) = !holds;
-            if logs.iter().all(|log| log.first_difference(invert).is_none()) {
+            let invert = |rules: &mut Rules| {
+                if rules.version() == version {
+                    *field(rules) = !holds;
+                }
+            };
+            let mut of_version = logs.iter().filter(|log| log.name().starts_with(&prefix));
+            if of_version.all(|log| log.first_difference(invert).is_none()) {
                 unnoticed.push(format!("{name} in version {version}"));
             }
         }
     }
     assert_eq!(unnoticed, [""; 0]);
+}
+
+/// The rules for proposals decide what a node writes into a log, so no replay reads them. `has_history` is read only
+/// from the table, at an upgrade and when a snapshot is decoded, so a test cannot invert it in a state.
+fn can_be_inverted(group: &str, name: &str) -> bool {
+    group != "proposals" && name != "has_history"
 }
 
 #[test]
