@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::mqtt::{Properties, Value, id};
-use crate::{Account, BrokerOptions, Connect, Version, amqp};
+use crate::{Account, Broker, BrokerOptions, Connect, Version, amqp};
 
 /// The file in an archive that maps a Client Identifier to the Packet Identifiers of its open exchanges.
 pub const PACKET_IDS: &str = "packet-ids.json";
@@ -33,11 +33,13 @@ pub enum Release {
     V2_2,
     /// 2.3.0
     V2_3,
+    /// 2.4.0
+    V2_4,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 4] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3];
+    pub const ALL: [Self; 5] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4];
 
     /// This release and the later ones.
     pub fn and_later(self) -> impl Iterator<Item = Self> {
@@ -51,6 +53,7 @@ impl Release {
             Self::V2_1 => "1762b51",
             Self::V2_2 => "d5932c0",
             Self::V2_3 => "6a82a49",
+            Self::V2_4 => "60cb284",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -116,6 +119,31 @@ pub fn amqp_work_queue() -> amqp::Queue {
 pub fn amqp_job(body: &str) -> amqp::Message {
     let headers = amqp::table([("kind", "job".into())]);
     amqp::Message::to("jobs", "work", body).with(|properties| properties.headers = headers)
+}
+
+/// The AMQP queue with priorities.
+pub fn amqp_priority_queue() -> amqp::Queue {
+    amqp::Queue::durable("ranked").with("x-max-priority", 5)
+}
+
+/// A message for that queue.
+pub fn amqp_ranked(body: &str, priority: Option<u8>) -> amqp::Message {
+    amqp::Message::direct("ranked", body).with(|properties| properties.priority = priority)
+}
+
+/// The AMQP queue that holds dead letters until the exchange `careful` has a binding.
+pub fn amqp_careful_queue() -> amqp::Queue {
+    amqp::Queue::quorum("careful")
+        .with("x-overflow", "reject-publish")
+        .with("x-dead-letter-strategy", "at-least-once")
+        .with("x-dead-letter-exchange", "careful")
+}
+
+/// What the account of the user `tenant` holds.
+pub fn tenants_account(broker: &Broker) -> serde_json::Value {
+    let user = broker.rest.get(&format!("/api/v1/users/{}", account("tenant").username)).json();
+    let userid = user["userid"].as_str().expect("the user exists");
+    broker.rest.get(&format!("/api/v1/store?userid={userid}")).json()["accounts"][0].take()
 }
 
 /// The credentials of a user in the fixtures.

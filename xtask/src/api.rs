@@ -14,8 +14,8 @@ use toml_edit::{DocumentMut, value};
 use crate::cargo::{cargo, execute, output, root, target_directory, write_script};
 use crate::tools;
 
-/// The commit of the last release, 2.3.0.
-const RELEASE: &str = "6a82a49";
+/// The commit of the last release, 2.4.0.
+const RELEASE: &str = "60cb284";
 
 /// The version of a crate whose API is internal.
 const INTERNAL: &str = "0.0.0";

@@ -12,7 +12,7 @@ use ciqadamq_tests::{Account, Broker, Host, Message, Version, free_addresses};
 use serde_json::json;
 
 use super::data::{self, assert_properties, backend, resume};
-use super::{events, exchanges};
+use super::{accounts, events, exchanges, policies};
 use crate::backup::run;
 
 struct Node {
@@ -35,7 +35,7 @@ fn open(name: &str) -> impl Iterator<Item = Node> {
 #[test]
 fn node_that_was_killed() {
     for mut node in open("queues-killed") {
-        check_unacknowledged_push(&node);
+        check_data_directory(&node);
         check(&mut node);
         data::check(&node.broker);
     }
@@ -49,7 +49,7 @@ fn node_with_a_checkpoint() {
         assert!(presence["presence"]["verified"]["last_seen"].is_i64(), "{presence}");
         node.broker.client(&account("verified"), Version::V5, "").disconnect();
         assert_eq!(node.broker.rest.metric("ciqadamq_auth_logins_hashed_total", &[]), 0.0);
-        check_unacknowledged_push(&node);
+        check_data_directory(&node);
         check(&mut node);
         data::check(&node.broker);
     }
@@ -59,6 +59,10 @@ fn node_with_a_checkpoint() {
 fn backup_is_restored() {
     for mut node in open("queues-backup") {
         run(&node.broker, &format!("restore {BACKUP}"), 0);
+        // A backup of 2.3.0 does not record which messages wait in a socket.
+        if node.release >= Release::V2_4 {
+            events::check_unacknowledged(&node.broker);
+        }
         check(&mut node);
         data::check_without_wills(&node.broker);
     }
@@ -72,13 +76,20 @@ fn check(node: &mut Node) {
         exchanges::check(&node.broker, node.amqp);
         events::check(&node.broker, node.amqp);
     }
+    if node.release >= Release::V2_4 {
+        policies::check(node.amqp);
+        accounts::check(&node.broker, node.amqp);
+    }
     check_delayed(node);
 }
 
-/// A backup of 2.3.0 does not record which messages wait in a socket.
-fn check_unacknowledged_push(node: &Node) {
+/// Checks the parts that not every backup has.
+fn check_data_directory(node: &Node) {
     if node.release >= Release::V2_3 {
         events::check_unacknowledged(&node.broker);
+    }
+    if node.release >= Release::V2_4 {
+        accounts::check_input(&node.broker);
     }
 }
 
