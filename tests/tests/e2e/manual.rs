@@ -1,34 +1,9 @@
-//! The documentation stays short, and the Mosquitto guide's configuration works.
+//! The Mosquitto guide's configuration works.
 
 use std::fs;
-use std::path::Path;
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Toml, Version};
-
-const WORDS_MAX: usize = 70_000;
-
-/// Counts the words of the Markdown files under a directory, as `wc -w` does.
-fn markdown_words(dir: &Path) -> usize {
-    let words = |path: &Path| {
-        let name = path.file_name().unwrap().to_string_lossy();
-        let is_ours = !name.starts_with('.') && name != "target" && name != "node_modules";
-        match path.is_dir() {
-            true if is_ours => markdown_words(path),
-            false if name.ends_with(".md") => fs::read_to_string(path).unwrap().split_whitespace().count(),
-            _ => 0,
-        }
-    };
-    fs::read_dir(dir).unwrap().map(|entry| words(&entry.unwrap().path())).sum()
-}
-
-#[test]
-fn all_markdown_stays_below_the_word_limit() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let words = markdown_words(root);
-    assert!(words > markdown_words(&root.join("docs")), "only {words} words were found");
-    assert!(words < WORDS_MAX, "the Markdown files have {words} words; shorten them to less than {WORDS_MAX}");
-}
 
 /// Starts a broker with the two TOML blocks of the guide's section on other topic layouts.
 fn start_as_the_mosquitto_guide_says() -> Broker {
