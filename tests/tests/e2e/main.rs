@@ -29,6 +29,7 @@
 //! | `moved`, `publisher_moves` | open exchanges and queues of clients that change nodes |
 //! | `nodes` | what they say of each other, and how they are taken out and in |
 //! | `membership` | who has a vote on the routes, and gaps of a minute |
+//! | `data_directory` | where the stored data is after a change of the configuration |
 //! | `haproxy` | HAProxy in front of them |
 //! | `kubernetes` | the manifests and the rollout script, with a real control plane |
 //! | `hostile` | what attacks found |
@@ -53,6 +54,8 @@ mod config;
 mod crash;
 mod credentials;
 mod dashboard;
+#[cfg(unix)]
+mod data_directory;
 mod delayed;
 mod deployment;
 mod disk;

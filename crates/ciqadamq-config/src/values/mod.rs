@@ -1,7 +1,7 @@
 //! The configuration: one table of keys, one file, the environment above it, the command line above that.
 //!
 //! Everything that is wrong is reported in one go, each with its place and remedy, and then nothing starts. Reading and
-//! checking are pure (`read`, `checks`); only [`load`], `files` and `certificates` look at the disk.
+//! checking are pure (`read`, `checks`); only [`load`], `files`, `layout` and `certificates` look at the disk.
 
 mod auth_http;
 mod certificates;
@@ -12,6 +12,7 @@ mod error;
 mod files;
 mod keys;
 mod kinds;
+mod layout;
 mod model;
 mod print;
 mod problem;
@@ -68,7 +69,8 @@ pub type Inspect = fn(&Config) -> Vec<(&'static str, String)>;
 pub fn load(overrides: &Overrides, official: &[&str], inspect: Inspect) -> Result<Loaded, Problems> {
     let (mut reading, source) = read_all(overrides, official, |name| std::env::var_os(name));
     let known: Vec<&str> = OWN_PLUGINS.iter().map(|(name, _)| *name).chain(official.iter().copied()).collect();
-    let mut warnings = files::check(&mut reading, &known);
+    let mut warnings = Vec::from_iter(layout::follow_stored_data(&mut reading.config.db));
+    warnings.extend(files::check(&mut reading, &known));
     for (key, text) in inspect(&reading.config) {
         reading.complain(key, text);
     }
@@ -78,7 +80,8 @@ pub fn load(overrides: &Overrides, official: &[&str], inspect: Inspect) -> Resul
 
 /// The values alone: for commands that talk to a running node and need not be able to read what the node reads.
 pub fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, Problems> {
-    let (reading, source) = read_all(overrides, official, |name| std::env::var_os(name));
+    let (mut reading, source) = read_all(overrides, official, |name| std::env::var_os(name));
+    layout::follow_stored_data(&mut reading.config.db);
     finish(reading, source, Vec::new())
 }
 

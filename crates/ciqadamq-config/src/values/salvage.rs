@@ -8,7 +8,7 @@ use toml_edit::Document;
 
 use super::model::Config;
 use super::read::Reading;
-use super::{Overrides, files};
+use super::{Overrides, files, layout};
 
 /// A file with more lines that are not TOML is given up.
 const BROKEN_LINES_MAX: usize = 32;
@@ -25,6 +25,7 @@ pub fn salvage(overrides: &Overrides) -> Config {
         reading.file(path, &without_broken_lines(String::from_utf8_lossy(file_text(&bytes).expose()).into_owned()));
     }
     reading.environment(variable);
+    layout::follow_stored_data(&mut reading.config.db);
     reading.config
 }
 
