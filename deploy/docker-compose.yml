@@ -12,11 +12,15 @@
 # The cluster ports 5363 and 6003 stay on the Compose network.
 
 x-environment: &environment
+  CIQADAMQ_CONFIG: /etc/ciqadamq/deploy/cluster.toml
   API_TOKEN: ${API_TOKEN?must be set in .env, see .env.example}
   REPL_TOKEN: ${REPL_TOKEN?must be set in .env, see .env.example}
   AUTH_PEPPER: ${AUTH_PEPPER?must be set in .env, see .env.example}
   VAULT_ADDR: ${VAULT_ADDR:-}
   RUST_LOG: ${RUST_LOG:-}
+
+# The directory is mounted, because a mounted file keeps its old content when an editor replaces it.
+x-configuration: &configuration ./:/etc/ciqadamq/deploy:ro
 
 x-node: &node
   image: ${CIQADAMQ_IMAGE:-ciqadamq}
@@ -26,6 +30,8 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  # Hides HAProxy's private keys from the nodes.
+  tmpfs: [/etc/ciqadamq/deploy/haproxy]
   logging: &logging
     options: {max-size: 50m, max-file: "3"}
   networks: [nodes]
@@ -55,7 +61,7 @@ services:
       - ${PUBLISH_ADDR:-0.0.0.0}:8083:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8090:8090
     volumes:
-      - ./cluster.toml:/etc/ciqadamq/ciqadamq.toml:ro
+      - *configuration
       - node1:/var/lib/ciqadamq
 
   node2:
@@ -67,7 +73,7 @@ services:
       - ${PUBLISH_ADDR:-0.0.0.0}:8084:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8091:8090
     volumes:
-      - ./cluster.toml:/etc/ciqadamq/ciqadamq.toml:ro
+      - *configuration
       - node2:/var/lib/ciqadamq
 
   node3:
@@ -79,21 +85,24 @@ services:
       - ${PUBLISH_ADDR:-0.0.0.0}:8085:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8092:8090
     volumes:
-      - ./cluster.toml:/etc/ciqadamq/ciqadamq.toml:ro
+      - *configuration
       - node3:/var/lib/ciqadamq
 
   haproxy:
     image: ${HAPROXY_IMAGE:-haproxy:2.8}
     restart: unless-stopped
     depends_on: [node1, node2, node3]
+    entrypoint: [haproxy, -W, -db, -f, /usr/local/etc/haproxy/haproxy.cfg]
     environment:
+      ADMIN_SOCKET: /tmp/admin.sock
       TLS_PEM: ${TLS_PEM:-}
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     logging: *logging
-    # The admin socket.
-    tmpfs: ["/run/haproxy:mode=1777"]
+    # For the admin socket. Before 1.1.8, runc ignores the option `mode` if the mount point exists, as it does at a second
+    # start. A tmpfs then gets the mode of that directory, and /tmp is writable in every image.
+    tmpfs: [/tmp]
     volumes: ["./haproxy:/usr/local/etc/haproxy:ro"]
     ports:
       - ${PUBLISH_ADDR:-0.0.0.0}:2883:2883

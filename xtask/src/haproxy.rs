@@ -77,7 +77,7 @@ mod tests {
             "    bind 127.0.0.1:2883\n",
             "    server node1 127.0.0.1:1883\n    server node2 127.0.0.2:1883\n",
             "    server node2 127.0.0.2:8083 track mqtt/node2\n",
-            "stats socket /tmp/x/admin.sock",
+            "stats socket \"${ADMIN_SOCKET-/tmp/x/admin.sock}\"",
             "send-proxy-v2 source 127.0.0.9",
         ] {
             assert!(rendered.contains(wanted), "{wanted} is not in\n{rendered}");

@@ -1,5 +1,7 @@
 //! Health checks from load balancers, and the files in `deploy/`.
 
+use std::path::Path;
+
 use ciqadamq_tests::{Broker, BrokerOptions, Haproxy, eventually, exchange, programs};
 
 const READY: &[u8] = b"GET /ready HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
@@ -49,6 +51,19 @@ fn compose_keeps_the_api_local_and_builds_the_image_once() {
     assert!(api.len() == 3 && api.iter().all(|port| port.contains(":-127.0.0.1}")), "{api:?}");
     let (shared, services) = compose.split_once("\nservices:").unwrap();
     assert_eq!([shared, services].map(|part| part.matches(" build:").count()), [0, 1]);
+}
+
+#[test]
+fn compose_mounts_only_directories_and_gives_haproxy_a_socket_in_tmp() {
+    let compose = include_str!("../../../deploy/docker-compose.yml");
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+    let words = compose.split([' ', '"', '\n']);
+    let mounts: Vec<_> = words.filter_map(|word| word.strip_prefix("./")?.split_once(':')).collect();
+    assert_eq!(mounts.len(), 2, "{mounts:?}");
+    assert!(mounts.iter().all(|(source, _)| deploy.join(source).is_dir()), "{mounts:?}");
+    let configuration = mounts[0].1.strip_suffix(":ro").unwrap();
+    assert!(compose.contains(&format!("CIQADAMQ_CONFIG: {configuration}/cluster.toml\n")));
+    assert!(compose.contains("tmpfs: [/tmp]\n") && compose.contains("ADMIN_SOCKET: /tmp/"));
 }
 
 #[test]

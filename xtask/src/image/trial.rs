@@ -1,7 +1,7 @@
 //! Runs the README's quick start against Buildah containers: on a single node, and across three nodes.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -43,12 +43,12 @@ fn single_node(image: &str, dir: &Path) -> anyhow::Result<()> {
 fn three_nodes(image: &str, dir: &Path) -> anyhow::Result<()> {
     let mut hosts = Hosts::create(image, 3)?;
     let token = cluster::random();
-    let config: PathBuf = root().join("deploy/cluster.toml");
     let shared = [
         format!("--env=API_TOKEN={token}"),
         format!("--env=REPL_TOKEN={}", cluster::random()),
         format!("--env=AUTH_PEPPER={}", cluster::random()),
-        format!("--volume={}:/etc/ciqadamq/ciqadamq.toml:ro", config.display()),
+        format!("--volume={}:/etc/ciqadamq/deploy:ro", root().join("deploy").display()),
+        "--env=CIQADAMQ_CONFIG=/etc/ciqadamq/deploy/cluster.toml".to_owned(),
     ];
     let options = |node: u8| [&shared[..], &[format!("--env=NODE_ID={node}")]].concat();
     for node in 1..=3 {
