@@ -26,7 +26,10 @@ pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
     };
     let running = match running {
         Ok(running) => running,
-        Err(error) => return error.downcast().map(|Lost(why)| End::Restart(why)),
+        Err(error) => {
+            let restart = error.downcast().map(|Lost(why)| End::Restart(why));
+            return restart.map_err(|error| start::data_directory::explain(&config, error));
+        }
     };
     info!("ready");
     let end = tokio::select! {

@@ -85,6 +85,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "retained::a_partitioned_node_",
         ],
     ),
+    (Requirement::Probe(change_owner), &["file_permissions::"]),
     (Requirement::Programs(&["ip"]), &["middleboxes::"]),
     (
         Requirement::Probe(procfs),
@@ -190,6 +191,15 @@ fn mount() -> anyhow::Result<()> {
 fn packet_filter() -> anyhow::Result<()> {
     let allowed = is_there(program("iptables")?.args(["-w", "10", "-S", "OUTPUT"]));
     ensure!(allowed, "cannot use iptables (needs root on Linux)");
+    Ok(())
+}
+
+fn change_owner() -> anyhow::Result<()> {
+    let file = target_directory()?.join("owner-probe");
+    fs::write(&file, "").with_context(|| file.display().to_string())?;
+    let is_allowed = is_there(program("chown")?.arg("10001").arg(&file));
+    fs::remove_file(&file).with_context(|| file.display().to_string())?;
+    ensure!(is_allowed, "cannot give a file to another user (needs root)");
     Ok(())
 }
 

@@ -4,6 +4,7 @@ mod amqp;
 mod api;
 mod backup;
 mod cluster;
+pub mod data_directory;
 mod hooks;
 mod open;
 mod plugins;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ciqadamq_core::file_text;
+use ciqadamq_permissions::{explain_read, privacy_remedy};
 use thiserror::Error;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
@@ -67,9 +68,10 @@ pub enum TlsError {
     },
     /// Anybody on the machine can use the key.
     #[error(
-        "key file `{}` is readable by others; run chmod 600, or in Kubernetes give its volume `defaultMode: 0440` and \
+        "key file `{}` is readable by others; {}, or in Kubernetes give its volume `defaultMode: 0440` and \
          the pod an `fsGroup`",
-        path.display()
+        path.display(),
+        privacy_remedy(path)
     )]
     KeyExposed {
         /// The key's path as configured.
@@ -190,7 +192,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 }
 
 fn open(what: &'static str, path: &Path) -> Result<File, TlsError> {
-    File::open(path).map_err(|source| TlsError::Read { what, path: path.into(), source })
+    File::open(path).map_err(|error| TlsError::Read { what, path: path.into(), source: explain_read(path, error) })
 }
 
 fn read(what: &'static str, path: &Path, file: &File) -> Result<Vec<u8>, TlsError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_permissions::explain_read;
 use zeroize::Zeroizing;
 
 use crate::error::ReadError;
@@ -88,13 +89,14 @@ impl From<FileError> for String {
 
 /// The whole of a small regular file. A pipe or a device would block or never end.
 pub(crate) fn read_bounded(path: &Path) -> Result<Secret, FileError> {
-    if !std::fs::metadata(path).map_err(FileError::Io)?.is_file() {
+    let unreadable = |error| FileError::Io(explain_read(path, error));
+    if !std::fs::metadata(path).map_err(unreadable)?.is_file() {
         return Err(FileError::NotAFile);
     }
     // Leaves room for UTF-16 and blank lines.
     let room = 3 * VALUE_BYTES_MAX;
     let mut raw = Zeroizing::new(Vec::with_capacity(room + 1));
-    File::open(path).and_then(|file| file.take(room as u64 + 1).read_to_end(&mut raw)).map_err(FileError::Io)?;
+    File::open(path).and_then(|file| file.take(room as u64 + 1).read_to_end(&mut raw)).map_err(unreadable)?;
     if raw.len() > room { Err(FileError::TooLong) } else { Ok(Secret::new(raw.as_slice())) }
 }
 

@@ -75,7 +75,8 @@ impl Http {
             .user_agent(concat!("ciqadamq/", env!("CARGO_PKG_VERSION")));
         if let Some(path) = ca_file {
             let wrong = |reason: String| SetupError::CaFile { path: path.display().to_string(), reason };
-            let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+            let pem = std::fs::read(path)
+                .map_err(|error| wrong(ciqadamq_permissions::explain_read(path, error).to_string()))?;
             let certificates = Certificate::from_pem_bundle(file_text(&pem).expose())
                 .map_err(|_| wrong("is not a PEM file".into()))?;
             if certificates.is_empty() {

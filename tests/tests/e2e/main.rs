@@ -30,6 +30,7 @@
 //! | `nodes` | what they say of each other, and how they are taken out and in |
 //! | `membership` | who has a vote on the routes, and gaps of a minute |
 //! | `data_directory` | where the stored data is after a change of the configuration |
+//! | `file_permissions` | files and directories of another owner |
 //! | `haproxy` | HAProxy in front of them |
 //! | `kubernetes` | the manifests and the rollout script, with a real control plane |
 //! | `hostile` | what attacks found |
@@ -68,6 +69,8 @@ mod fair_groups;
 mod fanout;
 #[cfg(target_os = "linux")]
 mod faulty_node;
+#[cfg(unix)]
+mod file_permissions;
 mod filters;
 mod flow_control;
 mod haproxy;

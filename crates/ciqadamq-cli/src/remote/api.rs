@@ -199,7 +199,8 @@ fn token_from(file: &Path) -> Result<String, Failure> {
 pub fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
     use std::io::Read;
     let mut bytes = Vec::new();
-    std::fs::File::open(file)?.take(max + 1).read_to_end(&mut bytes)?;
+    let opened = std::fs::File::open(file).map_err(|error| ciqadamq_permissions::explain_read(file, error))?;
+    opened.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
         return Err(std::io::Error::other(format!("is longer than {max} bytes")));
     }

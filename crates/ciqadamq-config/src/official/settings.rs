@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use ciqadamq_core::Secret;
+use ciqadamq_permissions::explain_read;
 use toml_edit::{DocumentMut, Value};
 use tracing::info;
 
@@ -73,7 +74,8 @@ pub(super) fn file_of(config: &Config, name: &str) -> Option<PathBuf> {
 
 /// A plugin's settings as rmqtt reads them: its file, overridden by `RMQTT_PLUGIN_*` variables.
 pub(super) fn read(name: &str, path: &Path) -> anyhow::Result<serde_json::Value> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("`{}` cannot be read", path.display()))?;
+    let text = std::fs::read_to_string(path).map_err(|error| explain_read(path, error));
+    let text = text.with_context(|| format!("`{}` cannot be read", path.display()))?;
     // The parser's own text shows the line, which may hold a secret.
     text.parse::<DocumentMut>().map_err(|error| {
         let at = error.span().map_or(0, |span| span.start.min(text.len()));

@@ -15,12 +15,13 @@ use crate::Config;
 pub fn add_pepper_file(config: &Config, setup: &mut Setup) -> anyhow::Result<()> {
     let is_needed = setup.source.is_none() && setup.configured.pepper.is_none();
     let Some(path) = config.auth.pepper_file.as_ref().filter(|_| is_needed) else { return Ok(()) };
+    let explain = |error| ciqadamq_permissions::explain_read(path, error);
     let read = || {
-        if !path.try_exists()? {
+        if !path.try_exists().map_err(explain)? {
             return Ok(None);
         }
         ensure!(path.is_file(), "it is not a regular file");
-        Ok(Some(value::check(SecretName::Pepper, Secret::new(fs::read(path)?).expose())?))
+        Ok(Some(value::check(SecretName::Pepper, Secret::new(fs::read(path).map_err(explain)?).expose())?))
     };
     setup.configured.pepper = read().with_context(|| format!("auth.pepper_file: cannot use `{}`", path.display()))?;
     Ok(())

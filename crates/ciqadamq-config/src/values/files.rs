@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ciqadamq_permissions::explain_read;
+
 use super::Config;
 use super::certificates::CertificateFile;
 use super::read::Reading;
@@ -70,7 +72,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
         if let Err(error) = std::fs::File::open(&path)
             .and_then(|file| if file.metadata()?.is_file() { Ok(()) } else { Err(std::io::Error::other("not a file")) })
         {
-            reading.complain(key, format!("`{}` cannot be read: {error}", path.display()));
+            reading.complain(key, format!("`{}` cannot be read: {}", path.display(), explain_read(&path, error)));
         } else {
             readable += 1;
         }
@@ -87,6 +89,10 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
     warnings.extend(certificate_warnings(&reading.config));
     if let Some(dir) = reading.config.plugins.dir.clone() {
         match std::fs::read_dir(&dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                let text = format!("cannot read directory `{}`: {}", dir.display(), explain_read(&dir, error));
+                reading.complain("plugins.dir", text);
+            }
             Err(error) => {
                 let text = format!("cannot read directory `{}`: {error}; create it or remove the key", dir.display());
                 reading.complain("plugins.dir", text);

@@ -22,7 +22,10 @@ mod salvage;
 mod tests;
 
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use ciqadamq_permissions::explain_read;
 
 pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
 pub use certificates::CertificateFile;
@@ -109,7 +112,12 @@ fn read_all(
                     Source::Variable(_) => (Place::Env("CIQADAMQ_CONFIG"), ""),
                     _ => (Place::CommandLine, "--config"),
                 };
-                let text = format!("cannot read `{}`: {error}; specify a readable UTF-8 file", path.display());
+                let text = match error.kind() {
+                    ErrorKind::PermissionDenied => {
+                        format!("cannot read `{}`: {}", path.display(), explain_read(path, error))
+                    }
+                    _ => format!("cannot read `{}`: {error}; specify a readable UTF-8 file", path.display()),
+                };
                 reading.problems.push(Problem { place, key: key.into(), text });
             }
         }
