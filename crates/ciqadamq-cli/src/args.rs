@@ -151,7 +151,7 @@ pub enum Command {
     /// Save the users, sessions and retained messages of a running broker; takes the replication token
     #[command(after_help = EXIT_CODES)]
     Backup {
-        /// The file to write, with mode 0600. It contains password hashes and messages
+        /// The file to write, with mode 0600, or - for standard output. It contains password hashes and messages
         file: PathBuf,
         #[command(flatten)]
         api: ApiArgs,
@@ -159,7 +159,7 @@ pub enum Command {
     /// Load a backup into a running, empty broker; takes the replication token. Run it again to resume
     #[command(after_help = EXIT_CODES)]
     Restore {
-        /// A file that `ciqadamq backup` wrote
+        /// A file that `ciqadamq backup` wrote, or - for standard input
         file: PathBuf,
         /// Only verify the file and print its contents; needs no node
         #[arg(long, visible_alias = "dry-run")]
@@ -218,7 +218,7 @@ pub enum StoreAction {
 pub enum ImportCommand {
     /// Import users, passwords, permissions, exchanges and queues from a RabbitMQ definitions file. Run it again to resume or update
     Rabbitmq {
-        /// The file that `rabbitmqctl export_definitions` or GET /api/definitions wrote
+        /// The file that `rabbitmqctl export_definitions` or GET /api/definitions wrote, or - for standard input
         file: PathBuf,
         /// Print the report and change nothing
         #[arg(long)]

@@ -31,6 +31,7 @@
 //! | `membership` | who has a vote on the routes, and gaps of a minute |
 //! | `data_directory` | where the stored data is after a change of the configuration |
 //! | `file_permissions` | files and directories of another owner |
+//! | `pipes` | backups and imports through standard input and output |
 //! | `haproxy` | HAProxy in front of them |
 //! | `kubernetes` | the manifests and the rollout script, with a real control plane |
 //! | `hostile` | what attacks found |
@@ -103,6 +104,7 @@ mod operations;
 #[cfg(unix)]
 mod other_brokers;
 mod ownership;
+mod pipes;
 mod plugins;
 mod protocol;
 mod publisher_moves;

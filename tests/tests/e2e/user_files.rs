@@ -64,11 +64,8 @@ fn every_export_format_moves_users_with_their_rabbitmq_permissions() {
 #[test]
 fn an_unsupported_output_is_rejected_and_no_file_is_written() {
     let broker = Broker::start_default();
-    for (command, file, expected) in [("users export", "users.XLSX", "a workbook"), ("backup", "-", "standard output")]
-    {
-        let report = run(&broker, &format!("{command} {file}"), 2);
-        assert!(report.contains(expected) && !broker.dir().join(file).exists(), "{report}");
-    }
+    let report = run(&broker, "users export users.XLSX", 2);
+    assert!(report.contains("a workbook") && !broker.dir().join("users.XLSX").exists(), "{report}");
 }
 
 #[test]

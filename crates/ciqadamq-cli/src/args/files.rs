@@ -10,7 +10,7 @@ const OTHER_BROKERS: &str = "Mosquitto and EMQX";
 #[derive(Debug, Args)]
 pub struct UsersImportArgs {
     /// CSV, JSON or JSON Lines with username, userid, and password or password_hash; optionally superuser, admin, disabled.
-    /// Or a password file of Mosquitto or EMQX
+    /// Or a password file of Mosquitto or EMQX. - is standard input
     pub file: PathBuf,
     /// Print the changes and make none
     #[arg(long)]

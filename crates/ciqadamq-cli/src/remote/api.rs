@@ -197,12 +197,6 @@ fn token_from(file: &Path) -> Result<String, Failure> {
 
 /// A file's content, or an error if it is longer than `max`.
 pub fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
-    use std::io::Read;
-    let mut bytes = Vec::new();
     let opened = std::fs::File::open(file).map_err(|error| ciqadamq_permissions::explain_read(file, error))?;
-    opened.take(max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max {
-        return Err(std::io::Error::other(format!("is longer than {max} bytes")));
-    }
-    Ok(bytes)
+    super::input::read_at_most(opened, max)
 }

@@ -1,47 +1,51 @@
 //! `ciqadamq backup` and `ciqadamq restore`.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{self, IsTerminal as _, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::{Context as _, ensure};
 use ciqadamq_backup::archive::{ArchiveError, Decoder, Summary};
 use ciqadamq_backup::protocol::{Call, PIECE_BYTES, Transfer};
 use serde_json::json;
 
+use super::input::{self, is_standard_stream};
 use super::output::{Output, bad_file};
 use super::progress::ProgressBar;
-use super::{Api, Done, Failure, run_with};
+use super::{Api, Done, Failure, block_on, finish, run_with};
 use crate::args::{ApiArgs, Global};
 
 /// `ciqadamq backup`
 pub fn backup(global: &Global, args: &ApiArgs, path: &Path) -> ExitCode {
-    run_with(Api::open_internal(global, args), async |api| {
-        let (mut output, mut decoder) = (Output::create(path)?, Decoder::default());
-        let invalid = |error: ArchiveError| Failure::Refused(error.to_string());
-        let transfer = api.call_backup(&Call::Backup).await?;
-        loop {
-            let piece: Vec<u8> = api.call_backup(&Call::Read(transfer)).await?;
-            if piece.is_empty() {
-                break;
-            }
-            decoder.check(&piece).map_err(invalid)?;
-            output.write(&piece)?;
+    let api = Api::open_internal(global, args);
+    if !is_standard_stream(path) {
+        return run_with(api, async |api| {
+            let mut output = Output::create(path)?;
+            let summary = download(&api, |piece| output.write(piece)).await?;
+            output.commit()?;
+            Ok(report("saved", summary, args.json))
+        });
+    }
+    match api.and_then(|api| block_on(backup_to_stdout(&api, args.json))) {
+        Ok(done) => {
+            // Standard output holds only the backup.
+            eprintln!("{}", done.text);
+            ExitCode::SUCCESS
         }
-        let (_, summary) = decoder.finish().map_err(invalid)?;
-        output.commit()?;
-        Ok(report("saved", summary, args.json))
-    })
+        failure => finish(failure),
+    }
 }
 
 /// `ciqadamq restore`
 pub fn restore(global: &Global, args: &ApiArgs, path: &Path, only_check: bool) -> ExitCode {
-    let checked = verify(path).map_err(|error| bad_file(path, error));
+    let unusable = |error: anyhow::Error| bad_file(path, format!("{error:#}"));
     if only_check {
-        return super::finish(checked.map(|(_, _, summary)| report("valid", summary, args.json)));
+        let checked = input::open(path).map_err(Into::into).and_then(|file| verify(&file, None));
+        return finish(checked.map(|(_, summary)| report("valid", summary, args.json)).map_err(unusable));
     }
     run_with(Api::open_internal(global, args), async |api| {
-        let (file, checksum, summary) = checked?;
+        let (file, checksum, summary) = open_verified(global, path).map_err(unusable)?;
         let Some(transfer) = api.call_backup(&Call::Restore(checksum, summary)).await? else {
             return Ok(report("already restored", summary, args.json));
         };
@@ -54,16 +58,68 @@ pub fn restore(global: &Global, args: &ApiArgs, path: &Path, only_check: bool) -
     })
 }
 
-/// Reads the whole file, and returns it rewound.
-fn verify(path: &Path) -> anyhow::Result<(File, [u8; 32], Summary)> {
-    let (mut file, mut decoder, mut piece) = (File::open(path)?, Decoder::default(), vec![0; PIECE_BYTES]);
-    anyhow::ensure!(file.metadata()?.is_file(), "not a regular file");
-    while let length @ 1.. = file.read(&mut piece)? {
-        decoder.check(&piece[..length])?;
+async fn backup_to_stdout(api: &Api, as_json: bool) -> Result<Done, Failure> {
+    let mut stdout = io::stdout().lock();
+    if stdout.is_terminal() {
+        return Err(Failure::Usage(
+            "standard output is a terminal, which would damage the backup; redirect it, and use `docker compose exec -T` \
+             or `kubectl exec` without -t"
+                .into(),
+        ));
     }
-    let (checksum, summary) = decoder.finish()?;
+    let incomplete = |error| Failure::Usage(format!("standard output: {error}; the backup is incomplete"));
+    let summary = download(api, |piece| stdout.write_all(piece).map_err(incomplete)).await?;
+    stdout.flush().map_err(incomplete)?;
+    Ok(report("saved", summary, as_json))
+}
+
+/// Checks each piece before `write` gets it, so that only an intact backup has an end.
+async fn download(api: &Api, mut write: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<Summary, Failure> {
+    let mut decoder = Decoder::default();
+    let invalid = |error: ArchiveError| Failure::Refused(error.to_string());
+    let transfer = api.call_backup(&Call::Backup).await?;
+    loop {
+        let piece: Vec<u8> = api.call_backup(&Call::Read(transfer)).await?;
+        if piece.is_empty() {
+            return Ok(decoder.finish().map_err(invalid)?.1);
+        }
+        decoder.check(&piece).map_err(invalid)?;
+        write(&piece)?;
+    }
+}
+
+/// Verifies the whole backup, and returns it rewound. A pipe can be read only once, so it is copied into a file.
+fn open_verified(global: &Global, path: &Path) -> anyhow::Result<(File, [u8; 32], Summary)> {
+    let mut source = input::open(path)?;
+    let can_rewind = source.metadata()?.is_file() && source.stream_position()? == 0;
+    let copy = if can_rewind { None } else { Some(temporary_file(global)?) };
+    let (checksum, summary) = verify(&source, copy.as_ref())?;
+    let mut file = copy.unwrap_or(source);
     file.rewind()?;
     Ok((file, checksum, summary))
+}
+
+/// A private file without a name. In a container, only the data directory may be writable.
+fn temporary_file(global: &Global) -> anyhow::Result<File> {
+    let in_data_dir = |_| tempfile::tempfile_in(ciqadamq_config::salvage(&global.overrides()).db.data_dir());
+    tempfile::tempfile()
+        .or_else(in_data_dir)
+        .context("cannot create a temporary file; set TMPDIR to a writable directory")
+}
+
+fn verify(mut source: &File, copy: Option<&File>) -> anyhow::Result<([u8; 32], Summary)> {
+    let (mut decoder, mut piece) = (Decoder::default(), vec![0; PIECE_BYTES]);
+    let mut is_empty = true;
+    while let length @ 1.. = source.read(&mut piece)? {
+        is_empty = false;
+        decoder.check(&piece[..length])?;
+        if let Some(mut copy) = copy {
+            let written = copy.write_all(&piece[..length]);
+            written.context("cannot write a temporary copy; set TMPDIR to a directory with room for the backup")?;
+        }
+    }
+    ensure!(!is_empty, "the backup is empty; for standard input, `docker exec` and `kubectl exec` need -i");
+    Ok(decoder.finish()?)
 }
 
 async fn upload(api: &Api, transfer: Transfer, mut file: &File, path: &Path) -> Result<(), Failure> {

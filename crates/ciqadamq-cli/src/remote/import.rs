@@ -4,7 +4,8 @@ use ciqadamq_rabbitmq::import::{ImportError, Options, Plan};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, read_bounded};
+use super::api::Api;
+use super::input::read_text;
 use super::progress::ProgressBar;
 use super::{Done, Failure};
 use crate::args::ImportCommand;
@@ -22,7 +23,7 @@ pub(super) async fn run(api: &Api, command: &ImportCommand, as_json: bool) -> Re
         userid_pattern: userid_pattern.clone(),
     };
     let bad_file = |error: &dyn std::fmt::Display| Failure::Usage(format!("{}: {error}", file.display()));
-    let plan = Plan::read(&read_bounded(file, FILE_BYTES_MAX).map_err(|error| bad_file(&error))?, options);
+    let plan = Plan::read(&read_text(file, FILE_BYTES_MAX).map_err(|error| bad_file(&error))?, options);
     let plan = plan.map_err(|error| bad_file(&error))?;
 
     let mut bar = ProgressBar::default();

@@ -7,6 +7,7 @@ mod backup;
 mod cluster;
 mod health;
 mod import;
+mod input;
 mod output;
 mod password;
 mod presence;
@@ -133,12 +134,13 @@ fn run(global: &Global, args: &ApiArgs, command: impl AsyncFnOnce(Api) -> Result
 }
 
 fn run_with<A>(api: Result<A, Failure>, command: impl AsyncFnOnce(A) -> Result<Done, Failure>) -> ExitCode {
-    let result = api.and_then(|api| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::Usage(format!("runtime cannot be started: {error}")))?;
-        runtime.block_on(command(api))
-    });
-    finish(result)
+    finish(api.and_then(|api| block_on(command(api))))
+}
+
+fn block_on(command: impl Future<Output = Result<Done, Failure>>) -> Result<Done, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::Usage(format!("runtime cannot be started: {error}")))?;
+    runtime.block_on(command)
 }
 
 fn finish(result: Result<Done, Failure>) -> ExitCode {

@@ -20,12 +20,9 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
-        if path == Path::new("-") {
-            return Err(bad_file(path, "this command cannot write to standard output; name a file"));
-        }
         // The rename would replace a device such as /dev/stdout.
         if fs::symlink_metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
-            return Err(bad_file(path, "exists and is not a regular file"));
+            return Err(bad_file(path, "exists and is not a regular file; name a file, or `-` for standard output"));
         }
         let file = NamedTempFile::with_prefix_in(".ciqadamq-", directory(path));
         let file = file.map_err(|error| ciqadamq_permissions::explain_create(directory(path), error));

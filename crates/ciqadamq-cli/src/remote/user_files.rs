@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use reqwest::Method;
 use serde_json::json;
 
-use super::api::read_bounded;
+use super::input::{is_standard_stream, read_text};
 use super::output::{Output, bad_file};
 use super::progress::ProgressBar;
 use super::{Api, Done, Failure};
@@ -23,7 +23,7 @@ const PASSWORDS_PER_CALL: usize = 32;
 const LINES_MAX: usize = 20;
 
 pub(super) async fn import(api: &Api, args: &UsersImportArgs, as_json: bool) -> Result<Done, Failure> {
-    let bytes = read_bounded(&args.file, FILE_BYTES_MAX).map_err(|error| bad_file(&args.file, error))?;
+    let bytes = read_text(&args.file, FILE_BYTES_MAX).map_err(|error| bad_file(&args.file, error))?;
     let file = user_file::parse(&bytes, &options(args)).map_err(|errors| invalid(&args.file, &errors))?;
     let UserFile { mut rows, origin, .. } = file;
     let mut problems = Vec::new();
@@ -81,7 +81,7 @@ pub(super) async fn import(api: &Api, args: &UsersImportArgs, as_json: bool) -> 
 }
 
 pub(super) async fn export(api: &Api, args: &UsersExportArgs, as_json: bool) -> Result<Done, Failure> {
-    let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+    let file = args.file.as_deref().filter(|file| !is_standard_stream(file));
     if let Some(file) = file.filter(|file| is_workbook(file)) {
         return Err(bad_file(file, "cannot write a workbook; export a .csv file and open it in the spreadsheet"));
     }
