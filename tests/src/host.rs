@@ -1,4 +1,4 @@
-//! The wall clock and the disk speed of one broker, changed while it runs. Its monotonic clock stays true.
+//! The wall clock, the disk speed and the name lookups of one broker, changed while it runs. Its monotonic clock stays true.
 //!
 //! The broker preloads `host/shim.c`, which needs `cc` and Linux. The two share the fields of a small file.
 
@@ -26,6 +26,8 @@ enum Field {
     ClockOffsetSecs,
     SyncDelayMs,
     DelayedSyncs,
+    UnresolvedNode,
+    DelayedLookups,
     Starts,
 }
 
@@ -69,6 +71,17 @@ impl Host {
     /// How many syncs have met a delay.
     pub fn delayed_syncs(&self) -> i32 {
         self.read(Field::DelayedSyncs)
+    }
+
+    /// The name `test-node-N` resolves to 127.0.0.N. For this node, a lookup fails after 30 s instead.
+    #[track_caller]
+    pub fn set_unresolved_node(&self, node: Option<u8>) {
+        self.write(Field::UnresolvedNode, node.map_or(0, i32::from));
+    }
+
+    /// How many lookups have asked for that node.
+    pub fn delayed_lookups(&self) -> i32 {
+        self.read(Field::DelayedLookups)
     }
 
     /// How often the binary has started, including as a command and by replacing its own process.

@@ -14,8 +14,9 @@ use rmqtt::router::DefaultRouter;
 use tokio::sync::OnceCell;
 
 use crate::config::ClusterConfig;
-use crate::formation::{self, Promise};
+use crate::formation::{self, Promise, Role};
 use crate::forwarder::Forwarder;
+use crate::leader_search::LeaderSearch;
 use crate::link::Links;
 use crate::loopback::{LoopbackPorts, Reservation};
 use crate::member::{CONDITION, ClusterDeps, Member};
@@ -36,6 +37,7 @@ pub struct Cluster {
     pub(crate) links: Arc<Links>,
     /// The latest status of the plugin's raft, once it runs.
     pub(crate) raft: Arc<Mutex<Option<RoutesRaft>>>,
+    pub(crate) leader_search: LeaderSearch,
     filters: Arc<LocalFilters>,
     forwarder: OnceCell<Arc<Forwarder>>,
     promise: Promise,
@@ -57,7 +59,7 @@ impl Cluster {
         metrics: ClusterMetrics,
         tls: Option<(ServerTls, ClientTls)>,
     ) -> Arc<Self> {
-        Self::build(Member { tls, ..Member::new(scx, config, deps, metrics) }, BTreeMap::new())
+        Self::build(Member { tls, ..Member::new(scx, config, deps, metrics) }, BTreeMap::new(), LeaderSearch::default())
     }
 
     /// Like [`Self::with_tls`], and also authenticates rmqtt's gRPC and opens the raft's port only to the nodes' addresses.
@@ -74,14 +76,15 @@ impl Cluster {
         let raft_guard = Some(Arc::new(RaftGuard::new(&config.raft, ports.raft)));
         let member = Member { tls, raft_guard, ..Member::new(scx, config, deps, metrics) };
         member.liveness.update(|state| state.authenticates_grpc = true);
-        Self::build(member, ports.tunnels)
+        Self::build(member, ports.tunnels, LeaderSearch::new(ports.leader_search.socket))
     }
 
-    fn build(member: Member, tunnels: BTreeMap<NodeId, Reservation>) -> Arc<Self> {
+    fn build(member: Member, tunnels: BTreeMap<NodeId, Reservation>, leader_search: LeaderSearch) -> Arc<Self> {
         let member = Arc::new(member);
         Arc::new(Self {
             links: Arc::new(Links::new(member.clone())),
             raft: Arc::default(),
+            leader_search,
             filters: Arc::new(LocalFilters::new(member.liveness.own().boot)),
             forwarder: OnceCell::new(),
             promise: Promise::default(),
@@ -119,7 +122,9 @@ impl Cluster {
         }
         tokio::spawn(member.clone().watch_reach(self.links.clone()));
         let say = |why: String| member.deps.health.set(CONDITION, Condition::Unmet(why));
-        formation::form(member, &self.promise, admitted, say).await?;
+        if formation::form(member, &self.promise, admitted, say).await? == Role::Starter {
+            self.leader_search.report_no_leader()?;
+        }
         member.raft_guard.as_ref().map_or(Ok(()), RaftGuard::open)
     }
 

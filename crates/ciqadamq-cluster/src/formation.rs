@@ -50,6 +50,13 @@ pub enum Decision {
     Wait(String),
 }
 
+/// How this node enters the routing raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Starter,
+    Joiner,
+}
+
 /// Looks at what the others say. `members` are all that may take part, this node included; `waited` is how long it has been
 /// waiting.
 pub fn decide(
@@ -181,7 +188,7 @@ pub(crate) async fn form(
     promise: &Promise,
     admitted: impl Future<Output = ()>,
     say: impl Fn(String),
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Role> {
     let (config, liveness) = (&cluster.config, &cluster.liveness);
     let mut waiting = Waiting::new(config, say);
     let mut admitted = std::pin::pin!(admitted);
@@ -195,13 +202,13 @@ pub(crate) async fn form(
             Decision::Join(leader) => {
                 info!(leader, "joining the routing cluster");
                 liveness.set_phase(Phase::Starting);
-                return Ok(());
+                return Ok(Role::Joiner);
             }
             Decision::Start => match promised(cluster, promise).await {
                 Ok(by) => {
                     info!(promised = by, "starting the routing cluster");
                     liveness.set_phase(Phase::Starting);
-                    return Ok(());
+                    return Ok(Role::Starter);
                 }
                 Err(missing) => {
                     promise.withdraw(config.node);

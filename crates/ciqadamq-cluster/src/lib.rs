@@ -4,6 +4,7 @@
 //!
 //! - [`liveness`] probes the other nodes through the internal service in [`wire`].
 //! - [`formation`] decides when the plugin may start, [`watch`] whether it works, and [`voters`] removes former members.
+//! - [`leader_search`] keeps the plugin's start from waiting for the names of nodes that are down.
 //! - [`fallback`] keeps the node serving while the plugin does not work.
 //! - [`routes`] keeps this node's Topic Filters in the table, and announces them until they are replicated.
 //! - [`link`] carries frames in order, over the [`port`] shared with rmqtt's gRPC. [`reach`] reports blocked links.
@@ -20,6 +21,7 @@ mod fallback;
 mod formation;
 mod forwarder;
 mod introduction;
+mod leader_search;
 mod link;
 mod liveness;
 mod loopback;

@@ -8,14 +8,17 @@ use ciqadamq_core::NodeId;
 use tokio::net::TcpSocket;
 
 use crate::config::{ClusterConfig, RaftSettings};
+use crate::leader_search::NO_NODE;
 
-/// Reserved loopback ports: one for the plugin's raft, and one for its gRPC calls to each other node.
+/// Reserved loopback ports: one for the plugin's raft, one for its search for a leader, and one for its gRPC calls to
+/// each other node.
 ///
 /// The plugin's settings are fixed when the engine's context is built, so the ports must be known before that. Build the
 /// context with [`Self::plugin_settings`], and then pass this value to [`Cluster::guarded`](crate::Cluster::guarded).
 #[derive(Debug)]
 pub struct LoopbackPorts {
     pub(crate) raft: Reservation,
+    pub(crate) leader_search: Reservation,
     pub(crate) tunnels: BTreeMap<NodeId, Reservation>,
     settings: RaftSettings,
 }
@@ -41,8 +44,10 @@ impl LoopbackPorts {
                 None => node_grpc_addrs.push(entry.clone()),
             }
         }
-        let settings = RaftSettings { laddr: raft.addr, node_grpc_addrs, ..config.raft.clone() };
-        Ok(Self { raft, tunnels, settings })
+        let leader_search = Reservation::new()?;
+        let mut settings = RaftSettings { laddr: raft.addr, node_grpc_addrs, ..config.raft.clone() };
+        settings.raft_peer_addrs.push(format!("{NO_NODE}@{}", leader_search.addr));
+        Ok(Self { raft, leader_search, tunnels, settings })
     }
 
     /// The settings for the plugin, with these ports. The [`ClusterConfig`] must keep the real addresses.

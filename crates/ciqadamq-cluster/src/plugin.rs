@@ -38,6 +38,7 @@ impl Plugin for ClusterPlugin {
     async fn start(&mut self) -> Result<()> {
         let member = &self.cluster.member;
         member.liveness.set_phase(Phase::Running);
+        self.cluster.leader_search.close();
         // All run as long as the process: the plugin cannot be stopped.
         tokio::spawn(member.clone().supervise());
         tokio::spawn(member.clone().keep_voters(self.cluster.raft.clone()));

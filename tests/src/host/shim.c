@@ -1,7 +1,8 @@
-/* Preloaded into a broker by host.rs. Shifts its wall clock and delays its syncs, as a shared file says. */
+/* Preloaded into a broker by host.rs. Shifts its wall clock and delays its syncs and lookups, as a shared file says. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,6 +16,8 @@ static struct {
     atomic_int clock_offset_secs;
     atomic_int sync_delay_ms;
     atomic_int delayed_syncs;
+    atomic_int unresolved_node;
+    atomic_int delayed_lookups;
     atomic_int starts;
 } unmapped, *control = &unmapped;
 
@@ -76,4 +79,27 @@ int sync_file_range(int file, off64_t offset, off64_t bytes, unsigned flags) {
     int (*real)(int, off64_t, off64_t, unsigned) = dlsym(RTLD_NEXT, "sync_file_range");
     delay_sync();
     return real(file, offset, bytes, flags);
+}
+
+/* Three lookups in a row take longer than a test waits for a start. */
+#define FAILED_LOOKUP_MS 30000
+
+/* Resolves test-node-N to 127.0.0.N without a name server. */
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    int (*real)(const char *, const char *, const struct addrinfo *, struct addrinfo **) = dlsym(RTLD_NEXT, "getaddrinfo");
+    int node;
+    if (!name || sscanf(name, "test-node-%d", &node) != 1) {
+        return real(name, service, hints, found);
+    }
+    if (control->unresolved_node == node) {
+        control->delayed_lookups++;
+        long long started = monotonic_ms();
+        while (control->unresolved_node == node && monotonic_ms() - started < FAILED_LOOKUP_MS) {
+            usleep(100000);
+        }
+        return EAI_AGAIN;
+    }
+    char address[32];
+    snprintf(address, sizeof address, "127.0.0.%d", node);
+    return real(address, service, hints, found);
 }

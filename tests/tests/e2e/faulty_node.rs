@@ -12,5 +12,6 @@ mod mixed_versions;
 mod site;
 mod stale_node;
 mod store;
+mod unresolved_name;
 mod upgrade;
 mod user_changes;
