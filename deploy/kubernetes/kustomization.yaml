@@ -13,6 +13,7 @@ resources:
   - services.yaml
   - disruption.yaml
   - network.yaml
+# The optional components are vault and amqp.
 #components: [vault]
 configMapGenerator:
   - name: ciqadamq

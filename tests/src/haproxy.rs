@@ -33,6 +33,8 @@ pub struct Front {
     pub tls: SocketAddr,
     /// MQTT over WebSocket over TLS, with a certificate
     pub wss: SocketAddr,
+    /// AMQP, if the brokers have it
+    pub amqp: SocketAddr,
     haproxy: Haproxy,
 }
 
@@ -95,26 +97,43 @@ impl Front {
     /// # Panics
     /// As [`Haproxy::start`], and if it does not find the brokers ready.
     pub fn start<'a>(brokers: impl IntoIterator<Item = &'a Broker>, pem: Option<&Path>) -> Self {
+        Self::start_with_amqp(brokers, pem, &[])
+    }
+
+    /// The same, and AMQP is on if the brokers' AMQP addresses are given.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    pub fn start_with_amqp<'a>(
+        brokers: impl IntoIterator<Item = &'a Broker>,
+        pem: Option<&Path>,
+        amqp_addrs: &[SocketAddr],
+    ) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/haproxy/haproxy.cfg");
         let mut config = fs::read_to_string(path).unwrap();
         let mut replace = |from: &str, to: String| {
             assert!(config.contains(from), "the configuration of deploy/ has no `{from}`");
             config = config.replace(from, &to);
         };
-        let [tcp, ws, tls, wss] = free_addresses();
+        let [tcp, ws, tls, wss, amqp] = free_addresses();
         replace("bind :2883", format!("bind {tcp}"));
         replace("bind :9083", format!("bind {ws}"));
         replace("bind :8883", format!("bind {tls}"));
         replace("bind :8443", format!("bind {wss}"));
+        replace("bind :5672", format!("bind {amqp}"));
         replace("fd-hard-limit 250000", "maxconn 1000".into());
         replace("send-proxy-v2", format!("send-proxy-v2 source {SOURCE}"));
         for (n, broker) in (1..).zip(brokers) {
             replace(&format!("node{n}:1883"), format!("{} port {}", broker.tcp, broker.rest.addr.port()));
             replace(&format!("node{n}:8083"), broker.ws.to_string());
         }
+        for (n, addr) in (1..).zip(amqp_addrs) {
+            replace(&format!("node{n}:5672"), addr.to_string());
+        }
+        let amqp_switch = if amqp_addrs.is_empty() { "" } else { "on" };
         let pem = pem.map(|path| path.display().to_string()).unwrap_or_default();
-        let haproxy = Haproxy::start(&config, &[("TLS_PEM", &pem)]);
-        Self { tcp, ws, tls, wss, haproxy }
+        let haproxy = Haproxy::start(&config, &[("TLS_PEM", &pem), ("AMQP", amqp_switch)]);
+        Self { tcp, ws, tls, wss, amqp, haproxy }
     }
 
     /// Where a link leads.

@@ -1,8 +1,10 @@
 //! HAProxy in front, with the configuration of `deploy/`.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::io::{BufRead as _, BufReader};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::Event;
 use ciqadamq_tests::{
     Account, Broker, BrokerOptions, Client, Cluster, Connect, Front, HAPROXY_SOURCE, Haproxy, Link, Version,
-    eventually, free_addresses,
+    eventually, free_addresses, programs,
 };
 use tempfile::TempDir;
 
@@ -60,6 +62,7 @@ fn clients_behind_haproxy_are_known_by_their_own_addresses_and_so_are_those_that
             assert_eq!(known_address(&broker, &client_id), own.to_string(), "{client_id}");
         }
     }
+    assert!(TcpStream::connect(front.amqp).is_err(), "AMQP is off by default");
     // Who is not HAProxy cannot claim an address.
     let connect = ua.connect(Version::V5, "forger");
     let mut forger = Client::open(&connect, broker.tcp).unwrap();
@@ -286,4 +289,31 @@ impl Drop for StopAtEnd<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
+}
+
+#[test]
+fn pika_publishes_and_consumes_through_haproxy_while_its_node_is_killed() {
+    let addrs = free_addresses::<3>();
+    let mut cluster = Cluster::start(3, |n| {
+        behind_haproxy()
+            .set("rabbitmq.amqp_addr", addrs[usize::from(n) - 1].to_string())
+            .set("rabbitmq.amqp_proxy_protocol_from", [HAPROXY_SOURCE])
+    });
+    let front = Front::start_with_amqp(cluster.nodes(), None, &addrs);
+    let root = cluster[1].superuser("root");
+    let mut pika = programs::amqp_python();
+    pika.arg(programs::script("amqp/pika_failover.py"));
+    pika.arg(format!("amqp://root:{}@{}/%2F", root.password, front.amqp));
+    let mut pika = pika.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(pika.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().as_deref(), Some("flowing"));
+
+    let stat = front.admin("show stat");
+    let has_connection = |n: &u8| {
+        let row = stat.lines().find(|row| row.starts_with(&format!("amqp,node{n},"))).unwrap();
+        row.split(',').nth(4) == Some("1")
+    };
+    cluster.kill(cluster.ids().find(has_connection).expect("a node has pika's connection"));
+    assert_eq!(lines.last().as_deref(), Some("complete"));
+    assert!(pika.wait().unwrap().success());
 }

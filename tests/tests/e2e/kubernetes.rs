@@ -123,7 +123,10 @@ fn pods_get_a_machine_each_and_no_rollout_costs_the_quorum() {
 fn the_vault_component_logs_in_with_the_pods_token() {
     let plane = ControlPlane::start();
     plane.run(&["create", "namespace", "mqtt"], "");
-    apply(&plane, "#components:", "components:");
+    apply(&plane, "#components: [vault]", "components: [vault, amqp]");
+    // The other component shares this control plane, which is slow to start.
+    assert_eq!(plane.get("service/ciqadamq-amqp")["spec"]["ports"][0]["targetPort"], 5672);
+    assert_eq!(plane.get("networkpolicy/ciqadamq-amqp")["spec"]["ingress"][0]["ports"][0]["port"], 5672);
     let pod = eventually_within(PATIENCE, "a pod exists", || pods(&plane).remove("ciqadamq-1"));
     assert!(!pod["spec"]["volumes"].to_string().contains("secretName"), "the pod needs a Secret");
 

@@ -1,0 +1,10 @@
+# AMQP is for backends, so it stays off the clients' load balancer.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ciqadamq-amqp
+spec:
+  selector:
+    app.kubernetes.io/name: ciqadamq
+  ports:
+    - {name: amqp, port: 5672}
