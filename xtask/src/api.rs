@@ -15,10 +15,10 @@ use crate::cargo::{cargo, execute, output, root, target_directory, write_script}
 use crate::tools;
 
 /// The commit of the last release, 2.4.0.
-const RELEASE: &str = "60cb284";
+pub const RELEASE: &str = "60cb284";
 
 /// The version of a crate whose API is internal.
-const INTERNAL: &str = "0.0.0";
+pub const INTERNAL: &str = "0.0.0";
 
 /// cargo-semver-checks needs the private and hidden items too.
 const RUSTDOC_FLAGS: &str =

@@ -27,6 +27,7 @@ mod rabbitmq;
 mod requirements;
 mod run;
 mod simulate;
+mod slow_checks;
 mod suite;
 mod targets;
 mod test;
@@ -93,7 +94,11 @@ enum Task {
     /// Measure 1,000 logins through a slow HTTP authentication service, beside a real RabbitMQ
     PerfAuthHttp(rabbitmq::Server),
     /// The same as `test --with-checks`
-    Ci,
+    Ci {
+        /// Run the API check, the simulations and the fuzzers even if their code is that of the last release
+        #[arg(long)]
+        everything: bool,
+    },
     /// Throughput, latency and CPU of deliveries, alone or against other brokers
     #[command(disable_help_flag = true)]
     Perf(perf::Args),
@@ -162,7 +167,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
         Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
         Task::PerfAuthHttp(server) => rabbitmq::measure_auth_http(&server),
-        Task::Ci => test::run(&test::Args::ci()),
+        Task::Ci { everything } => test::run(&test::Args::ci(everything)),
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),
         Task::PerfConnects(args) => perf::run("perf-connects", &args),

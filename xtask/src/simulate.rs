@@ -7,14 +7,10 @@ use std::process::Command;
 
 use crate::cargo::{cargo, execute};
 
-const TARGET: [&str; 6] = [
-    "--locked",
-    "--package=ciqadamq-session-log",
-    "--package=ciqadamq-user-store",
-    "--no-default-features",
-    "--features=simulation",
-    "--test=simulation",
-];
+/// The packages that have a simulation.
+pub const PACKAGES: [&str; 2] = ["ciqadamq-session-log", "ciqadamq-user-store"];
+
+const TARGET: [&str; 4] = ["--locked", "--no-default-features", "--features=simulation", "--test=simulation"];
 
 /// What to run.
 #[derive(Debug, Default, clap::Args)]
@@ -46,7 +42,7 @@ pub fn lint() -> anyhow::Result<()> {
 
 fn command(subcommand: &str) -> anyhow::Result<Command> {
     let mut command = cargo(&[subcommand, "--profile=simulation"])?;
-    command.args(TARGET);
+    command.args(PACKAGES.map(|name| format!("--package={name}"))).args(TARGET);
     let mut flags = env::var_os("RUSTFLAGS").unwrap_or_default();
     flags.push(" --cfg tokio_unstable");
     command.env("RUSTFLAGS", flags);

@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use crate::cargo::{cargo, execute};
 use crate::phases::Phases;
 use crate::requirements::{KAFKA_TESTS, Setup};
+use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::{Features, Selection};
 use crate::workspace::{self, BROKER, END_TO_END, Package};
@@ -33,6 +34,9 @@ pub struct Args {
     /// Also run lint, the API check and each fuzz target for ten seconds, as CI does
     #[arg(long, conflicts_with_all = ["quick", "long", "package", "filter"])]
     with_checks: bool,
+    /// Run the simulations, and with --with-checks the API check and the fuzzers, even if their code is that of the last release
+    #[arg(long, conflicts_with_all = ["quick", "changed", "long", "package", "filter"])]
+    everything: bool,
     /// Only the tests of this package; the prefix `ciqadamq-` is optional
     #[arg(long, short)]
     package: Option<String>,
@@ -42,8 +46,8 @@ pub struct Args {
 
 impl Args {
     /// What CI runs.
-    pub fn ci() -> Self {
-        Self { with_checks: true, ..Self::default() }
+    pub fn ci(everything: bool) -> Self {
+        Self { with_checks: true, everything, ..Self::default() }
     }
 }
 
@@ -60,16 +64,20 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     } else if args.long || args.package.is_some() || !args.filter.is_empty() {
         run_matching(&phases, &packages, args);
     } else {
-        run_all(&phases, &packages, args.with_checks);
+        let checks: &[_] =
+            if args.with_checks { &[Check::Api, Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
+        let plan = Plan::new(checks, &packages, args.everything);
+        run_all(&phases, &packages, args.with_checks, &plan);
+        plan.report();
     }
     phases.finish()
 }
 
-/// Runs everything but the long checks.
+/// Runs everything but the long checks, and the slow checks that `plan` skips.
 ///
 /// The tests that wait on a real clock run on this thread, one phase after the other. All other work runs beside them
 /// in the background. It has two threads: cargo locks `target/debug`, so the first has all builds in that directory.
-fn run_all(phases: &Phases, packages: &[Package], with_checks: bool) {
+fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan) {
     let (suite, setup) = thread::scope(|scope| {
         let setup = scope.spawn(|| phases.run("install tools", || Setup::prepare(false)));
         let suite = phases.run("build", || Suite::build("tests", Selection::all(), &[], false));
@@ -89,20 +97,24 @@ fn run_all(phases: &Phases, packages: &[Package], with_checks: bool) {
                 for (name, check) in lint::CHECKS {
                     phases.run_in_background(name, check);
                 }
+            }
+            if plan.runs(Check::Api) {
                 // After lint, whose dependencies it reuses.
                 phases.run_in_background("API", || api::run(&api::Args::default()));
             }
         });
         scope.spawn(|| {
             phases.run_in_background("build the load generator", || execute(perf::tests()?.arg("--no-run")));
-            if with_checks {
+            if plan.runs(Check::Fuzzers) {
                 phases.run_in_background("build the fuzz targets", || fuzz::run(&fuzz::Args::build_only()));
             }
-            phases.run_in_background("simulations", || simulate::run(&simulate::Args::default()));
+            if plan.runs(Check::Simulations) {
+                phases.run_in_background("simulations", || simulate::run(&simulate::Args::default()));
+            }
         });
         suite.run(&setup, phases);
         phases.run("load generator tests", || execute(&mut perf::tests()?));
-        if with_checks {
+        if plan.runs(Check::Fuzzers) {
             phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
         }
         if let Ok(Some(compat)) = compat_receiver.recv() {

@@ -103,7 +103,8 @@ impl TestBinary {
     }
 }
 
-fn read_sources(dir: &Path) -> anyhow::Result<String> {
+/// The text of the Rust files in and below a directory.
+pub fn read_sources(dir: &Path) -> anyhow::Result<String> {
     let mut source = String::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let path = entry?.path();
