@@ -262,6 +262,7 @@ impl Connections {
             if let Some(forwarding) = broker.cluster().forwarding() {
                 forwarding.flush().await;
             }
+            broker.subscriptions().rewrites().finish().await;
         };
         let is_drained = timeout(limit, all_closed).await.is_ok();
         // The time may have ended before the last batch.
@@ -381,6 +382,7 @@ impl Connections {
         tasks.spawn(self.sessions.replica().clone().send_deferred());
         tasks.spawn(Reports::new(self.env.clone(), self.sessions.clone()).fire_reports());
         tasks.spawn(stream_hooks::fire_offline_hooks(self.env.clone(), self.sessions.clone()));
+        tasks.spawn(broker.subscriptions().rewrites().clone().run());
         tasks.spawn(broker.delays().clone().run());
         tasks.spawn(broker.wills().clone().publish_due_wills());
         tasks.spawn(broker.dispatcher().clone().deliver_published());

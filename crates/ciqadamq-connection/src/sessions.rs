@@ -7,6 +7,7 @@ pub(crate) mod losses;
 pub(crate) mod maintenance;
 pub(crate) mod parked;
 pub(crate) mod replay;
+pub(crate) mod rewrites;
 pub(crate) mod session;
 mod shards;
 pub(crate) mod subscriptions;

@@ -33,6 +33,7 @@ use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::{Commit, Flush, Replica};
 use crate::sessions::close::Close;
 use crate::sessions::replay::Replay;
+use crate::sessions::rewrites::Rewrites;
 use crate::sessions::session::{Session, identity, list, name};
 
 /// Changes the subscriptions of connected sessions, through [`Changes`].
@@ -44,6 +45,7 @@ pub(crate) struct Subscriptions {
     owners: Arc<Owners>,
     retention: Arc<Retention>,
     replay: Replay,
+    rewrites: Arc<Rewrites>,
 }
 
 impl Subscriptions {
@@ -56,7 +58,12 @@ impl Subscriptions {
         retention: Arc<Retention>,
         replay: Replay,
     ) -> Self {
-        Self { env, replica, routing, cluster, owners, retention, replay }
+        let rewrites = Arc::new(Rewrites::new(env.clone()));
+        Self { env, replica, routing, cluster, owners, retention, replay, rewrites }
+    }
+
+    pub(crate) fn rewrites(&self) -> &Arc<Rewrites> {
+        &self.rewrites
     }
 
     /// Takes an ended connection's subscriptions out of the router.
@@ -267,6 +274,7 @@ impl<'a> Changes<'a> {
             self.uncommitted_bytes -= bytes;
         }
         let previous = session.engine.subscriptions_add(name, options.clone()).await?;
+        parent.rewrites.schedule(session);
         let wants_retained = match options.retain_handling() {
             _ if options.has_shared_group() || session.is_persistent && parent.retention.logs_retained() => false,
             None | Some(RetainHandling::AtSubscribe) => true,
@@ -329,7 +337,9 @@ impl<'a> Changes<'a> {
             self.parent.routing.remove_route(&self.session.engine.id, filter).await;
             self.session.account.as_ref().inspect(|account| account.remove_unlogged(bytes));
         }
-        self.session.engine.subscriptions_remove(&name(filter, group)).await.map(drop)
+        self.session.engine.subscriptions_remove(&name(filter, group)).await?;
+        self.parent.rewrites.schedule(self.session);
+        Ok(())
     }
 
     fn is_logged(&self, key: &SubscriptionKey) -> bool {

@@ -1,7 +1,10 @@
 //! The storage plugins on a Redis server, with their sample files.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually, programs};
+use ciqadamq_tests::{Broker, BrokerOptions, Version, WAIT, eventually, programs};
 
 use super::server::{Server, output};
 use super::storage::replayed;
@@ -22,22 +25,8 @@ fn start(plugin: &str, default_type: &str) -> (Server, Broker) {
 #[track_caller]
 fn wait_stored(redis: &Server, text: &str) {
     let dump = "local all = {} for i, key in ipairs(redis.call('KEYS', '*')) do all[i] = redis.call('DUMP', key) end return all";
-    wait_for_output(redis, dump, text);
-}
-
-/// rmqtt-session-storage writes the subscriptions into the hash field `3`, at CONNECT and at each change. Each write is a task
-/// of its own, so the first one can overwrite a later one. Waits for a text in that field, which is read with the prefix `stored`.
-#[track_caller]
-fn wait_subscriptions_stored(redis: &Server, text: &str) {
-    let field = "for _, key in ipairs(redis.call('KEYS', '*')) do local value = redis.pcall('HGET', key, '3') \
-        if type(value) == 'string' then return 'stored' .. string.gsub(value, '[^%w/]', '') end end";
-    wait_for_output(redis, field, text);
-}
-
-#[track_caller]
-fn wait_for_output(redis: &Server, script: &str, text: &str) {
     let mut client = programs::find("redis-cli");
-    client.args(["-u", &format!("redis://{}", redis.addr), "EVAL", script, "0"]);
+    client.args(["-u", &format!("redis://{}", redis.addr), "EVAL", dump, "0"]);
     eventually(&format!("`{text}` is in Redis"), || output(&mut client).contains(text).then_some(()));
 }
 
@@ -61,9 +50,7 @@ fn sessions_survive_a_restart() {
     let (redis, mut broker) = start("rmqtt-session-storage", "sled");
     let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600);
     let (mut phone, _) = broker.connect(&connect).accepted();
-    wait_subscriptions_stored(&redis, "stored");
     phone.subscribe(&[TOPIC]);
-    wait_subscriptions_stored(&redis, TOPIC);
     phone.disconnect();
     broker.rest.wait_offline("phone");
     backend(&broker).publish_ok(TOPIC, "while offline", 1);
@@ -74,4 +61,26 @@ fn sessions_survive_a_restart() {
     phone.expect(TOPIC, "while offline");
     broker.watch().publish(TOPIC, "new");
     phone.expect(TOPIC, "new");
+}
+
+/// The plugin's writes can overtake each other, so only a later write of the same list makes it certain.
+#[test]
+fn changed_subscriptions_are_written_again_later_and_before_a_stop() {
+    let (redis, mut broker) = start("rmqtt-session-storage", "sled");
+    let mut monitor = TcpStream::connect(redis.addr).unwrap();
+    monitor.set_read_timeout(Some(WAIT)).unwrap();
+    monitor.write_all(b"MONITOR\r\n").unwrap();
+    let mut commands = BufReader::new(monitor).lines().map(|line| line.expect("a further write"));
+    assert_eq!(commands.next().unwrap(), "+OK");
+    let mut expect_two_writes = |filter: &str| {
+        assert_eq!(commands.by_ref().filter(|command| command.contains(filter)).take(2).count(), 2);
+    };
+
+    let connect = broker.user("ua").connect(Version::V5, "phone").persistent(600);
+    let (mut phone, _) = broker.connect(&connect).accepted();
+    phone.subscribe(&["chat/ua/first"]);
+    expect_two_writes("chat/ua/first");
+    phone.subscribe(&["chat/ua/second"]);
+    broker.sigterm();
+    expect_two_writes("chat/ua/second");
 }
