@@ -30,11 +30,11 @@ impl AutoSubscription for OwnTopics {
             return Ok(Vec::new());
         };
         let is_v5 = session.protocol().await.is_ok_and(|protocol| protocol == 5);
-        // What a session that goes on has subscribed already stays as its client has it.
+        // A resumed session keeps its existing subscriptions and their options.
         let subscribed = session.subscriptions().await?;
         let subscribed = subscribed.read().await;
         let filters = self.rules.automatic_filters(&principal.subject()).into_iter().map(TopicFilter::from);
-        // The first filter has the user's own topics. The userid of a service user stands in no topic.
+        // The first filter covers the user's own topics. Skip it for a service user, whose userid is in no topic.
         let filters = filters.skip(usize::from(principal.service().is_some()));
         let missing = filters.filter(|filter| !subscribed.contains_key(filter));
         missing.map(|filter| self.subscribe(&filter, is_v5)).collect()
@@ -42,7 +42,7 @@ impl AutoSubscription for OwnTopics {
 }
 
 impl OwnTopics {
-    /// As a v5 client's own SUBSCRIBE would be: the engine then gives it one copy where filters overlap.
+    /// Uses the client's protocol version, so that a v5 client gets only one copy of a message if filters overlap.
     fn subscribe(&self, filter: &TopicFilter, is_v5: bool) -> Result<Subscribe> {
         if is_v5 {
             let options = SubscriptionOptions {

@@ -1,18 +1,17 @@
-//! Who may subscribe and publish what.
+//! Enforces the ACL: which topics a client may publish and subscribe to.
 //!
-//! The rule itself is [`ciqadamq_core::AccessRules`]: this crate asks it at the three places where the engine asks a
-//! plugin, and turns the verdict into the engine's words.
+//! The rules are in [`ciqadamq_core::AccessRules`]. This crate applies them in three of rmqtt's hooks:
 //!
-//! * **SUBSCRIBE**, per filter: refused with 0x87 (v5) or 0x80, the other filters of the packet are not touched.
+//! * **SUBSCRIBE**: a filter is refused with 0x87 (v5) or 0x80. The packet's other filters are not affected.
 //! * **PUBLISH**: refused as `acl.on_deny` says.
-//! * **Will**, when it fires: the right may have gone since the CONNECT, where the Will was judged first.
+//! * **Will**: checked again when it fires, because the user may have lost the right since the CONNECT.
 //!
-//! A verdict is computed on every publish, from the principal in memory, without allocation. That is cheaper than a
-//! cache would be, and a change of a user's rights takes effect with the next packet by construction.
+//! Every publish is checked against the principal in memory, without allocation. That is cheaper than a cache, and a
+//! change of a user's rights applies to the next packet.
 //!
-//! A verdict needs to know who acts. A session without a principal (let in by another authentication plugin) is refused
-//! here, but the chain goes on, so that an access plugin the operator enabled for such users has the last word. For
-//! users of ours a refusal ends the chain; an allowance does not, so that `rmqtt-acl` may narrow it.
+//! A session that another authentication plugin accepted has no principal. This plugin refuses it but lets the hook
+//! chain continue, so that an ACL plugin for such users can still allow it. For our users, a refusal ends the chain. An
+//! approval does not, so that `rmqtt-acl` can restrict them further.
 
 mod auto;
 mod hooks;

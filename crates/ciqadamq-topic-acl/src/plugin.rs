@@ -1,4 +1,4 @@
-//! The plugin: builds the parts and hooks them into the engine.
+//! Registers the plugin and its hooks with rmqtt.
 
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ use crate::metrics::AclMetrics;
 
 const NAME: &str = env!("CARGO_PKG_NAME");
 
-/// What happens to a client that publishes where it may not.
+/// The action when a client publishes to a forbidden topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnDeny {
-    /// its connection is closed
+    /// The connection is closed.
     Disconnect,
     /// The message is dropped and acknowledged: with 0x87 in v5, as if it had been delivered in v3.
     Drop,
@@ -46,23 +46,23 @@ pub struct AclConfig {
     pub on_deny: OnDeny,
     /// `fanout.auto_subscribe`, with `fanout.qos`
     pub auto_subscribe: Option<QoS>,
-    /// what one connection and one session may use
+    /// Limits for each connection and session.
     pub limits: Limits,
 }
 
-/// Bounds that do not apply to superusers.
+/// Limits that do not apply to superusers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Limits {
     /// `limits.publish_messages_per_sec` and `limits.publish_bytes_per_sec`, for each connection
     pub publish: Rate,
-    /// `limits.subscriptions_per_session`; 0 is no bound
+    /// `limits.subscriptions_per_session`; 0 means no limit.
     pub subscriptions_per_session: usize,
-    /// `limits.subscription_bytes_per_session`: their Topic Filters together; 0 is no bound
+    /// `limits.subscription_bytes_per_session`: the total length of a session's Topic Filters; 0 means no limit.
     pub subscription_bytes_per_session: usize,
 }
 
-/// Registers and starts the plugin. `principals` is filled by whoever lets clients in; `retained` knows how many Retained
-/// Messages each user has, if anybody does.
+/// Registers and starts the plugin. The authentication plugin fills `principals`. `retained`, if given, limits each
+/// user's Retained Messages.
 pub async fn register(
     scx: &ServerContext,
     config: AclConfig,
