@@ -1,4 +1,4 @@
-//! The store in front of the engine's, and what it does when a user is deleted.
+//! Wraps rmqtt's store of Retained Messages, to track their owners and clear those of deleted users.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,30 +18,32 @@ use tracing::{info, warn};
 
 use crate::ledger::Ledger;
 
-/// The engine walks topics recursively.
+/// rmqtt walks topics recursively, so too many levels would overflow the stack.
 const LEVELS_MAX: usize = 1000;
-/// Messages read at once at start.
+/// The number of messages per page when the store is read at start-up.
 ///
-/// Each page costs the engine's stores a walk over all keys.
+/// Pages are large because rmqtt's stores scan all keys for each one.
 const PAGE: usize = 10_000;
 
-/// A store may show a message a while after it took it; only what is missing for longer has expired.
+/// A store may not return a message right after it was written. A missing message counts as expired only after this
+/// time.
 const SETTLED: Duration = Duration::from_secs(30);
 
-/// Pause after work that failed, and between two recounts: a user at the bound asks for one with every message.
+/// The pause after a failure, and between recounts. A user at the limit requests a recount with every message.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Knows whose Retained Messages there are.
+/// Tracks which user owns each Retained Message.
 pub struct Keeper {
     max_per_user: usize,
     directory: Arc<dyn UserDirectory>,
     principals: Arc<Principals>,
     ledger: Mutex<Ledger>,
     work: Mutex<Work>,
-    /// told when there is something to clear, and when there is somebody to recount
+    /// These two wake the loops that handle `Work::clear` and `Work::recount`.
     to_clear: Notify,
     to_recount: Notify,
-    /// Read by whoever retains a message, written while one is cleared because its user was deleted.
+    /// Locked for reading to retain a message. Locked for writing to clear or recount one, so that it cannot be
+    /// replaced meanwhile.
     order: RwLock<()>,
     owned: IntGauge,
     cleared: IntCounter,
@@ -51,25 +53,25 @@ pub struct Keeper {
 enum Owns {
     Yes,
     No,
-    /// there is no such user
+    /// The user does not exist.
     Unknown,
-    /// nobody can say
+    /// The directory is unavailable.
     Perhaps,
 }
 
-/// What is to be done in the background. Bounded by the messages and the users there are.
+/// Pending background work. The numbers of messages and users limit its size.
 #[derive(Default)]
 struct Work {
-    /// topics of deleted users, with the user
+    /// The topics to clear, each with its deleted owner.
     clear: Vec<(String, String)>,
-    /// users at the bound, some of whose messages may have expired
+    /// Users at the limit, some of whose messages may have expired.
     recount: HashSet<String>,
-    /// topics whose owner was not known when the store was read, with that owner
+    /// Topics, each with its owner, whose owner was not in the directory when the store was read.
     unknown: Vec<(String, String)>,
 }
 
 impl Keeper {
-    /// `max_per_user` is `limits.retained_per_user`; 0 is no bound.
+    /// `max_per_user` is `limits.retained_per_user`; 0 means no limit.
     pub fn new(
         max_per_user: usize,
         directory: Arc<dyn UserDirectory>,
@@ -103,25 +105,25 @@ impl Keeper {
         self.owned.set(ledger.len() as i64);
     }
 
-    /// Whether what is retained now under this name belongs to a user, and goes with him. What a superuser retains, or who is no user of ours,
-    /// stays.
+    /// Whether a message that `name` retains now is cleared when that user is deleted. The messages of superusers and
+    /// of users outside the directory stay.
     fn owns(&self, name: &str) -> Owns {
         match self.directory.get(name) {
             Ok(Some(user)) if user.superuser => Owns::No,
             Ok(Some(_)) => Owns::Yes,
             Ok(None) => Owns::Unknown,
-            // A directory that does not answer counts nobody.
             Err(_) => Owns::Perhaps,
         }
     }
 
-    /// Reads what is retained already.
+    /// Fills the ledger from the messages that are already stored.
     pub(crate) async fn read(&self, store: &Inner) -> Result<()> {
         for offset in (0..).step_by(PAGE) {
             let (messages, has_more) = store.get_all_paginated(offset, PAGE).await?;
             for (topic, retain, _) in messages {
                 let Some(name) = retain.from.id.username.as_deref() else { continue };
-                // What has a name goes with it, whatever its user has become meanwhile.
+                // A message that was stored with a username belongs to that user, even if it has since become a
+                // superuser.
                 match self.owns(name) {
                     Owns::Yes | Owns::No => self.note(&topic, Some(name)),
                     Owns::Unknown | Owns::Perhaps => self.work.lock().unknown.push((topic.to_string(), name.into())),
@@ -134,21 +136,22 @@ impl Keeper {
         Ok(())
     }
 
-    /// The directory knows all users: clears the messages of those who were deleted just before this node ended.
+    /// Clears the messages of users that were deleted just before this node stopped. Call it once the directory has
+    /// caught up.
     pub fn settle(&self) {
         let unknown = std::mem::take(&mut self.work.lock().unknown);
         for (topic, name) in unknown {
             match self.owns(&name) {
                 Owns::Unknown => self.work.lock().clear.push((topic, name)),
                 Owns::Yes | Owns::No => self.note(&topic, Some(&name)),
-                // Until the next start.
+                // The next start checks this topic again.
                 Owns::Perhaps => {}
             }
         }
         self.to_clear.notify_one();
     }
 
-    /// Does the work in the background, for ever. Whoever is at the bound holds nothing up that is to be cleared.
+    /// Runs the background work and never returns. The loops are separate, so that recounts cannot delay clearing.
     pub(crate) async fn run(self: Arc<Self>, store: Inner) {
         tokio::join!(self.clear_all(&store), self.recount_all(&store));
     }
@@ -165,7 +168,7 @@ impl Keeper {
                 }
             }
             if !failed.is_empty() {
-                // After what is to be done meanwhile.
+                // Retry these after the topics that were queued meanwhile.
                 self.work.lock().clear.extend(failed);
                 self.to_clear.notify_one();
                 tokio::time::sleep(PAUSE).await;
@@ -184,7 +187,8 @@ impl Keeper {
         }
     }
 
-    /// A message was retained. If its user was deleted meanwhile, whoever looked after that may have looked before it was here.
+    /// Queues a newly retained message for clearing if its user is gone. A concurrent deletion may have missed the
+    /// message.
     fn look_after(&self, topic: &str, by: &Principal) {
         // A superuser's messages stay.
         if !by.subject().superuser && self.directory.get(&by.username).is_ok_and(|user| user.is_none()) {
@@ -199,7 +203,8 @@ impl Keeper {
         for (_, mut retain) in store.get(&name).await? {
             if retain.from.id.username.as_deref() == Some(user) {
                 retain.publish.payload = Default::default();
-                // Right after it was published: so it is gone from nodes that are away, too, and nothing that was retained there since.
+                // Date the removal 1 ms after the message. It then also removes the message on nodes that are down, but
+                // no newer message that was retained there.
                 retain.publish.create_time = retain.publish.create_time.map(|published| published + 1);
                 store.set(&name, retain, None).await?;
                 self.cleared.inc();
@@ -250,10 +255,10 @@ impl UserObserver for Keeper {
     }
 }
 
-/// What stores the messages.
+/// The wrapped store, which holds the messages.
 pub(crate) type Inner = Arc<Box<dyn RetainStorage>>;
 
-/// The store that the engine sees.
+/// The wrapper that rmqtt uses as its store.
 pub(crate) struct Kept {
     pub(crate) inner: Inner,
     pub(crate) keeper: Arc<Keeper>,
@@ -265,11 +270,11 @@ impl RetainStorage for Kept {
         if topic.bytes().filter(|b| *b == b'/').count() >= LEVELS_MAX {
             return Err(anyhow!("a retained message has more than {LEVELS_MAX} levels in its topic"));
         }
-        // Who is no user of ours cannot be deleted either.
+        // A publisher without a principal is not one of our users, and so cannot be deleted.
         let from = &retain.from.id;
         let by = self.keeper.principals.get(&from.client_id);
         let by = by.filter(|principal| Some(principal.username.as_str()) == from.username.as_deref());
-        // A message on its way when its user was deleted is nobody's.
+        // Drop a message that was in transit when its user was revoked.
         if by.as_ref().is_some_and(|principal| principal.is_withdrawn()) {
             return Ok(());
         }
@@ -280,7 +285,8 @@ impl RetainStorage for Kept {
         let is_external = by.as_ref().is_some_and(|by| by.login.is_external() && !by.subject().superuser);
         let by = by.filter(|_| !is_external);
         self.keeper.note(topic, name.as_deref().filter(|_| owns == Owns::Yes || is_external));
-        // Only what goes with its user has his name: after a start nothing else tells it from what stays.
+        // Store the username only if the message is to be cleared with its user. After a restart, nothing else
+        // distinguishes it from a message that stays.
         let is_by_superuser = by.as_ref().map(|principal| principal.subject().superuser);
         let stays = match owns {
             Owns::Yes => false,
@@ -339,7 +345,7 @@ impl RetainStorage for Kept {
     }
 }
 
-/// The same client, but for its user.
+/// Returns `id` without its username.
 fn nameless(id: &Id) -> Id {
     Id::new(id.node_id, id.lid, id.local_addr, id.remote_addr, id.client_id.clone(), None)
 }

@@ -12,7 +12,7 @@ use ciqadamq_core::{
 use rmqtt::codec::types::{Publish as Packet, QoS};
 use rmqtt::types::{ClientId, From, Id, Publish};
 
-/// Users that can be deleted, as far as the keeper asks.
+/// A minimal directory whose users can be deleted.
 #[derive(Default)]
 struct Users(Mutex<HashMap<String, Arc<User>>>);
 
@@ -36,7 +36,7 @@ impl UserDirectory for Users {
     }
 }
 
-/// Messages in memory; what is `during` happens in the middle of the next `set`, and so many of the next ones fail.
+/// An in-memory store. The next `set` calls `during`, and the next `failures` calls of `set` fail.
 #[derive(Default)]
 struct Memory {
     messages: Mutex<HashMap<String, Retain>>,
@@ -44,7 +44,7 @@ struct Memory {
     failures: Mutex<u32>,
 }
 
-/// What the keeper stands in front of.
+/// The store that the keeper wraps.
 struct Shelf(Arc<Memory>);
 
 #[async_trait]
@@ -131,7 +131,7 @@ impl Setting {
         self.users.0.lock().insert(name.into(), Arc::new(user));
     }
 
-    /// As the directory does: first it is so, then everybody hears of it.
+    /// Returns a function that deletes the user and then notifies the observers, in the directory's order.
     fn deletion(&self, name: &str) -> impl FnOnce() + Send + use<> {
         let (users, principals, keeper) = (self.users.clone(), self.principals.clone(), self.keeper.clone());
         let username = Username::new(name).unwrap();
@@ -169,14 +169,14 @@ impl Setting {
 }
 
 #[tokio::test]
-async fn what_is_retained_while_its_user_is_deleted_goes_too() {
+async fn a_message_retained_during_its_users_deletion_is_cleared() {
     let setting = setting();
     setting.add("ua", false);
     setting.add("root", true);
     *setting.memory.during.lock() = Some(Box::new(setting.deletion("ua")));
     setting.retain("t", "ua").await;
     setting.wait_until_there_are(0).await;
-    // From then on nothing of that session is kept. What the backend left stays, whatever becomes of its account.
+    // The deleted user's session can retain nothing more. A superuser's messages survive its deletion.
     setting.retain("t", "ua").await;
     *setting.memory.during.lock() = Some(Box::new(setting.deletion("root")));
     setting.retain("u", "root").await;
@@ -195,7 +195,7 @@ async fn a_message_that_cannot_be_cleared_is_tried_again() {
 }
 
 #[tokio::test]
-async fn a_user_at_the_bound_does_not_hold_up_what_becomes_of_a_deleted_one() {
+async fn a_user_at_the_limit_does_not_delay_clearing() {
     let setting = setting_without_task();
     setting.add("ua", false);
     setting.add("ub", false);
@@ -219,13 +219,13 @@ async fn a_user_at_the_bound_does_not_hold_up_what_becomes_of_a_deleted_one() {
 }
 
 #[tokio::test]
-async fn what_a_user_left_who_was_deleted_just_before_the_end_goes_at_the_next_start() {
+async fn a_deletion_just_before_a_stop_is_completed_at_the_next_start() {
     let setting = setting();
     for (name, superuser) in [("ua", false), ("ub", false), ("root", true)] {
         setting.add(name, superuser);
         setting.retain(name, name).await;
     }
-    // The process ends here: nobody hears of it.
+    // The process stops before the keeper is notified of these deletions.
     for gone in ["ua", "root"] {
         setting.users.0.lock().remove(gone);
     }
@@ -241,13 +241,13 @@ async fn what_a_user_left_who_was_deleted_just_before_the_end_goes_at_the_next_s
 }
 
 #[tokio::test]
-async fn what_somebody_retained_as_a_user_goes_with_him_whatever_he_became() {
+async fn a_message_stays_owned_after_its_user_becomes_a_superuser() {
     let setting = setting();
     setting.add("app", false);
     setting.retain("as a user", "app").await;
     setting.add("app", true);
     setting.retain("as a superuser", "app").await;
-    // After a start it is as before.
+    // Ownership survives a restart.
     for deleted in [false, true] {
         let next = Keeper::new(10, setting.users.clone(), setting.principals.clone(), &Registry::new()).unwrap();
         let inner: Inner = Arc::new(Box::new(Shelf(setting.memory.clone())));

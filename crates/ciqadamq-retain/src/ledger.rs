@@ -1,9 +1,9 @@
-//! Which topic holds the Retained Message of which user. Pure.
+//! Records which user owns the Retained Message of each topic. No I/O.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-/// Who owns what. Bounded by the Retained Messages there are.
+/// The owner of each topic, and the topics of each owner. It has at most one entry per Retained Message.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     owners: HashMap<String, (String, Instant)>,
@@ -11,7 +11,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// The message at `topic` is `owner`'s now; `None` if there is none, or it is nobody's who counts.
+    /// Records the owner of the message at `topic`. `None` means that there is no message, or that it counts towards no
+    /// user's limit.
     pub(crate) fn note(&mut self, topic: &str, owner: Option<&str>) {
         match self.owners.get_mut(topic) {
             Some((before, since)) if Some(before.as_str()) == owner => return *since = Instant::now(),
@@ -32,12 +33,12 @@ impl Ledger {
         }
     }
 
-    /// Whether `user` may have a message at `topic` without having more than `max`; 0 is no bound.
+    /// Whether `user` can retain a message at `topic` without owning more than `max`; 0 means no limit.
     pub(crate) fn has_place(&self, user: &str, topic: &str, max: usize) -> bool {
         max == 0 || self.topics.get(user).is_none_or(|topics| topics.len() < max || topics.contains(topic))
     }
 
-    /// Forgets a user, and says where its messages are.
+    /// Removes a user and returns its topics.
     pub(crate) fn take(&mut self, user: &str) -> Vec<String> {
         let topics: Vec<String> = self.topics.remove(user).into_iter().flatten().collect();
         for topic in &topics {
@@ -46,13 +47,13 @@ impl Ledger {
         topics
     }
 
-    /// Where those of a user's messages are that have been there for `age`.
+    /// The topics of the user's messages that are at least `age` old.
     pub(crate) fn topics_of(&self, user: &str, age: Duration) -> Vec<String> {
         let is_old = |topic: &&String| self.owners.get(*topic).is_some_and(|(_, since)| since.elapsed() >= age);
         self.topics.get(user).into_iter().flatten().filter(is_old).cloned().collect()
     }
 
-    /// Messages of all users.
+    /// The number of messages of all users.
     pub(crate) fn len(&self) -> usize {
         self.owners.len()
     }
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_is_on_topics_and_replacing_is_free() {
+    fn the_limit_counts_topics_and_allows_replacing_a_message() {
         let mut ledger = Ledger::default();
         for topic in ["t1", "t2"] {
             assert!(ledger.has_place("a", topic, 2));
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_who_is_taken_out_leaves_nothing() {
+    fn taking_a_user_removes_all_its_topics() {
         let mut ledger = Ledger::default();
         for topic in ["t1", "t2"] {
             ledger.note(topic, Some("a"));

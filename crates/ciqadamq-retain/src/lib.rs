@@ -1,8 +1,8 @@
-//! Whose Retained Messages there are: how many a user may leave behind, and what becomes of them.
+//! Limits each user's Retained Messages, and clears them when the user is deleted.
 //!
-//! A Retained Message outlives its publisher's session, which makes it the one thing a device can leave in the broker
-//! without an end. The engine's store does not ask who it is from. Here a [`ledger`] remembers that for every message of
-//! a user that is no superuser; the store in front of the engine's keeps it up to date.
+//! A Retained Message outlives its publisher's session, so it is the only data that a device can leave in the broker
+//! indefinitely. rmqtt's store does not track owners. This crate wraps that store and keeps a [`ledger`] with the owner
+//! of every message, except those of superusers.
 
 mod keeper;
 mod ledger;

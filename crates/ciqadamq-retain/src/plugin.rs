@@ -1,4 +1,4 @@
-//! The plugin: puts the keeper in front of the engine's store.
+//! Registers the plugin, which wraps rmqtt's store with the keeper.
 
 use std::sync::Arc;
 
@@ -51,14 +51,14 @@ impl Plugin for RetainPlugin {
     async fn start(&mut self) -> Result<()> {
         let inner: Inner = {
             let mut store = self.scx.extends.retain_mut().await;
-            // The store is taken out for a moment; nobody looks, the lock is held.
+            // The write lock is held, so no other task sees the placeholder.
             let placeholder = Box::new(rmqtt::retain::DefaultRetainStorage::new());
             let inner: Inner = Arc::new(std::mem::replace(&mut *store, placeholder));
             *store = Box::new(Kept { inner: inner.clone(), keeper: self.keeper.clone() });
             inner
         };
         self.keeper.read(&inner).await.context("retained messages cannot be read")?;
-        // As long as the process: the plugin cannot be stopped.
+        // The task runs until the process exits, because the plugin cannot be stopped.
         tokio::spawn(self.keeper.clone().run(inner));
         info!(plugin = NAME, "started");
         Ok(())
