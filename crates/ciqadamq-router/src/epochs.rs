@@ -1,20 +1,22 @@
-//! Which Topic Names a new Topic Filter may concern, without asking them.
+//! Invalidates the cached Topic Names that a new Topic Filter may match, without visiting them.
 //!
-//! A filter has one *anchor*: the levels from its beginning up to the first wildcard, without a `+` in front, as `chat/u1` of
-//! `chat/u1/#` and `u1` of `+/u1/#`. Whatever the filter matches has the anchor's levels at the same place. So a Topic Name is
-//! concerned by the few anchors that it has itself, `chat`, `chat/u1`, `chat/u1/m`, then `u1`, `u1/m`, and by the anchor of
-//! filters that begin with wildcards only. For each there is a number that grows with every new filter; as long as the sum of a name's
-//! numbers is the same, no filter has come that could match it.
+//! A filter's *anchor* is its levels before the first wildcard, after skipping one leading `+`. The anchor of
+//! `chat/u1/#` is `chat/u1`, and that of `+/u1/#` is `u1`. Every Topic Name that the filter matches has those levels in
+//! the same position.
+//!
+//! A Topic Name therefore depends on few anchors. For `chat/u1/m` they are `chat`, `chat/u1`, `chat/u1/m`, `u1`,
+//! `u1/m`, and the one for filters without an anchor. Each anchor has a counter, which a new filter increments. While
+//! the sum of a name's counters is unchanged, no new filter can match the name.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ahash::RandomState;
 
-/// Anchors share so many numbers. Two that share one cost a search now and then, never a message.
+/// The number of counters. A hash collision between anchors can cause an extra search, but never loses a message.
 const NUMBERS: usize = 16_384;
-/// An anchor has at most so many levels, so that a Topic Name of many levels depends on few numbers.
+/// The maximum levels in an anchor, so that a long Topic Name depends on few counters.
 const LEVELS_MAX: usize = 8;
-/// The number of filters without an anchor: `#`, `+/+/x`.
+/// The index of the counter for filters without an anchor, such as `#` and `+/+/x`.
 const ANYWHERE: u32 = 0;
 
 pub(crate) struct Epochs {
@@ -27,20 +29,20 @@ impl Epochs {
         Self { numbers: (0..NUMBERS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::new() }
     }
 
-    /// A Topic Filter can be found from now on: what was remembered before for Topic Names it may match does not hold.
+    /// Invalidates the cache entries that `filter` may match. Call it after the filter is in the tree.
     pub(crate) fn added(&self, filter: &str) {
         let number = self.anchor_of(filter);
-        // Whoever sees the new number finds the filter in the tree.
+        // Release ordering: a thread that sees the new count also finds the filter in the tree.
         self.numbers[number as usize].fetch_add(1, Ordering::Release);
     }
 
-    /// The sum of the numbers behind `anchors`. To be read before the tree is searched.
+    /// The sum of the counters at `anchors`. Read it before searching the tree.
     pub(crate) fn sum(&self, anchors: &[u32]) -> u64 {
         let number = |anchor: &u32| self.numbers[*anchor as usize].load(Ordering::Acquire);
         anchors.iter().map(number).fold(0, u64::wrapping_add)
     }
 
-    /// The number that a Topic Filter changes.
+    /// The index of the counter that a Topic Filter increments.
     fn anchor_of(&self, filter: &str) -> u32 {
         let is_wildcard = |level: &str| level == "+" || level == "#";
         let (start, rest) = match filter.strip_prefix("+/") {
@@ -60,7 +62,7 @@ impl Epochs {
         end.map_or(ANYWHERE, |end| self.number(start, &rest[..end]))
     }
 
-    /// The numbers that what is known of a Topic Name depends on: at most 17, in no order, now and then one of them twice.
+    /// The indexes of the counters that a Topic Name depends on: at most 17, unordered, and possibly repeated.
     pub(crate) fn anchors_of(&self, topic: &str) -> Box<[u32]> {
         let mut anchors = Vec::with_capacity(2 * topic.split('/').take(LEVELS_MAX + 1).count() + 1);
         anchors.push(ANYWHERE);
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_of_other_users_leave_a_topic_alone() {
+    fn filters_of_other_users_do_not_invalidate_a_topic() {
         let epochs = Epochs::new();
         let anchors = epochs.anchors_of("chat/alice/m/all");
         let untouched = |filter: &str| {
@@ -128,7 +130,7 @@ mod tests {
             epochs.added(filter);
             epochs.sum(&anchors) == before
         };
-        // Two anchors may share a number, and the numbers are other ones each time: most, not each.
+        // The hash is seeded randomly and anchors may collide, so allow a few invalidations.
         let bobs: Vec<_> = (0..100).flat_map(|n| [format!("chat/bob{n}/m/all"), format!("+/bob{n}/#")]).collect();
         assert!(bobs.iter().filter(|filter| untouched(filter)).count() > 190);
         for hers in ["chat/alice/m/all", "chat/alice/#", "+/alice/#", "chat/+/m/all", "+/+/m/all", "#"] {
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_of_many_levels_depends_on_few_numbers() {
+    fn a_topic_of_many_levels_depends_on_few_counters() {
         let epochs = Epochs::new();
         assert_eq!(epochs.anchors_of("a").len(), 2);
         assert_eq!(epochs.anchors_of("chat/u1/m/all").len(), 8);

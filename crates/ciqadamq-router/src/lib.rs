@@ -1,17 +1,17 @@
-//! Routing on one node: who gets what is published to a Topic Name.
+//! Routing on one node, with a cache of the Topic Filters that each Topic Name matches.
 //!
-//! The engine keeps Topic Filters in a tree and searches it for every message. That is most of what a message costs it
-//! besides the network, and in an application with a topic per user the same few filters are found each time. The
-//! [router](router::RememberingRouter) here stands in the engine's place. It has the engine's tree and the engine's table of
-//! subscribers, and remembers for Topic Names which filters they match:
+//! rmqtt searches a tree of Topic Filters for every message. Apart from the network, that is most of a message's cost,
+//! and with a topic per user it finds the same few filters each time. This [router](router::RememberingRouter) replaces
+//! rmqtt's. It uses rmqtt's tree and table of subscribers, and caches the search results:
 //!
-//! * [`memo`] is the memory. It has a fixed number of places, like the cache of a processor; a name that is new takes the
-//!   place of another. What is remembered are filters and not subscribers, so a client that comes or goes changes nothing in it.
-//! * [`epochs`] says whether what is remembered still holds. A filter that is new tells those names that it could match, and
-//!   not all: thousands of users who log in, each with a filter of its own, leave what is known about the others alone.
-//! * [`recipients`] makes the list of those who get the message from the filters.
+//! * [`memo`] is the cache. Like a processor's cache, it has a fixed number of slots, and a new name evicts another. It
+//!   stores filters and not subscribers, so clients that join or leave a filter do not affect it.
+//! * [`epochs`] decides whether an entry is still valid. A new filter invalidates only the names that it could match,
+//!   so thousands of logins with a filter each leave other users' entries valid.
+//! * [`recipients`] builds the list of recipients from the filters.
 //!
-//! A filter that loses its last subscriber tells nobody. It is found without subscribers, and then forgotten.
+//! Removing a filter invalidates nothing. A cache entry is dropped when a message finds that one of its filters has no
+//! subscribers.
 
 mod epochs;
 mod memo;

@@ -1,8 +1,8 @@
-//! What is remembered about Topic Names.
+//! The cache that maps Topic Names to their matching filters.
 //!
-//! A fixed number of places in small sets. The hash of a name says which set it belongs to, and there it takes the place of itself, of
-//! nothing, of what does not hold any more, or of a neighbour, in turn. So there is nothing that grows, nothing to be kept in order of
-//! use, and no lock that is held for more than a few comparisons.
+//! The cache is set-associative: a name's hash selects a small set of slots. A new entry replaces the same name if it
+//! is there, otherwise an empty or invalid slot, and otherwise each slot in turn. The cache thus has a fixed size,
+//! needs no LRU list, and holds a lock for only a few comparisons.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +16,12 @@ use crate::epochs::Epochs;
 
 /// Number of sets, a power of two.
 const SETS: usize = 8192;
-/// Places in a set.
+/// The number of slots in a set.
 const WAYS: usize = 4;
-/// Topic Names that are remembered at once.
+/// The cache's capacity in Topic Names.
 pub(crate) const PLACES: usize = SETS * WAYS;
-/// Of one Topic Name at most so many bytes are remembered, with its filters; of all together so many times [`PLACES`], 32 MiB.
-/// What is larger is searched for each time.
+/// The maximum size of an entry, which is a Topic Name with its filters. A larger result is not cached. With [`PLACES`]
+/// entries, the cache holds at most 32 MiB.
 pub(crate) const ENTRY_BYTES_MAX: usize = 1024;
 
 /// The filters that a Topic Name matches, in the order in which the engine's tree gives them.
@@ -33,7 +33,7 @@ pub(crate) struct Known {
     pub(crate) filters: Box<[TopicFilter]>,
 }
 
-/// Taken before the tree is searched for a Topic Name; makes what is found [`Known`].
+/// A name's epoch from before the tree search. It becomes part of the resulting [`Known`].
 pub(crate) struct Search {
     anchors: Box<[u32]>,
     epoch: u64,
@@ -42,9 +42,9 @@ pub(crate) struct Search {
 #[derive(Default)]
 struct Set {
     ways: [Option<Arc<Known>>; WAYS],
-    /// whose place is taken next
+    /// Selects the next slot to evict.
     turn: u8,
-    /// answers out of this set
+    /// Cache hits in this set.
     hits: u64,
 }
 
@@ -56,14 +56,14 @@ pub(crate) struct Memo {
     evictions: AtomicU64,
 }
 
-/// Counted since the start.
+/// Cache statistics since start-up.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Topic Names that were known
+    /// Lookups that found a valid entry.
     pub(crate) hits: u64,
-    /// and that were not
+    /// Lookups that needed a tree search.
     pub(crate) misses: u64,
-    /// Names that had to go for others although what was known of them held
+    /// Valid entries that were replaced by other names.
     pub(crate) evictions: u64,
 }
 
@@ -78,7 +78,7 @@ impl Memo {
         }
     }
 
-    /// What is known of a Topic Name, if it holds.
+    /// The entry for a Topic Name, if there is a valid one.
     pub(crate) fn get(&self, topic: &str) -> Option<Arc<Known>> {
         self.get_up_to(topic, usize::MAX)
     }
@@ -92,7 +92,7 @@ impl Memo {
         Some(known)
     }
 
-    /// To be called before the tree is searched: a filter that is added meanwhile makes the result worthless.
+    /// Call this before searching the tree, so that a filter that is added during the search invalidates the result.
     pub(crate) fn search(&self, topic: &str) -> Search {
         self.misses.fetch_add(1, Ordering::Relaxed);
         let anchors = self.epochs.anchors_of(topic);
@@ -100,7 +100,7 @@ impl Memo {
         Search { anchors, epoch }
     }
 
-    /// Remembers what a search has found.
+    /// Caches the result of a search, unless it is too large.
     pub(crate) fn found(&self, topic: &str, search: Search, filters: Vec<TopicFilter>) -> Arc<Known> {
         let Search { anchors, epoch } = search;
         let hash = self.hasher.hash_one(topic);
@@ -124,7 +124,7 @@ impl Memo {
         set.ways[place] = Some(known);
     }
 
-    /// Among its filters is one without subscribers.
+    /// Removes an entry because one of its filters has no subscribers.
     pub(crate) fn forget(&self, known: &Arc<Known>) {
         let mut set = self.set(known.hash).lock();
         let is_it = |way: &&mut Option<Arc<Known>>| way.as_ref().is_some_and(|way| Arc::ptr_eq(way, known));
@@ -133,7 +133,7 @@ impl Memo {
         }
     }
 
-    /// A filter is in the tree now, and was not before.
+    /// Invalidates the entries that a newly added filter may match.
     pub(crate) fn filter_added(&self, filter: &str) {
         self.epochs.added(filter);
     }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_is_known_until_a_filter_comes_that_may_match() {
+    fn a_result_is_cached_until_a_filter_that_may_match_is_added() {
         let memo = Memo::new();
         assert!(memo.get("chat/u1").is_none());
         remember(&memo, "chat/u1", &["chat/+"]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_search_found_while_a_filter_came_is_not_believed() {
+    fn a_filter_added_during_a_search_invalidates_its_result() {
         let memo = Memo::new();
         let search = memo.search("a/b");
         memo.filter_added("a/#");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn more_names_than_places_take_each_others() {
+    fn a_full_cache_evicts_entries() {
         let memo = Memo::new();
         for n in 0..3 * PLACES {
             remember(&memo, &format!("t/{n}"), &[]);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_not_remembered() {
+    fn an_oversized_result_is_not_cached() {
         let memo = Memo::new();
         let long = "x".repeat(ENTRY_BYTES_MAX);
         remember(&memo, &long, &[]);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_hits_only_what_was_meant() {
+    fn forgetting_an_old_entry_keeps_its_replacement() {
         let memo = Memo::new();
         let old = remember(&memo, "a", &["a"]);
         let new = remember(&memo, "a", &["a", "+"]);

@@ -1,4 +1,4 @@
-//! The memory's numbers for Prometheus, read when somebody asks.
+//! Exports the cache's statistics to Prometheus. They are read at each scrape.
 
 use std::sync::Arc;
 

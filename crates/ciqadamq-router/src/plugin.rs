@@ -1,4 +1,4 @@
-//! The plugin: puts the router into the engine.
+//! Registers the plugin, which replaces rmqtt's router.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const NAME: &str = env!("CARGO_PKG_NAME");
 
 /// Registers and starts the plugin. Not for a node of a cluster, whose routing plugin has a router of its own.
 ///
-/// To be called while nobody has subscribed: what the router before knew is not taken over.
+/// Call it before any client subscribes. The previous router's subscriptions are not copied.
 pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
     register_with_cache(scx, registry).await.map(drop)
 }
@@ -30,7 +30,7 @@ pub async fn register_with_cache(scx: &ServerContext, registry: &Registry) -> Re
     let cache = memo.clone();
     registry.register(Box::new(RouterMetrics::new(memo.clone())?))?;
     let scx1 = scx.clone();
-    // Started here and now: started later, over the API, it would begin without the subscriptions that are there.
+    // The plugin must start now. If the API started it later, it would miss the existing subscriptions.
     let (default_startup, immutable) = (true, true);
     scx.plugins
         .register(NAME, default_startup, immutable, move || -> DynPluginResult {
@@ -57,7 +57,7 @@ impl Plugin for RouterPlugin {
     }
 
     async fn stop(&mut self) -> Result<bool> {
-        // It has the subscriptions.
+        // Stopping would lose the subscriptions, which this router holds.
         warn!(plugin = NAME, "this plugin cannot be stopped; disable it in the configuration instead");
         Ok(false)
     }

@@ -1,4 +1,4 @@
-//! Who gets a message: the subscribers of the filters that its Topic Name matches.
+//! Collects a message's recipients from the filters that its Topic Name matches.
 
 use std::collections::hash_map::Entry;
 
@@ -10,7 +10,7 @@ use rmqtt::types::{
 /// A filter's subscribers, as the engine's table has them.
 pub(crate) type Subscribers = HashMap<ClientId, (Id, SubscriptionOptions)>;
 
-/// A member of a shared subscription, in the shape in which the engine asks which one it is to be.
+/// A member of a shared subscription, in the form that rmqtt's `SharedSubscription::choice` takes.
 pub(crate) type Member = (NodeId, ClientId, SubscriptionOptions, Option<Vec<SubscriptionIdentifier>>, Option<IsOnline>);
 
 /// The members of a filter's shared subscriptions, by Share Name. One of each gets the message.
@@ -22,9 +22,9 @@ pub(crate) type Groups = HashMap<SharedGroup, Vec<Member>>;
 /// identifiers; a v3 client once for each of them.
 pub(crate) struct Recipients<'a> {
     publisher: &'a Id,
-    /// nearly always one node
+    /// A `Vec`, because there is nearly always just one node.
     nodes: Vec<(NodeId, SubRelations)>,
-    /// Where the v5 clients stand. Only made when a second filter is looked at.
+    /// Each v5 client's index in its node's list. Built only when a second filter is added.
     v5: Option<HashMap<(NodeId, ClientId), usize>>,
 }
 
@@ -37,7 +37,7 @@ impl<'a> Recipients<'a> {
         self.publisher
     }
 
-    /// Adds the subscribers of a filter, and leaves those who share a subscription to the caller.
+    /// Adds a filter's ordinary subscribers. Returns its shared groups, from which the caller chooses members.
     pub(crate) fn add_filter(&mut self, filter: &TopicFilter, subscribers: &Subscribers) -> Groups {
         if self.v5.is_none() && !self.nodes.is_empty() {
             self.v5 = Some(self.index());
@@ -64,7 +64,7 @@ impl<'a> Recipients<'a> {
         self.add(filter, node, client_id, options, Some(group), 1);
     }
 
-    /// By node, as the engine wants them.
+    /// Returns the recipients grouped by node, as rmqtt expects.
     pub(crate) fn into_map(self) -> SubRelationsMap {
         self.nodes.into_iter().collect()
     }

@@ -1,4 +1,4 @@
-//! The engine's router with a memory.
+//! rmqtt's router with a cache of matching filters.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -19,8 +19,8 @@ type Counters = HashMap<NodeId, Counter, ahash::RandomState>;
 
 /// Routes for one node.
 ///
-/// The tree, the table of subscribers and the counters are the engine's own; what changes or reads them for a message is here.
-/// What is in the table is in the tree: a filter goes into the tree first, and leaves the table first, both under the tree's lock.
+/// It uses rmqtt's tree, table of subscribers and counters, but updates and matches them itself. Every filter in the
+/// table is also in the tree: under the tree's lock, a filter enters the tree first and leaves the table first.
 pub(crate) struct RememberingRouter {
     scx: ServerContext,
     engine: DefaultRouter,
@@ -45,7 +45,7 @@ impl RememberingRouter {
         Ok(self.memo.found(topic, search, found))
     }
 
-    /// A filter as the table has it, so that its text is in memory once.
+    /// Returns the table's copy of a filter, so that the cache shares its allocation.
     fn own(&self, filter: TopicFilter) -> TopicFilter {
         self.engine.relations.get(&filter).map(|entry| entry.key().clone()).unwrap_or(filter)
     }
@@ -57,7 +57,7 @@ impl RememberingRouter {
                 *is_online = Some(self.is_online(*node, client_id).await);
             }
             let clients = members.iter().map(|(_, client_id, _, _, _)| client_id.clone()).collect();
-            // Whoever chooses stands behind this lock, and may ask other parts before it answers.
+            // The strategy is behind this lock, which must stay held while it awaits its choice.
             let chooser = self.scx.extends.shared_subscription().await;
             let chosen = chooser.choice(&self.scx, &group, to.publisher(), topic, &members).await;
             if let Some((at, is_online)) = chosen.filter(|(at, _)| *at < members.len()) {
@@ -72,7 +72,7 @@ impl Router for RememberingRouter {
     async fn add(&self, topic_filter: &str, id: Id, opts: SubscriptionOptions) -> Result<()> {
         let engine = &self.engine;
         let client_id = id.client_id.clone();
-        // Who has subscribers is in the tree, and all who publish know it.
+        // Fast path: a filter with subscribers is already in the tree, and has already invalidated the cache.
         if let Some(mut subscribers) = engine.relations.get_mut(topic_filter) {
             if subscribers.insert(client_id, (id, opts)).is_none() {
                 engine.relations_count.inc();
@@ -97,10 +97,10 @@ impl Router for RememberingRouter {
         let engine = &self.engine;
         let is_last = {
             let Some(mut subscribers) = engine.relations.get_mut(topic_filter) else { return Ok(false) };
-            // It may be a successor's subscription under the same Client Identifier. A predecessor's goes with this one: the engine does
-            // not take it over if the client leaves the moment it is in, and whoever has the Client Identifier next would get what it
-            // was for.
-            // If the clock was set back since, nothing tells which is which, and nothing is taken away.
+            // Keep the subscription if it belongs to a newer session with the same Client Identifier. Remove that of an
+            // older session: rmqtt does not transfer it if the client disconnects right after connecting, and the next
+            // client with this identifier would get its messages. If the clock was set back, the order of the sessions
+            // is unknown, so keep the subscription.
             let now = timestamp_millis();
             let is_successors = |of: &Id| *of != id && (of.create_time >= id.create_time || id.create_time > now);
             if subscribers.get(&id.client_id).is_none_or(|(of, _)| is_successors(of)) {
@@ -113,7 +113,7 @@ impl Router for RememberingRouter {
         if is_last {
             let levels = Topic::from_str(topic_filter)?;
             let mut tree = engine.topics.write().await;
-            // Somebody may have subscribed meanwhile.
+            // Another client may have subscribed while this task waited for the lock.
             if engine.relations.remove_if(topic_filter, |_, subscribers| subscribers.is_empty()).is_some() {
                 engine.topics_count.dec();
                 tree.remove(&levels, &());

@@ -1,4 +1,4 @@
-//! The router against the engine's own, and against many at once.
+//! Compares the router with rmqtt's, and tests it under concurrent use.
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ fn id(node: NodeId, name: &str, lid: ListenerId) -> Id {
     Id::new(node, lid, None, None, ClientId::from(name), None)
 }
 
-/// Who comes with this Client Identifier when `before` is a moment ago.
+/// A copy of `of` whose creation time is later than that of `before`.
 fn later(before: &Id, of: Id) -> Id {
     loop {
         let id = id(of.node_id, &of.client_id, of.lid);
@@ -139,7 +139,7 @@ async fn set_online(scx: &ServerContext, id: &Id, online: bool) {
     entry.set(session.await.unwrap(), SessionTx::new(unbounded().0)).await.unwrap();
 }
 
-/// A result without what has no meaning: the order, and which of a v5 client's subscriptions its options come from.
+/// Normalises a result. It ignores the order, and which of a v5 client's subscriptions supplied the options.
 fn comparable(relations: SubRelationsMap) -> Vec<String> {
     let mut all: Vec<_> = relations
         .into_iter()
@@ -155,7 +155,7 @@ fn comparable(relations: SubRelationsMap) -> Vec<String> {
     all
 }
 
-/// The highest QoS that a v5 client has for a topic, if its subscriptions are all its own.
+/// The highest QoS of a v5 client's subscriptions to a topic, or `None` if one of them is shared.
 async fn highest_qos(router: &dyn Router, publisher: &Id, topic: &str, client: &str) -> Option<u8> {
     let mut highest = None;
     for route in router.get(topic).await.unwrap() {
@@ -175,7 +175,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn it_routes_as_the_engine_does(steps in prop::collection::vec(step(), 1..120)) {
+    fn the_router_finds_the_same_recipients_as_rmqtts(steps in prop::collection::vec(step(), 1..120)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let scx = engine().await;
@@ -224,8 +224,8 @@ async fn gets(router: &RememberingRouter, topic: &str, client: &str) -> bool {
     relations.values().flatten().any(|(_, client_id, _, _, _)| client_id == client)
 }
 
-/// Each client subscribes and unsubscribes a filter of its own and one that all have, so that first and last subscribers come
-/// and go all the time, while all publish to the same topics.
+/// Each client repeatedly subscribes to and unsubscribes from its own filter and a common one, while all publish to the
+/// same topic. Filters thus keep entering and leaving the tree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_subscription_is_seen_by_every_publish_that_begins_after_it() {
     const OWN: [&str; 4] = ["chat/u1/#", "+/u1/m", "#", "chat/+/m"];
@@ -283,7 +283,7 @@ async fn a_v5_client_gets_one_copy_at_the_highest_qos_with_all_identifiers() {
 }
 
 #[tokio::test]
-async fn who_comes_and_goes_among_others_costs_no_search() {
+async fn a_new_subscriber_of_an_existing_filter_causes_no_search() {
     let memo = Arc::new(Memo::new());
     let router = RememberingRouter::new(engine().await, memo.clone());
     let subscribe = |client: &str| router.add("fanout/#", id(1, client, 1), SubscriptionOptions::default());
@@ -309,7 +309,7 @@ async fn a_filter_without_subscribers_is_forgotten() {
 }
 
 #[tokio::test]
-async fn a_topic_name_that_is_none_is_an_error() {
+async fn an_invalid_topic_or_filter_is_an_error() {
     let router = RememberingRouter::new(engine().await, Arc::new(Memo::new()));
     assert!(router.matches(id(1, "p", 1), &"a/#/b".into()).await.is_err());
     assert!(router.add("a/#/b", id(1, "a", 1), SubscriptionOptions::default()).await.is_err());
@@ -317,7 +317,7 @@ async fn a_topic_name_that_is_none_is_an_error() {
 }
 
 #[tokio::test]
-async fn what_a_predecessor_has_subscribed_ends_with_the_session_and_what_a_successor_has_does_not() {
+async fn a_session_removes_an_older_sessions_subscription_but_not_a_newer_ones() {
     let router = RememberingRouter::new(engine().await, Arc::new(Memo::new()));
     let before = id(1, "phone", 1);
     let after = later(&before, before.clone());
