@@ -1,12 +1,13 @@
-//! How long a Retained Message, a session after its DISCONNECT, and a silent connection are kept.
+//! Corrects rmqtt's intervals for Retained Messages, session expiry and Keep Alive.
 //!
-//! The engine asks a *fitter* for these intervals, and its own answers differ from the standard:
+//! rmqtt gets these intervals from a *fitter*. Its default fitter differs from the standard in three ways:
 //!
-//! * A message without an interval gets the listener's default when it is stored. For a message on its way that is what we
-//!   want; a Retained Message has no end unless its publisher gave it one (MQTT 5.0 §3.3.1.3).
-//! * A DISCONNECT may change the Session Expiry Interval, but a session that was to end with its connection does (MQTT 5.0
-//!   §3.14.2.2.2). The engine has no way to answer that with 0x82 here; the interval is ignored.
-//! * A client may be silent for one and a half times its Keep Alive (MQTT-3.1.2-22); the engine adds three seconds to a short one.
+//! * It gives the listener's default interval to every stored message without one. That suits queued messages, but a
+//!   Retained Message expires only if its publisher set an interval (MQTT 5.0 §3.3.1.3).
+//! * It lets a DISCONNECT raise a Session Expiry Interval of 0, which is forbidden (MQTT 5.0 §3.14.2.2.2). A fitter
+//!   cannot respond with 0x82, so ours ignores the new interval.
+//! * It adds three seconds to a short Keep Alive. A client may be silent for only one and a half times its Keep Alive
+//!   (MQTT-3.1.2-22).
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use rmqtt::Result;
 use rmqtt::fitter::{Fitter, FitterManager};
 use rmqtt::types::{ConnectInfo, Disconnect, FitterType, Id, ListenerConfig};
 
-/// "No end" for a storage that knows only ends.
+/// Stands for "never expires", because the stores require a finite interval.
 const FOR_EVER: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 
 /// The second field is the longest time that a storage plugin keeps a message that is not retained.
@@ -33,7 +34,7 @@ struct Fitted(FitterType, Duration);
 impl Fitter for Fitted {
     fn message_expiry_interval(&self, publish: &rmqtt::codec::types::Publish) -> Duration {
         let interval = publish.properties.as_ref().and_then(|p| p.message_expiry_interval);
-        // What is retained waits for nobody: its publisher alone says how long it is true.
+        // The cap is for queued messages. Only the publisher limits the life of a Retained Message.
         if publish.retain {
             interval.map_or(FOR_EVER, |interval| Duration::from_secs(interval.get().into()))
         } else {
@@ -43,7 +44,7 @@ impl Fitter for Fitted {
 
     fn keep_alive(&self, keep_alive: &mut u16) -> Result<u16> {
         let engines = self.0.keep_alive(keep_alive)?;
-        // In whole seconds, so one of 1 s has 2.
+        // Rounded up to whole seconds, so a Keep Alive of 1 s allows 2 s.
         Ok(engines.min(keep_alive.saturating_add(keep_alive.div_ceil(2))))
     }
     fn max_mqueue_len(&self) -> usize {
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disconnect_changes_the_end_of_a_session_but_for_one_that_ends_with_its_connection() {
+    fn a_disconnect_changes_the_session_expiry_unless_it_was_zero() {
         let max = Duration::from_secs(100);
         let ends = |at_connect, at_disconnect: Option<u32>| {
             let d = disconnect(at_disconnect);

@@ -1,4 +1,4 @@
-//! The hooks, and nothing but their translation.
+//! The hook that caps a message's expiry interval.
 
 use std::num::NonZeroU32;
 
@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::Publish;
 
-/// Last in the chain: plugins that rewrite a message build it anew from the original, without our change.
+/// Last in the chain, because plugins that rewrite a message rebuild it from the original and would lose our change.
 pub const PRIORITY: Priority = 0;
 
 pub(crate) async fn add(register: &dyn Register, cap: NonZeroU32) {
@@ -23,11 +23,12 @@ impl Handler for Cap {
     }
 }
 
-/// Cuts the interval of a publish. Copies the message only when there is something to cut.
+/// Caps the expiry interval of a message. It copies the message only if the interval changes.
 fn capped(publish: &Publish, acc: Option<HookResult>, cap: NonZeroU32) -> Option<HookResult> {
     let current = if let Some(HookResult::Publish(rewritten)) = &acc { rewritten } else { publish };
     let interval = current.properties.as_ref().and_then(|p| p.message_expiry_interval);
-    // How long a Retained Message is true is its publisher's business. Who it waits for gets it in time all the same: the queues have the cap, too.
+    // A Retained Message keeps its publisher's interval. Its queued copies still expire in time, because the queues
+    // apply the cap too.
     if current.retain || interval.is_none_or(|interval| interval <= cap) {
         return acc;
     }
@@ -77,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_plugin_rewrote_is_kept() {
+    fn capping_keeps_an_earlier_plugins_rewrite() {
         let cap = NonZeroU32::new(10).unwrap();
         let mut rewritten = publish(Some(20));
         rewritten.topic = "elsewhere".into();

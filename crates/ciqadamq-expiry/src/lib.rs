@@ -1,20 +1,18 @@
-//! Message expiry as MQTT 5.0 §3.3.2.3.3 words it, for every protocol version, with a bound of the server's.
+//! Message expiry (MQTT 5.0 §3.3.2.3.3) for every protocol version, with a maximum that the server sets.
 //!
-//! The engine drops an expired message when it is about to be delivered. Two things are missing, and are here:
+//! rmqtt drops an expired message only when it is about to deliver it. This crate adds two things:
 //!
-//! * **The cap.** A publisher's interval longer than `mqtt.message_expiry_secs` is cut to it. (A publisher that gives
-//!   none gets it from the engine, in v3.1.1 too.)
-//! * **The sweep.** A message for a client that never comes back would stay in memory until its session ends. Whatever
-//!   waits in the queue of an offline session is freed once it is older than the cap, without anybody reconnecting.
+//! * **The cap.** An interval longer than `mqtt.message_expiry_secs` is reduced to it. rmqtt gives that interval to a
+//!   message without one, also in v3.1.1.
+//! * **The sweep.** It frees the messages in an offline session's queue once they are older than the cap. They would
+//!   otherwise stay in memory until the client reconnects or the session ends.
 //!
-//! And one thing too much: the engine gives a Retained Message without an interval the default of a message on its way.
-//! Here it has no end. What else the engine keeps for another time than the standard says is put right in the same place: how
-//! long a connection may be silent, and that no DISCONNECT makes a session stay (see [`fitter`]).
+//! The crate also corrects three of rmqtt's intervals (see [`fitter`]): a Retained Message without an interval never
+//! expires, a silent connection closes on time, and a DISCONNECT cannot make a clean session persistent.
 //!
-//! The queue belongs to the session's own task, and can only be popped and pushed. So the sweep never takes apart a
-//! queue that may still hold something: it empties one in which nothing arrived for a whole cap, where everything has
-//! expired; and for a queue that keeps filling, the expired front is removed from inside the session's task, when the
-//! next message arrives.
+//! A queue belongs to its session's task and supports only push and pop, so the sweep cannot filter it safely. The
+//! sweep therefore empties only queues that have received nothing for a whole cap, in which every message has expired.
+//! The session's own task removes expired messages from other queues when the next one arrives.
 
 mod fitter;
 mod hooks;

@@ -100,7 +100,7 @@ impl Plugin for ExpiryPlugin {
     }
 
     async fn stop(&mut self) -> Result<bool> {
-        // Sessions keep the fitter they were made with, and their publishers the promise they were given.
+        // Existing sessions keep their fitter, and publishers rely on the intervals that it gave them.
         warn!(plugin = NAME, "this plugin cannot be stopped; disable it in the configuration instead");
         Ok(false)
     }

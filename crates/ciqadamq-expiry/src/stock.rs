@@ -66,7 +66,7 @@ struct Hooks {
 impl Handler for Hooks {
     async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
         match param {
-            // Runs in the session's own task, before the message is pushed: nobody else touches the queue now.
+            // This hook runs in the session's task before the message is pushed, so no other task uses the queue.
             Parameter::OfflineMessage(session, _, _) => {
                 self.offline.arrived(session);
                 (true, acc)

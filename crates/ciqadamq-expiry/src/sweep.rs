@@ -1,4 +1,4 @@
-//! The queues of offline sessions, and the messages in them that nobody will get.
+//! Removes expired messages from the queues of offline sessions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,13 +14,13 @@ use rmqtt::utils::timestamp_millis;
 pub(crate) struct Offline {
     cap: Duration,
     expired: IntCounter,
-    /// By Client Identifier, for not every session that is taken over says so: the next one takes its place. The names are copies: the engine's
-    /// would keep the whole CONNECT in memory.
+    /// Keyed by Client Identifier, so that a new session replaces one that was taken over without a hook. The keys are
+    /// copies, because rmqtt's strings would keep the whole CONNECT in memory.
     queues: DashMap<Box<str>, Arc<Waiting>>,
 }
 
 struct Waiting {
-    /// when the connection began; tells sessions of one client apart
+    /// The connection's start time, which distinguishes the sessions of one client.
     of: TimestampMillis,
     queue: MessageQueueType,
     times: Mutex<Times>,
@@ -29,7 +29,7 @@ struct Waiting {
 struct Times {
     /// Everything in the queue is at least as old as this.
     newest: Instant,
-    /// When the front was last looked at from inside.
+    /// When the session's task last removed expired messages.
     looked: Instant,
 }
 
@@ -38,7 +38,7 @@ impl Offline {
         Self { cap, expired, queues: DashMap::new() }
     }
 
-    /// A session's client disconnected; what it did not read waits.
+    /// Starts tracking the queue of a session whose client has disconnected.
     pub(crate) fn went(&self, session: &Session) {
         let now = Instant::now();
         let times = Mutex::new(Times { newest: now, looked: now });
@@ -46,7 +46,7 @@ impl Offline {
         self.queues.insert((&*session.id.client_id).into(), Arc::new(waiting));
     }
 
-    /// A session is online again, or over, and so are those of its client before it.
+    /// Stops tracking a session that is online again or has ended, or an older session of the same client.
     pub(crate) fn forget(&self, session: &Session) {
         self.queues.remove_if(&*session.id.client_id, |_, waiting| waiting.of <= session.id.create_time);
     }
@@ -60,14 +60,14 @@ impl Offline {
         let mut times = waiting.times.lock();
         let now = Instant::now();
         times.newest = now;
-        // The queue can only be turned over as a whole, so not at every message.
+        // Removing expired messages cycles through the whole queue, so do it only occasionally.
         if now.duration_since(times.looked) >= self.cap / 8 {
             times.looked = now;
             self.turn_over(&waiting.queue);
         }
     }
 
-    /// Drops the expired and keeps the order of the rest.
+    /// Drops the expired messages and keeps the others in order.
     fn turn_over(&self, queue: &MessageQueueType) {
         let (now, cap) = (timestamp_millis(), self.cap.as_millis() as i64);
         for _ in 0..queue.len() {
@@ -75,13 +75,13 @@ impl Offline {
             if is_expired(&publish, now, cap) {
                 self.expired.inc();
             } else if queue.push((from, publish)).is_err() {
-                // Cannot happen: the task that pushes is this one. A lost message would be worse than a log line.
+                // Unreachable, because only this task pushes. Log it anyway, since a message would be lost.
                 tracing::error!("a queue filled while it was being swept");
             }
         }
     }
 
-    /// Empties the queues in which nothing arrived for a whole cap. Returns how many messages went.
+    /// Empties the queues that have received nothing for a whole cap. Returns the number of messages removed.
     pub(crate) fn sweep(&self) -> u64 {
         let idle: Vec<_> = self
             .queues
@@ -89,7 +89,7 @@ impl Offline {
             .filter(|waiting| !waiting.queue.is_empty() && waiting.times.lock().newest.elapsed() > self.cap)
             .map(|waiting| waiting.value().clone())
             .collect();
-        // A session that was taken over never says so; its queue was drained for its successor.
+        // Forget idle, empty queues. No hook reports a takeover, which moves the messages to the new session.
         self.queues.retain(|_, w| !w.queue.is_empty() || w.times.lock().newest.elapsed() <= self.cap);
         let mut swept = 0;
         for waiting in idle {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn turning_a_queue_over_drops_the_expired_and_keeps_the_order() {
+    fn cycling_a_queue_drops_expired_messages_and_keeps_the_order() {
         let queue: MessageQueueType = Arc::new(MessageQueue::new(10));
         for (topic, age) in [("a", 20_000), ("b", 1), ("c", 10_001), ("d", 2), ("e", 3)] {
             queue.push(message(topic, age)).unwrap();
