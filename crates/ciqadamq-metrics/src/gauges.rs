@@ -1,4 +1,4 @@
-//! Gauges that are read from the engine when somebody asks.
+//! Gauges that are read from rmqtt at each scrape.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;

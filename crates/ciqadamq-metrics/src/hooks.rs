@@ -1,4 +1,4 @@
-//! The hooks, and nothing but their translation.
+//! The hooks that count dropped and unrouted messages.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::Reason;
 
-/// First in the chain: a plugin that ends it must not make messages uncounted.
+/// First in the chain, so that a message is counted even if another plugin ends the chain.
 pub const PRIORITY: Priority = Priority::MAX;
 
 pub(crate) struct Counters {
@@ -61,7 +61,7 @@ impl Handler for Hooks {
     }
 }
 
-/// A label with few values, whatever texts the engine puts into its reasons.
+/// Maps a reason to one of a few label values. rmqtt's reasons can contain arbitrary text.
 fn reason_name(reason: &Reason) -> &'static str {
     match reason {
         Reason::MessageQueueFull => "queue_full",
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_have_few_names() {
+    fn reasons_map_to_a_fixed_set_of_labels() {
         assert_eq!(reason_name(&Reason::MessageQueueFull), "queue_full");
         assert_eq!(reason_name(&Reason::Reasons(vec![Reason::ConnectRemoteClose])), "session_ended");
         assert_eq!(reason_name(&Reason::from_static("whatever the engine says")), "other");

@@ -1,9 +1,8 @@
-//! What an operator wants to see of the engine, as Prometheus metrics.
+//! Exports rmqtt's statistics as Prometheus metrics.
 //!
-//! The official `rmqtt-counter` counts everything with a hook for everything, which a busy broker feels. Here gauges
-//! are read when somebody asks for them, and hooks count only what goes wrong. Messages in and out are counted in
-//! `ciqadamq-auth`, whose guard of the session table has each of them in hand anyway: a hook for every delivery made a
-//! fan-out cost a seventh more.
+//! The official `rmqtt-counter` has a hook for every event, which slows a busy broker: a hook for each delivery made a
+//! fan-out cost a seventh more. This crate reads its gauges at each scrape, and uses hooks only for dropped and
+//! unrouted messages. Received and delivered messages are counted by the code that handles them anyway.
 
 mod gauges;
 mod hooks;

@@ -1,4 +1,4 @@
-//! The plugin.
+//! Registers the plugin with rmqtt.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
     register_counting(scx, registry).await.map(drop)
 }
 
-/// The same. Returns `ciqadamq_messages_dropped_total`, for a part of the broker that drops messages without a hook.
+/// Like [`register`]. Returns `ciqadamq_messages_dropped_total`, for code that drops messages without firing a hook.
 pub async fn register_counting(scx: &ServerContext, registry: &Registry) -> Result<IntCounterVec> {
     let counters = Arc::new(Counters::new(registry)?);
     let dropped = counters.dropped.clone();
