@@ -1,4 +1,4 @@
-//! One socket among many, found without a look at all of them each time.
+//! Finds a connection's socket without scanning all file descriptors each time.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,11 +10,12 @@ use rustix::io::Errno;
 
 use crate::{borrowed, local, open_descriptors, peer};
 
-/// A new socket has the lowest number that is free. So it stands before so many free ones, unless some before it were closed since.
+/// The search for new sockets stops after this many free descriptors. A new socket gets the lowest free number, so it
+/// is found unless many lower ones have been closed since.
 const FREE_MAX: usize = 64;
-/// Looks at all descriptors take one part in so many of one processor, at most.
+/// Full scans use at most 1/`SHARE` of one processor.
 const SHARE: u32 = 100;
-/// One part in so many of the descriptors that the process may have is left to others: to new connections above all.
+/// Duplicates leave 1/`LEFT` of the process's descriptor limit free, mainly for new connections.
 const LEFT: u64 = 4;
 
 /// A TCP connection of this process: its own port, and the address of the other side.
@@ -22,24 +23,26 @@ pub type Connection = (u16, SocketAddr);
 
 /// Finds connections by their addresses.
 ///
-/// Remembers whose a descriptor is when it has looked at it, until that socket is asked for. So to find each of many connections
-/// once costs about one look at each.
+/// It caches each inspected descriptor's addresses until that socket is requested. Finding many connections once each
+/// therefore costs about one inspection per connection.
 #[derive(Default)]
 pub struct Finder(Mutex<Seen>);
 
 #[derive(Default)]
 struct Seen {
-    /// bounded by the number of open descriptors
+    /// At most one entry per open descriptor.
     known: HashMap<Connection, RawFd>,
-    /// by descriptor: whether it was looked at, and is not free as far as is known
+    /// Indexed by descriptor: whether it was open when it was inspected.
     looked_at: Vec<bool>,
-    /// when all may be looked at again
+    /// The earliest time for the next full scan.
     next: Option<Instant>,
 }
 
 impl Finder {
-    /// A duplicate of the socket of this connection; to be closed when the connection ends. `None` if it is not found, or if three
-    /// quarters of the descriptors that the process may have are in use; both may be otherwise a second later.
+    /// Returns a duplicate of the connection's socket. The caller must close it when the connection ends.
+    ///
+    /// Returns `None` if the socket is not found, or if three quarters of the descriptor limit are in use. A later call
+    /// may succeed in both cases.
     pub fn find(&self, connection: Connection) -> Option<OwnedFd> {
         let mut seen = self.0.lock();
         if let Some(found) = seen.take(connection) {
@@ -59,13 +62,13 @@ impl Finder {
     }
 }
 
-/// Whether a new descriptor, which has the lowest number that was free, leaves enough to others.
+/// Whether enough descriptors remain free. A new descriptor has the lowest free number, so all below it are in use.
 fn is_frugal(new: &OwnedFd) -> bool {
     rlimit::Resource::NOFILE.get_soft().map_or(true, |limit| (new.as_raw_fd() as u64) < limit - limit / LEFT)
 }
 
 impl Seen {
-    /// `None` if it is not known where it is; `Some(None)` if it is, and there is no room for a duplicate.
+    /// Returns `None` if the descriptor is unknown, and `Some(None)` if it is known but cannot be duplicated now.
     fn take(&mut self, connection: Connection) -> Option<Option<OwnedFd>> {
         let fd = self.known.remove(&connection)?;
         let duplicate = match borrowed(fd).try_clone_to_owned() {
@@ -73,11 +76,11 @@ impl Seen {
             duplicate => duplicate.ok().filter(is_frugal),
         };
         let Some(socket) = duplicate else {
-            // Who asks again must not cost a look at all.
+            // Keep the entry, so that a retry needs no full scan.
             self.known.insert(connection, fd);
             return Some(None);
         };
-        // It may have been closed, and be another one by now.
+        // The descriptor may have been closed and reused.
         let is_it = (local(&socket).map(|own| own.port()), peer(&socket)) == (Some(connection.0), Some(connection.1));
         is_it.then_some(Some(socket))
     }
@@ -93,8 +96,8 @@ impl Seen {
     }
 
     fn look_at_all(&mut self, open: &[RawFd]) {
-        // To list them takes a descriptor. If there is none left, what is known is as good as before; without it, whoever is looked for next
-        // would cost a look at each.
+        // The list is empty if no descriptor was free to read it. Keep the cache in that case, or the next search would
+        // have to inspect every descriptor.
         if open.is_empty() {
             return;
         }
@@ -105,7 +108,7 @@ impl Seen {
         }
     }
 
-    /// Whether it is open.
+    /// Inspects a descriptor and returns whether it is open.
     fn look_at(&mut self, fd: RawFd) -> bool {
         let socket = borrowed(fd);
         let connection = peer(socket).and_then(|peer| Some((local(socket)?.port(), peer)));
@@ -135,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_connection_is_found_also_where_others_were_before() {
+    fn connections_are_found_after_descriptors_are_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let finder = Finder::default();
@@ -147,7 +150,7 @@ mod tests {
                 pairs.push((client, server, from));
             }
             for (client, _, from) in pairs.iter_mut().rev() {
-                // All may be looked at only so often.
+                // Retry, because full scans are rate-limited.
                 let found = loop {
                     match finder.find((port, *from)) {
                         Some(found) => break found,

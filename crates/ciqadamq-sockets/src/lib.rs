@@ -1,8 +1,7 @@
-//! The sockets of this process, for who has not opened them.
+//! Finds sockets that other code in this process has opened.
 //!
-//! The engine keeps its sockets to itself, and so does its routing plugin: from outside nobody can write to one, close one that
-//! never says anything, or set an option for which there is no setting. The operating system knows them all. Each caller says
-//! why it needs them.
+//! rmqtt and its routing plugin do not expose their sockets, so other code cannot write to one, close a silent one or
+//! set an option on it. This crate gets them from the operating system instead. Each caller explains why it needs them.
 
 #![cfg(unix)]
 
@@ -22,13 +21,13 @@ pub use state::{has_hung_up, peer, room};
 
 /// A duplicate of each socket that is `wanted`.
 ///
-/// One pass over the process's file descriptors; blocks for that long (about a microsecond each). None where descriptors
-/// cannot be listed.
+/// This blocks for one pass over the process's file descriptors, about a microsecond each. It finds nothing on a system
+/// that cannot list them.
 pub fn own(wanted: impl Fn(BorrowedFd<'_>) -> bool) -> impl Iterator<Item = OwnedFd> {
     open_descriptors().into_iter().filter_map(move |fd| duplicate(fd, &wanted))
 }
 
-/// This side of a TCP socket.
+/// The local address of a TCP socket.
 pub fn local(socket: impl AsFd) -> Option<SocketAddr> {
     SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()
 }
@@ -49,25 +48,25 @@ pub fn is_listener(socket: impl AsFd) -> bool {
 fn open_descriptors() -> Vec<RawFd> {
     let Ok(entries) = std::fs::read_dir("/dev/fd") else { return Vec::new() };
     let mut all: Vec<RawFd> = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
-    // The one by which they were listed is closed by now, and its number may be the next duplicate's.
+    // Omit the descriptor that read the directory. It is closed now, and the next duplicate may reuse its number.
     all.retain(|fd| rustix::io::fcntl_getfd(borrowed(*fd)).is_ok());
     all
 }
 
-/// For one look, or one duplication.
+/// Borrows a descriptor for one inspection or duplication.
 fn borrowed<'fd>(fd: RawFd) -> BorrowedFd<'fd> {
-    // SAFETY: what is done with it fails with an error if it was closed, and tells if it became something else meanwhile; nothing
-    // is read, written or closed through it.
+    // SAFETY: callers only query or duplicate the descriptor, and never read, write or close it. Those calls fail if it
+    // was closed, and callers check whether it was reused.
     unsafe { BorrowedFd::borrow_raw(fd) }
 }
 
-/// A duplicate stays the same socket, whatever happens to the original meanwhile.
+/// Duplicates `fd` if it is `wanted`. The duplicate stays valid even if the original is closed.
 fn duplicate(fd: RawFd, wanted: impl Fn(BorrowedFd<'_>) -> bool) -> Option<OwnedFd> {
     let original = borrowed(fd);
     if !wanted(original) {
         return None;
     }
-    // It may have become something else in between.
+    // Check again, because the descriptor may have been closed and reused in between.
     original.try_clone_to_owned().ok().filter(|socket| wanted(socket.as_fd()))
 }
 
@@ -90,7 +89,7 @@ mod tests {
         assert_eq!(found.len(), 1);
         TcpStream::from(found.into_iter().next().unwrap()).write_all(b"x").unwrap();
         client.read_exact(&mut [0]).unwrap();
-        // The listener, and what it has accepted.
+        // The listener and its accepted socket.
         assert_eq!(own(|fd| local(fd) == Some(addr)).count(), 2);
     }
 }

@@ -3,18 +3,19 @@
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
-/// The other side of a connected TCP socket.
+/// The remote address of a connected TCP socket.
 pub fn peer(socket: impl AsFd) -> Option<SocketAddr> {
     SocketAddr::try_from(rustix::net::getpeername(socket).ok()??).ok()
 }
 
-/// How much a TCP socket takes before it is full. Bytes, in the system's way to count them, which is more than what is written.
+/// The free space in a TCP socket's send buffer, in bytes. The kernel also counts its overhead, so less data than this
+/// fits.
 #[cfg(target_os = "linux")]
 pub fn room(socket: impl AsFd) -> Option<usize> {
     use std::os::fd::AsRawFd as _;
     let mut info = [0u32; 9];
     let mut len = size_of_val(&info) as libc::socklen_t;
-    // SAFETY: `info` is as long as `len` says, and any bytes are numbers.
+    // SAFETY: `len` is the size of `info`, and every bit pattern is a valid `u32`.
     let result = unsafe {
         let fd = socket.as_fd().as_raw_fd();
         libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, info.as_mut_ptr().cast(), &mut len)
@@ -24,7 +25,7 @@ pub fn room(socket: impl AsFd) -> Option<usize> {
     })
 }
 
-/// Only Linux tells.
+/// Always `None`: only Linux reports it.
 #[cfg(not(target_os = "linux"))]
 pub fn room(_: impl AsFd) -> Option<usize> {
     None

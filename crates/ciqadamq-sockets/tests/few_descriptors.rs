@@ -1,4 +1,4 @@
-//! A file of its own: the limit is one of the whole process.
+//! This test has its own binary, because it lowers the descriptor limit of the whole process.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used)]
 
@@ -22,10 +22,10 @@ fn duplicates_leave_descriptors_for_new_connections() {
     let finder = Finder::default();
     let found: Vec<_> = pairs.iter().filter_map(|(_, (_, from))| finder.find((port, *from))).collect();
     assert!((30..60).contains(&found.len()), "{}", found.len());
-    // A quarter is free.
+    // A quarter of the descriptors is still free.
     let more = Vec::from_iter((0..40).map(|_| connect()));
 
-    // Those that are asked for again are found as soon as there is room.
+    // A retry succeeds once descriptors are free again.
     drop((more, found));
     let (_, (_, last)) = pairs.last().unwrap();
     let again = (0..100).find_map(|_| {
