@@ -1,4 +1,4 @@
-//! How records and keys look on disk.
+//! The format of keys and records on disk.
 //!
 //! One tree holds the whole state, so that one sled batch changes all of it or nothing:
 //!
@@ -72,13 +72,11 @@ pub(crate) fn username_in(key: &[u8]) -> Result<Username, RecordError> {
     decode_username(key.strip_prefix(&[USER]).ok_or(RecordError::UnknownKey)?)
 }
 
-/// A name from bytes.
 pub(crate) fn decode_username(bytes: &[u8]) -> Result<Username, RecordError> {
     let name = std::str::from_utf8(bytes).map_err(RecordError::NameNotUtf8)?;
     Username::new(name).map_err(|source| RecordError::InvalidName { name: name.to_owned(), source })
 }
 
-/// A record as bytes.
 pub(crate) fn encode(user: &User) -> Result<Vec<u8>, RecordError> {
     let record = RecordV1 {
         userid: user.userid.as_str(),
@@ -93,7 +91,6 @@ pub(crate) fn encode(user: &User) -> Result<Vec<u8>, RecordError> {
         .map_err(|source| RecordError::Malformed { username: user.username.clone(), source })
 }
 
-/// A record from bytes.
 pub(crate) fn decode(username: Username, bytes: &[u8]) -> Result<User, RecordError> {
     let record = match bytes.split_first() {
         Some((&RECORD_VERSION, rest)) => match postcard::take_from_bytes::<RecordV1<'_>>(rest) {
@@ -118,12 +115,10 @@ pub(crate) fn decode(username: Username, bytes: &[u8]) -> Result<User, RecordErr
     })
 }
 
-/// A revision as bytes.
 pub(crate) fn encode_revision(revision: Revision) -> [u8; 8] {
     revision.0.to_be_bytes()
 }
 
-/// A revision from bytes.
 pub(crate) fn decode_revision(bytes: &[u8]) -> Result<Revision, RecordError> {
     let bytes = bytes.try_into().map_err(|_| RecordError::RevisionLength)?;
     Ok(Revision(u64::from_be_bytes(bytes)))
@@ -148,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_was() {
+    fn a_record_survives_encoding_and_decoding() {
         let user = user();
         let bytes = encode(&user).unwrap();
         assert_eq!(bytes[0], RECORD_VERSION);
         assert_eq!(decode(user.username.clone(), &bytes).unwrap(), user);
     }
 
-    /// Databases in the field hold exactly these bytes.
+    /// Released databases contain exactly these bytes.
     #[test]
     fn the_bytes_of_version_1_never_change() {
         let expected = b"\x01\x02u1\x10$argon2id$secret\x01\x00\x01\x07\x03";

@@ -1,4 +1,4 @@
-//! Where the store lives and how much it may hold at once.
+//! The store's directory and memory limits.
 
 use std::path::PathBuf;
 
@@ -7,10 +7,10 @@ use crate::OpenError;
 /// Smallest page cache, in bytes. Below it sled reads the same pages from the disk again and again.
 const CACHE_BYTES_MIN: u64 = 1024 * 1024;
 
-/// Most waiting commands that may be configured: each holds a user record in memory.
+/// The largest allowed `queue`. Each waiting command holds a user record in memory.
 const QUEUE_MAX: usize = 1 << 20;
 
-/// Most commands in one commit. Keeps one commit well below the free space that is asked for before it.
+/// The largest allowed `batch`. It keeps a commit well below the free space that is checked before it.
 const BATCH_MAX: usize = 4096;
 
 /// Settings of a [`UserStore`](crate::UserStore).
@@ -18,13 +18,12 @@ const BATCH_MAX: usize = 4096;
 pub struct StoreConfig {
     /// Directory of the database, made with mode 0700 (parents as usual) if it does not exist.
     pub path: PathBuf,
-    /// Commands that may wait for the writer; one more is refused as busy. 1 to 1,048,576.
+    /// The number of commands that may wait for the writer. Further ones are refused as busy. 1 to 1,048,576.
     pub queue: usize,
-    /// Most commands that share one commit, so one fsync. 1 to 4,096.
+    /// The maximum number of commands that share one commit and its fsync. 1 to 4,096.
     pub batch: usize,
-    /// Memory for pages of the database, in bytes. At least 1 MiB; sled lowers it to a cgroup's limit. Only writing uses
-    /// them: what is read comes from records in memory, about 600 bytes a user with all that belongs to
-    /// it, which are not counted here.
+    /// The size of sled's page cache in bytes, at least 1 MiB. sled lowers it to a cgroup's limit. Only writes use the
+    /// cache. Reads use a separate copy of the records in memory, which takes about 600 bytes per user.
     pub cache_bytes: u64,
 }
 
@@ -40,7 +39,7 @@ impl StoreConfig {
         Self { path: path.into(), ..Self::default() }
     }
 
-    /// All that is wrong with the values, in one error.
+    /// Checks the values, and reports every problem in one error.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let mut problems = Vec::new();
         if self.path.as_os_str().is_empty() {

@@ -1,7 +1,7 @@
-//! The sled database: opened with every check, changed by one batch at a time.
+//! Opens and checks the sled database, and commits batches to it.
 //!
-//! sled recovers what it can of a damaged log and may come up with less than there was, or with nothing. So the store
-//! keeps the last acknowledged revision in a file of its own (see [`Disk`]) and refuses a database that knows less.
+//! sled recovers what it can from a damaged log, and may silently lose some or all data. The store therefore keeps the
+//! last acknowledged revision, its *watermark*, in a separate file (see [`Disk`]). It refuses a database that is older.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -23,14 +23,14 @@ use crate::{OpenError, StoreConfig, codec};
 /// Version of the layout of trees and keys.
 const FORMAT: u32 = 2;
 
-/// The version before: without the state of the replicated log. It is raised when that is written first.
+/// The format of a store that has never been replicated. It becomes [`FORMAT`] when raft state is first written.
 const FORMAT_UNREPLICATED: u32 = 1;
 
 /// Keys of sled's default tree: the format, and which tree holds the users.
 const FORMAT_KEY: &[u8] = b"format";
 const GENERATION_KEY: &[u8] = b"generation";
 
-/// How long to wait for the lock: a broker that is being restarted may still be letting go of it.
+/// How long to wait for the lock, which the previous process may still hold during a restart.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// An open database.
@@ -38,7 +38,7 @@ pub(crate) struct Database {
     db: Db,
     tree: Tree,
     disk: Disk,
-    /// which tree holds the users; installing a snapshot begins a new one
+    /// Identifies the tree that holds the users. Installing a snapshot starts a new generation.
     generation: u64,
     replicated: bool,
 }
@@ -46,9 +46,9 @@ pub(crate) struct Database {
 /// What an opened database holds.
 pub(crate) struct Contents {
     pub(crate) users: Users,
-    /// the last applied revision
+    /// The last applied revision.
     pub(crate) last: Revision,
-    /// the state of the replicated log, if there is one
+    /// The state of the replicated log, if there is one.
     pub(crate) raft: Option<Vec<u8>>,
 }
 
@@ -63,7 +63,7 @@ impl Database {
         disk::prepare_directory(path).map_err(directory)?;
         let used_before = Disk::has_watermark(path);
         if used_before && fs::metadata(path.join("db")).map_or(true, |file| file.len() == 0) {
-            // sled would make a new one.
+            // sled would silently create an empty database.
             return Err(corrupt("its file `db` is missing or empty".into()));
         }
         let db = open_sled(path, config.cache_bytes)?;
@@ -93,7 +93,7 @@ impl Database {
             }
             _ => {}
         }
-        // Left by a snapshot whose installation did not end.
+        // Drop the trees that an interrupted snapshot install has left.
         for other in db.tree_names() {
             if other.starts_with(b"users.") && *other != *tree.name() {
                 db.drop_tree(&other).map_err(|e| disk_error(&e))?;
@@ -106,8 +106,8 @@ impl Database {
         Ok((Self { db, tree, disk, generation, replicated }, contents))
     }
 
-    /// Raises the format before the first state of the replicated log is written: a version that knows nothing of it
-    /// must not change users behind its back.
+    /// Raises the format before raft state is first written, so that a version without replication cannot open the
+    /// store and change users outside the log.
     pub(crate) fn begin_replication(&mut self) -> Result<(), WriteError> {
         if !self.replicated {
             self.db.insert(FORMAT_KEY, &FORMAT.to_be_bytes())?;
@@ -117,7 +117,7 @@ impl Database {
         Ok(())
     }
 
-    /// Applies a batch, as a whole, and makes it durable.
+    /// Applies a batch atomically and makes it durable.
     pub(crate) fn commit(&mut self, batch: Batch, last: Revision) -> Result<(), WriteError> {
         self.tree.apply_batch(batch)?;
         self.sync()?;
@@ -125,7 +125,7 @@ impl Database {
         Ok(())
     }
 
-    /// Makes durable what was written.
+    /// Makes all writes durable.
     pub(crate) fn sync(&mut self) -> Result<(), WriteError> {
         self.disk.sync(&self.db)
     }
@@ -138,27 +138,27 @@ impl Database {
     /// An empty tree for the users of the next generation.
     pub(crate) fn begin_generation(&self) -> Result<Tree, WriteError> {
         let name = tree_name(self.generation + 1);
-        // What an interrupted attempt left.
+        // An interrupted attempt may have left this tree.
         self.db.drop_tree(&name)?;
         Ok(self.db.open_tree(&name)?)
     }
 
     /// Makes the filled tree of the next generation the current one, durably, and drops the old one.
     pub(crate) fn finish_generation(&mut self, tree: Tree, last: Revision) -> Result<(), WriteError> {
-        // First the content, then what points to it.
+        // The new tree must be durable before the key that points to it.
         self.sync()?;
         self.db.insert(GENERATION_KEY, &(self.generation + 1).to_be_bytes())?;
         self.sync()?;
         self.note(last);
         self.generation += 1;
         let old = std::mem::replace(&mut self.tree, tree);
-        // Nothing points to it any more: if this is cut short, the next start drops it.
+        // If this is interrupted, the next start drops the old tree.
         self.db.drop_tree(old.name())?;
         Ok(())
     }
 
     fn note(&mut self, last: Revision) {
-        // Only a later check for lost data is weaker without it.
+        // This is not fatal: an old watermark only weakens the next check for lost data.
         if let Err(error) = self.disk.acknowledge(last) {
             tracing::warn!(%error, "could not update the user store's `last-revision` file");
         }
@@ -169,13 +169,14 @@ fn tree_name(generation: u64) -> String {
     format!("users.{generation}")
 }
 
-/// Opens sled's files in a directory; waits for an owner that is just ending.
+/// Opens sled's files. Waits up to [`LOCK_WAIT`] if another process holds the lock.
 pub(crate) fn open_sled(path: &Path, cache_bytes: u64) -> Result<Db, OpenError> {
-    // No flushes by time: each commit is flushed before it is acknowledged, and sled cleans up as it writes.
+    // Periodic flushes are not needed: each commit is flushed before it is acknowledged, and sled cleans up as it
+    // writes.
     let settings = sled::Config::default().path(path).cache_capacity(cache_bytes).flush_every_ms(None);
     let began = Instant::now();
     loop {
-        // sled has assertions where it reads its own files.
+        // sled can panic on damaged files.
         let error = match catch_unwind(AssertUnwindSafe(|| settings.open())) {
             Ok(Ok(db)) => return Ok(db),
             Ok(Err(error)) => error,
@@ -217,7 +218,8 @@ fn initialise(db: &Db, path: &Path) -> sled::Result<()> {
     batch.insert(GENERATION_KEY, &0u64.to_be_bytes());
     db.apply_batch(batch)?;
     db.flush()?;
-    // Before the watermark exists: it says that a database without a format is a damaged one.
+    // The format must be durable before the watermark is created. With a watermark, a database without a format counts
+    // as damaged.
     OpenOptions::new().write(true).open(path.join("db"))?.sync_all()?;
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! A digest of all records, by which replicas compare themselves.
 //!
-//! It is the sum of the records' hashes, so it depends on the records alone and not on how a node came by them. It is
-//! computed when the store opens and never stored, which keeps it true after a version without digests has run.
+//! It is the sum of the records' hashes, so it does not depend on the order of the changes. It is computed when the
+//! store opens and never stored, so it stays correct after a version without digests has run.
 
 use ciqadamq_core::User;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What the store does to the file system around sled: the directory, the fsync, the watermark, the free space.
+//! File operations beside sled: creating the directory, fsync, the watermark and the check of free space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,8 +10,8 @@ use thiserror::Error;
 use crate::blobs::Blobs;
 use crate::error::WriteError;
 
-/// Free bytes that must be left before a commit is tried. A commit of the largest batch writes far less; what counts
-/// is that sled never meets a full disk in the middle of one, because it cannot recover from that without a restart.
+/// The free space that a commit requires. The largest batch needs far less, but sled must never fill the disk during a
+/// commit, because it cannot recover from that without being reopened.
 pub(crate) const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Holds the last acknowledged revision, next to sled's files.
@@ -25,7 +25,7 @@ pub(crate) struct LowSpace {
     free_bytes: u64,
 }
 
-/// Makes the directory, private to its owner. `true` if it was not there.
+/// Creates the directory with access for its owner only. Returns `true` if it did not exist.
 pub(crate) fn prepare_directory(path: &Path) -> io::Result<bool> {
     if path.is_dir() {
         warn_if_others_can_read(path);
@@ -45,7 +45,7 @@ pub(crate) fn prepare_directory(path: &Path) -> io::Result<bool> {
 #[cfg(unix)]
 fn warn_if_others_can_read(path: &Path) {
     use std::os::unix::fs::PermissionsExt;
-    // A directory that cannot be looked at gives a clear error when it is opened.
+    // Ignore an error here: opening the directory will report it.
     if let Ok(meta) = fs::metadata(path)
         && meta.permissions().mode() & 0o005 == 0o005
     {
@@ -56,7 +56,7 @@ fn warn_if_others_can_read(path: &Path) {
 #[cfg(not(unix))]
 fn warn_if_others_can_read(_path: &Path) {}
 
-/// The files that the store itself looks after.
+/// The files that the store syncs or writes itself.
 pub(crate) struct Disk {
     path: PathBuf,
     data: File,
@@ -65,10 +65,10 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Takes over an open database and makes its files and their names durable.
+    /// Opens the files of a database that sled has opened, and reads the watermark.
     ///
-    /// The watermark is the last revision that was acknowledged, as far as the file says; `None` if there was no such
-    /// file or it is empty, as a crash in its making leaves it.
+    /// The watermark is the last acknowledged revision. It is `None` if its file is missing, or is empty because of a
+    /// crash during its creation.
     pub(crate) fn open(path: &Path) -> io::Result<(Self, Option<Revision>)> {
         let data = OpenOptions::new().read(true).write(true).open(path.join("db"))?;
         let mut watermark =
@@ -99,7 +99,7 @@ impl Disk {
             File::open(self.path.join("conf"))?.sync_all()?;
             File::open(&self.path)?.sync_all()?;
             let parent = self.path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            // The parent may belong to somebody else; then its durability is theirs too.
+            // The parent may belong to another user. Its owner must then make it durable.
             if let Ok(parent) = File::open(parent) {
                 parent.sync_all()?;
             }
@@ -119,7 +119,7 @@ impl Disk {
         if cfg!(target_os = "linux") { self.data.sync_data().map_err(WriteError::Fsync) } else { Ok(()) }
     }
 
-    /// Notes that changes up to `last` are durable. Not synced: a note that is too old does no harm.
+    /// Records that changes up to `last` are durable. The file is not synced, because an old watermark is harmless.
     pub(crate) fn acknowledge(&mut self, last: Revision) -> io::Result<()> {
         self.watermark.seek(SeekFrom::Start(0))?;
         self.watermark.write_all(&watermark(last))
@@ -131,14 +131,14 @@ pub(crate) fn size(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path.join("db"))?.len())
 }
 
-/// Why nothing may be written at `path`, if its disk is nearly full.
+/// Returns an error value if the disk of `path` is nearly full.
 pub(crate) fn space_problem(path: &Path) -> Option<LowSpace> {
-    // A file system that cannot say how much is free is not refused for that: a failed write is noticed anyway.
+    // Allow the write if the file system cannot report its free space. A failed write is detected anyway.
     let free_bytes = fs2::available_space(path).ok()?;
     (free_bytes < RESERVE_BYTES).then(|| LowSpace { path: path.to_owned(), free_bytes })
 }
 
-/// The revision and, against torn or foreign content, its complement.
+/// The revision followed by its complement, which detects torn or foreign content.
 fn watermark(last: Revision) -> [u8; 16] {
     ((u128::from(last.0) << 64) | u128::from(!last.0)).to_be_bytes()
 }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watermark_comes_back_and_rubbish_does_not() {
+    fn a_watermark_is_parsed_and_invalid_bytes_are_rejected() {
         for revision in [0, 1, 77, u64::MAX] {
             assert_eq!(parse_watermark(&watermark(Revision(revision))), Some(Revision(revision)));
         }

@@ -23,38 +23,38 @@ pub enum OpenError {
     /// The directory cannot be made or used.
     #[error("user store {path:?}: the directory cannot be used: {source}; check its owner and permissions")]
     Directory {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
-        /// what the system says
+        /// The system's error.
         source: io::Error,
     },
-    /// Another process has it open, or this one does twice.
+    /// Another process has the store open, or this process has opened it twice.
     #[error(
         "user store {path:?}: it is open in another process; stop that process, or use another directory for this one"
     )]
     Locked {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
     },
-    /// What is there cannot be trusted.
+    /// The database is damaged.
     #[error(
         "user store {path:?}: it is damaged: {reason}; move the directory aside; in a cluster, start without it, then \
          run `ciqadamq cluster remove` and `cluster add` for this node on another node; on a single node, restore a \
          backup or provision the users again"
     )]
     Corrupt {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
-        /// what does not fit
+        /// The damage that was found.
         reason: String,
     },
-    /// A sled database of somebody else.
+    /// The directory holds another program's sled database.
     #[error(
         "user store {path:?}: this database was not made by this broker's user store; use another directory, and \
          import users from an older broker through the REST API"
     )]
     Foreign {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
     },
     /// Written by another version of the store.
@@ -62,22 +62,22 @@ pub enum OpenError {
         "user store {path:?}: its format is {found}, this version reads {supported}; start the version that wrote it"
     )]
     Version {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
-        /// on disk
+        /// The format on disk.
         found: u32,
-        /// by this code
+        /// The format that this version supports.
         supported: u32,
     },
-    /// The disk does not do what is asked.
+    /// A disk operation failed.
     #[error("user store {path:?}: {reason}; check the disk's free space and health")]
     Disk {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
-        /// what the database says
+        /// The database's error.
         reason: String,
     },
-    /// No thread for the writer.
+    /// The writer thread could not be started.
     #[error("user store: the writer thread cannot be started: {0}; raise the limit of threads")]
     Thread(#[source] io::Error),
 }

@@ -1,18 +1,17 @@
 //! The user directory on sled: one ordered history of changes, durable before it is acknowledged.
 //!
-//! **The model.** Users change through [`Command`](ciqadamq_core::Command)s alone. They stand in one queue, one thread
-//! takes them from it in batches, and a state machine that is a pure function of its history
-//! ([`decide`](ciqadamq_core::decide)) applies them. The place in the history is the revision. In the broker a replicated
-//! log makes the history ([`ReplicatedUsers`], module `raft`), the same on all nodes; a [`UserStore`] by itself, as tests
-//! have it, makes its own until a log takes it over.
+//! **The model.** Users change only through [`Command`](ciqadamq_core::Command)s. One thread takes them from a queue in
+//! batches, and a deterministic state machine ([`decide`](ciqadamq_core::decide)) applies them. A command's position in
+//! the history is its revision. In the broker, a replicated log orders the commands on all nodes ([`ReplicatedUsers`],
+//! module `raft`). A standalone [`UserStore`], as used in tests, orders them itself until a log takes over.
 //!
-//! **What holds**
-//! - `Ok` means: on the disk, fsynced, every observer told. A process or a machine that dies afterwards loses nothing.
-//! - Records are read from memory: a login never waits for the disk, and goes on when the disk has failed.
-//! - A reader sees durable states only, each batch as a whole, and each page of a listing as one moment.
+//! **Guarantees**
+//! - `Ok` means that the change is fsynced and all observers are notified. A later crash or power cut cannot lose it.
+//! - Records are read from memory, so logins never wait for the disk and continue if it fails.
+//! - Readers see only durable states. Each batch appears atomically, and each page of a listing is consistent.
 //! - A write that fails changes nothing for any reader.
-//! - A damaged database is refused, never emptied. So is one that lost changes which were acknowledged.
-//! - The writer thread owns the one `StateMachine`; there is no second way to write.
+//! - A database that is damaged or has lost acknowledged changes is refused, never emptied.
+//! - The writer thread owns the only `StateMachine`, and all writes go through it.
 //!
 //! **Where things are**
 //!
@@ -20,8 +19,8 @@
 //! | --- | --- |
 //! | `store.rs` | [`UserStore`], the `UserDirectory` of the broker |
 //! | `writer.rs` | the thread: batch, commit, notify, respond |
-//! | `state_machine.rs` | commands and snapshots into records |
-//! | `records.rs` | what readers see |
+//! | `state_machine.rs` | applies commands and snapshots to the records |
+//! | `records.rs` | the records in memory, which readers see |
 //! | `snapshot.rs` | all records as of one revision |
 //! | `database.rs`, `disk.rs`, `blobs.rs` | sled, opened with all its checks; directory, fsync, free space |
 //! | `digest.rs` | a digest of all records, which replicas compare |

@@ -1,4 +1,4 @@
-//! The store's numbers for Prometheus, read when somebody asks.
+//! Exports the store's statistics to Prometheus. They are read at each scrape.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 use crate::raft::RaftGauges;
 use crate::{Counters, ReplicatedUsers};
 
-/// Shows the metrics of the users. Long before the plugin starts, which in a cluster waits for the others: that is when they are looked at.
+/// Registers the metrics of the user store. Call it before the plugin starts: a node first waits for its cluster, and
+/// operators need the metrics during that wait.
 ///
 /// # Errors
-/// That the registry has them already.
+/// If the metrics are already registered.
 pub fn register_metrics(users: &Arc<ReplicatedUsers>, registry: &Registry) -> prometheus::Result<()> {
     registry.register(Box::new(RaftGauges::new("users", users.clone())?))?;
     registry.register(Box::new(users.fault_metrics()?))?;
@@ -45,7 +46,7 @@ impl StoreMetrics {
         })
     }
 
-    /// Brings the counter to what the store has counted.
+    /// Advances the Prometheus counters to the store's values.
     fn follow(&self, counters: Counters) {
         let Counters { commits: _, applied, rejected, failed, busy } = counters;
         for (result, value) in [("applied", applied), ("rejected", rejected), ("failed", failed), ("busy", busy)] {

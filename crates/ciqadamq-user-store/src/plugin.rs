@@ -17,7 +17,7 @@ pub const NAME: &str = env!("CARGO_PKG_NAME");
 /// Registers and starts the plugin. It shows the store to the operator; the store works without it too.
 ///
 /// # Errors
-/// What the plugin manager says.
+/// The plugin manager's error.
 pub async fn register(scx: &ServerContext, users: &Arc<ReplicatedUsers>) -> rmqtt::Result<()> {
     let store = users.store().clone();
     scx.plugins

@@ -1,8 +1,8 @@
-//! What readers see: every record, in memory, as of the last durable change.
+//! All records in memory, as of the last durable change. Every read uses these.
 //!
-//! Why not read from sled: it shows a batch before it is on disk and goes on showing it when writing it has failed; and
-//! its reads write (they finish splits and merges of pages), so after a failed write they fail too. Here the writer
-//! puts a batch in when it is durable, as a whole, and whatever happens to the disk, logins go on.
+//! Reads cannot use sled. It shows a batch before it is durable, and even after its write has failed. Its reads also
+//! write, to finish page splits and merges, so they fail after a failed write. The writer instead publishes each batch
+//! here once it is durable, and logins continue whatever happens to the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -18,23 +18,23 @@ use crate::snapshot::SnapshotState;
 /// All users by name. A record is split into an account when it enters this map.
 pub(crate) type Users = BTreeMap<Username, Account>;
 
-/// Records as they are at one moment, by name: `None` is "does not exist".
+/// Some users' records at one moment. `None` means that the user does not exist.
 pub(crate) type Images = BTreeMap<Username, Option<Arc<User>>>;
 
 /// Readers' side of the state machine.
 pub(crate) struct Records {
     view: RwLock<View>,
     revision: AtomicU64,
-    /// the state of the replicated log that belongs to these records
+    /// The state of the replicated log that matches these records.
     raft_state: RwLock<Option<Vec<u8>>>,
     /// The userids that have lost their last user name, until the writer has told the observers.
     removed_userids: Mutex<Vec<UserId>>,
 }
 
-/// What one moment looks like.
+/// A consistent state of all users.
 pub(crate) struct View {
     pub(crate) users: Users,
-    /// the names of each person
+    /// An index of usernames by userid.
     people: BTreeSet<(UserId, Username)>,
     pub(crate) digest: Digest,
     fault: Option<String>,
@@ -42,7 +42,6 @@ pub(crate) struct View {
 }
 
 impl Records {
-    /// Readers of these records.
     pub(crate) fn new(users: Users, last: Revision) -> Self {
         let people = people(&users);
         let digest = Digest::of(users.values().map(|account| &**account));
@@ -55,7 +54,6 @@ impl Records {
         }
     }
 
-    /// One record.
     pub(crate) fn get(&self, username: &str) -> Option<Arc<User>> {
         self.view.read().users.get(username).map(|account| account.record().clone())
     }
@@ -65,7 +63,7 @@ impl Records {
         self.view.read().users.get(username).cloned()
     }
 
-    /// One page, of one moment.
+    /// One page of a listing, read from a consistent state.
     pub(crate) fn page(&self, query: &UserQuery) -> UserPage {
         let after = query.after.as_deref();
         let view = self.view.read();
@@ -81,23 +79,23 @@ impl Records {
         }
     }
 
-    /// The last applied revision, not younger than what a reader can see.
+    /// The last applied revision. It is never ahead of the records that a reader sees.
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.revision.load(Ordering::Acquire))
     }
 
-    /// Number of users and, if nothing is written now, why.
+    /// The number of users, and the reason if the store is read-only.
     pub(crate) fn facts(&self) -> (u64, Option<String>) {
         let view = self.view.read();
         (view.users.len() as u64, view.fault.clone())
     }
 
-    /// Runs `f` on what is there at this moment; nothing is published meanwhile.
+    /// Runs `f` on the current state, and blocks publishing meanwhile.
     pub(crate) fn with_view<T>(&self, f: impl FnOnce(&View) -> T) -> T {
         f(&self.view.read())
     }
 
-    /// Enters a snapshot that begins now. `None` if there are `max` already.
+    /// Registers a snapshot of the current state. Returns `None` if `max` are already registered.
     pub(crate) fn enter_snapshot(&self, max: usize) -> Option<(Arc<SnapshotState>, Revision)> {
         let mut view = self.view.write();
         view.snapshots.retain(|snapshot| snapshot.strong_count() > 0);
@@ -114,7 +112,7 @@ impl Records {
         self.raft_state.read().clone()
     }
 
-    // What follows is for the state machine alone.
+    // Only the state machine calls the following methods.
 
     /// Notes the state of the replicated log that is on the disk.
     pub(crate) fn set_raft_state(&self, state: Option<Vec<u8>>) {
@@ -125,7 +123,7 @@ impl Records {
         std::mem::take(&mut self.removed_userids.lock())
     }
 
-    /// Shows a change that is durable.
+    /// Makes a durable change visible to readers.
     pub(crate) fn publish(&self, last: Revision, after: Images) {
         let mut view = self.view.write();
         for snapshot in view.snapshots.iter().filter_map(Weak::upgrade) {
@@ -155,11 +153,11 @@ impl Records {
                 }
             }
         }
-        // Last: a login that reads the new revision and then a record must not get the record from before.
+        // Store the revision last: a login that reads the new revision must not then read an older record.
         self.revision.store(last.0, Ordering::Release);
     }
 
-    /// Shows other users instead.
+    /// Replaces all users.
     pub(crate) fn replace(&self, users: Users, last: Revision) {
         let people = people(&users);
         let digest = Digest::of(users.values().map(|account| &**account));
@@ -171,12 +169,12 @@ impl Records {
         view.digest = digest;
         let before = std::mem::replace(&mut view.users, users);
         self.revision.store(last.0, Ordering::Release);
-        // Freeing very many records takes its time; nobody shall wait for it.
+        // Release the lock first, because freeing many records is slow.
         drop(view);
         drop(before);
     }
 
-    /// Says why nothing is written now, or that it is again.
+    /// Sets or clears the reason why the store is read-only.
     pub(crate) fn set_fault(&self, fault: Option<String>) {
         self.view.write().fault = fault;
     }
@@ -184,8 +182,8 @@ impl Records {
 
 impl View {
     fn names_of<'a>(&'a self, userid: &'a UserId, after: Option<&'a str>) -> impl Iterator<Item = &'a Username> {
-        // What is no name, as it may stand in `after`, cannot be searched for; then the person's names are passed over
-        // one by one. `!` is the least of all names.
+        // If `after` is not a valid username, it cannot be a key. Start at the userid's first name instead, and skip
+        // forward. `!` is the smallest valid name.
         let from = match after.map(Username::new) {
             Some(Ok(name)) => Bound::Excluded((userid.clone(), name)),
             _ => Username::new("!").map_or(Bound::Unbounded, |least| Bound::Included((userid.clone(), least))),
@@ -200,7 +198,7 @@ impl View {
 
 fn page<'a>(mut users: impl Iterator<Item = &'a Account>, limit: usize) -> UserPage {
     let page: Vec<_> = users.by_ref().take(limit).map(Account::record).cloned().collect();
-    // Whether there is more costs one step, not the rest.
+    // One more step shows whether there is a next page.
     let next = page.last().map(|user| user.username.to_string()).filter(|_| users.next().is_some());
     UserPage { users: page, next }
 }
@@ -209,7 +207,8 @@ fn people(users: &Users) -> BTreeSet<(UserId, Username)> {
     users.values().map(|user| (user.userid.clone(), user.username.clone())).collect()
 }
 
-/// Whose record differs, in order of revisions. When a record went away is not known any more: at the end.
+/// The users whose records differ, in order of revision. Deleted users get `last`, because the revision of their
+/// deletion is unknown.
 pub(crate) fn differences(old: &Users, new: &Users, last: Revision) -> Vec<(Revision, Username)> {
     let mut changed: Vec<_> = new
         .iter()

@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 
 use crate::records::{Images, Records, Users};
 
-/// Most snapshots at a time.
+/// The maximum number of concurrent snapshots.
 const SNAPSHOTS_MAX: usize = 4;
 
-/// Most records that may change behind the back of one snapshot before it is given up: they are kept in memory.
+/// A snapshot fails if more records than this change while it is read, because it keeps their old versions in memory.
 const KEPT_MAX: usize = 100_000;
 
-/// Records read at once, while the writer waits.
+/// The number of records to read under one lock, which blocks the writer.
 const CHUNK: usize = 256;
 
 /// All users as they were at one revision, in order of names.
 ///
-/// Changes go on while it is read; it keeps the records that they replace. It ends with an error if more than 100,000
-/// users change before it is through, or if all users are replaced.
+/// Changes continue while it is read, and it keeps the records that they replace. It ends with an error if more than
+/// 100,000 unread users change, or if all users are replaced.
 pub struct Snapshot {
     records: Arc<Records>,
     state: Arc<SnapshotState>,
@@ -30,15 +30,15 @@ pub struct Snapshot {
     over: bool,
 }
 
-/// What the writer leaves for a snapshot.
+/// The state that a snapshot shares with the writer.
 #[derive(Default)]
 pub(crate) struct SnapshotState(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// records that have changed since, as they were
+    /// The old versions of the records that have changed since the snapshot began.
     images: Images,
-    /// the last name that was read
+    /// The last name that was read.
     after: Option<Username>,
     given_up: Option<&'static str>,
 }
@@ -71,7 +71,7 @@ impl Inner {
         self.given_up = Some(why);
     }
 
-    /// The next records as they were, and whether those were the last.
+    /// Returns the next records as of the snapshot's revision, and whether they are the last.
     fn read(&mut self, users: &Users) -> (BTreeMap<Username, Arc<User>>, bool) {
         let from = self.after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut chunk: BTreeMap<_, _> = users
@@ -108,7 +108,7 @@ impl Snapshot {
         Ok(Self { records: records.clone(), state, last_applied, chunk, over: false })
     }
 
-    /// The revision as of which the records stand.
+    /// The snapshot's revision.
     pub fn last_applied(&self) -> Revision {
         self.last_applied
     }
@@ -125,7 +125,7 @@ impl Iterator for Snapshot {
             if self.over {
                 return None;
             }
-            // While the view is held nothing is published, so what has changed has its image here.
+            // The view's lock blocks publishing, so every changed record has its old version in `images`.
             let read = self.records.with_view(|view| {
                 let mut inner = self.state.0.lock();
                 match inner.given_up {

@@ -1,19 +1,18 @@
-//! The replicated state machine: commands in, records changed.
+//! The state machine that applies commands to the records.
 //!
-//! **Revisions.** Every command takes the revision of its place in the history, also one that is rejected: that is how
-//! a replicated log counts, and it makes the revision of a change depend on nothing but its place. What a command does
-//! is decided by [`ciqadamq_core::decide`] alone.
+//! **Revisions.** Every command takes the next revision, even if it is rejected. A revision therefore depends only on
+//! the command's position in the history, as in a replicated log. [`ciqadamq_core::decide`] alone determines a
+//! command's effect.
 //!
-//! **Durability.** A batch is one sled batch (records and the last revision together) and one fsync. Readers see it when
-//! it is durable, as a whole; until then, and if it fails, they see what was before.
+//! **Durability.** A batch of commands is one sled batch, with the records and the last revision, and one fsync.
+//! Readers see all of it once it is durable, and none of it before that or after a failure.
 //!
-//! **After a failed write** sled is of no use, and nobody can tell whether the batch is on the disk; it is there as a
-//! whole or not at all. If the disk refused the bytes (full, quota) the database is opened again before the next change,
-//! and what it then says is true: should the batch be in it after all, it is published like any change. After any other
-//! error, of fsync above all, the system's idea of what is on the disk is not to be trusted, so no change is made until
-//! the broker is restarted. Readers notice nothing of all this.
+//! **After a failed write** sled is unusable, and the batch is either completely on disk or not at all. If the disk was
+//! full or over quota, the database is reopened before the next change. If it then contains the batch, the batch is
+//! published as usual. After any other error, especially from fsync, the kernel's view of the file cannot be trusted,
+//! so changes are refused until a restart. Reads are not affected.
 //!
-//! There is one [`StateMachine`], it is not shared, and it belongs to the writer thread: there is no other way to write.
+//! The writer thread owns the only [`StateMachine`], and all writes go through it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -44,12 +43,12 @@ pub(crate) struct StateMachine {
 
 enum State {
     Open(Database),
-    /// to be opened again, not before this moment
+    /// The database will be reopened, but not before `retry_at`.
     Broken {
         retry_at: Instant,
         error: StoreError,
     },
-    /// not to be opened again
+    /// The database stays closed until a restart.
     GivenUp {
         error: StoreError,
     },
@@ -57,13 +56,13 @@ enum State {
 
 /// What a batch of commands did.
 pub(crate) struct AppliedBatch {
-    /// one for each command, in order
+    /// One result for each command, in order.
     pub(crate) results: Vec<Result<Applied, Rejection>>,
-    /// what changed, in order of revisions
+    /// The changes, in order of revision.
     pub(crate) changes: Vec<UserChange>,
 }
 
-/// Whose records are not what they were: each with a revision, in order.
+/// The users whose records have changed, in order of revision.
 pub(crate) type Changed = Vec<(Revision, Username)>;
 
 impl StateMachine {
@@ -81,16 +80,16 @@ impl StateMachine {
         self.records.revision()
     }
 
-    /// Makes sure that changes can be written, else says why not. Opens the database again if that is due; then there
-    /// may be changes that were thought to have failed.
+    /// Checks that changes can be written, and reopens the database if a retry is due. Returns any changes that were
+    /// reported as failed but turn out to be on disk.
     ///
-    /// What is `agreed` is in the replicated log already: it may use the reserve of free space, because refusing it
-    /// would only delay it.
+    /// `agreed` changes are already in the replicated log. They may use the reserve of free space, because refusing
+    /// them would only delay them.
     pub(crate) fn recover(&mut self, agreed: bool) -> Result<Changed, StoreError> {
         if let State::GivenUp { error } = &self.database {
             return Err(error.clone());
         }
-        // Full disks are seen before sled meets them; then nothing is broken and nothing to be repaired.
+        // Detect a full disk before sled does, so that the database needs no recovery.
         if !agreed && let Some(low_space) = disk::space_problem(&self.config.path) {
             return Err(low_space.into());
         }
@@ -126,8 +125,7 @@ impl StateMachine {
     /// `first` must be beyond [`last_applied`](Self::last_applied); it may leave a gap, as a log does that also holds
     /// other things than commands. On `Err` nothing has changed for any reader.
     ///
-    /// `raft_state` is written along, so that the users and how far the replicated log was applied are always of one
-    /// moment. It may come without commands.
+    /// `raft_state` is written in the same batch, so that it always matches the users. `commands` may be empty.
     pub(crate) fn apply_batch(
         &mut self,
         first: Revision,
@@ -191,13 +189,13 @@ impl StateMachine {
         raft_state: Option<&[u8]>,
     ) -> Result<Changed, StoreError> {
         if last < self.last_applied() {
-            // Sessions carry the revision of their login; a history that goes back would let old ones in again.
+            // Sessions carry the revision of their login, so going back to an older revision could undo a revocation.
             return Err(StoreError::OutdatedSnapshot { ends_at: last, applied: self.last_applied() });
         }
         self.replace(last, records, raft_state)
     }
 
-    /// The same for the records of another history, which may end at an earlier revision.
+    /// Like [`Self::install_snapshot`], for a different history, which may end at an earlier revision.
     pub(crate) fn replace(
         &mut self,
         last: Revision,
@@ -223,7 +221,7 @@ impl StateMachine {
         Ok(changed)
     }
 
-    /// Everything to the disk, before the end.
+    /// Flushes and closes the database.
     pub(crate) fn close(mut self) {
         if let State::Open(database) = &mut self.database
             && let Err(reason) = database.sync()
@@ -254,9 +252,10 @@ impl StateMachine {
             false => State::GivenUp { error: error.clone() },
         };
         match std::mem::replace(&mut self.database, next) {
-            // sled syncs when it is dropped, and panics if that fails. It is given up already: nothing is lost by that.
+            // sled syncs when it is dropped, and panics if that fails. The panic is harmless, because this instance is
+            // discarded anyway.
             State::Open(database) if may_reopen => drop(catch_unwind(AssertUnwindSafe(|| drop(database)))),
-            // Not even that after an error that is final. The lock is kept until the process ends.
+            // After a permanent error, do not even sync. The lock stays held until the process exits.
             State::Open(database) => std::mem::forget(database),
             State::Broken { .. } | State::GivenUp { .. } => {}
         }
@@ -278,7 +277,7 @@ impl StateMachine {
         }
         tree.apply_batch(head).map_err(|e| self.fail(e.into()))?;
         loop {
-            // Many records are written here: the disk may fill up in between.
+            // Check for each chunk, because a large snapshot can fill the disk.
             disk::space_problem(&self.config.path).map_or(Ok(()), Err)?;
             let (mut batch, before) = (Batch::default(), users.len());
             for user in records.take(INSTALL_CHUNK) {

@@ -1,4 +1,4 @@
-//! The store as the rest of the broker has it.
+//! [`UserStore`], the public interface of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,18 +26,18 @@ const PASSWORD_HASH_BYTES_MAX: usize = 1024;
 
 const CLOSED: &str = "the user store is closed; the broker is shutting down";
 
-/// What has happened since the store was opened.
+/// Statistics since the store was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// batches made durable, each with one fsync
+    /// Batches made durable, each with one fsync.
     pub commits: u64,
-    /// commands that changed a record
+    /// Commands that changed a record.
     pub applied: u64,
-    /// commands that did not fit the record
+    /// Commands that were rejected, such as the creation of an existing user.
     pub rejected: u64,
-    /// commands refused because they could not be written
+    /// Commands refused because they could not be written.
     pub failed: u64,
-    /// commands refused because too many were waiting
+    /// Commands refused because the queue was full.
     pub busy: u64,
 }
 
@@ -53,15 +53,15 @@ pub struct UserStore {
     queue: RwLock<Option<SyncSender<Job>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     writer_id: ThreadId,
-    /// the replicated log makes the changes
+    /// Set once only the replicated log may make changes.
     replicated: AtomicBool,
 }
 
 impl UserStore {
     /// Opens the database, or makes it if there is nothing yet, and starts the writer thread.
     ///
-    /// Reads every record into memory, which takes seconds for a million users. A database that was just
-    /// let go of by another process is waited for, up to a second.
+    /// Reads every record into memory, which takes seconds for a million users. Waits up to a second for another
+    /// process to release the database.
     ///
     /// # Errors
     /// See [`OpenError`]; a damaged database is never emptied or replaced.
@@ -89,9 +89,10 @@ impl UserStore {
 
     /// Takes no more commands, finishes those that wait, flushes, and ends the writer. Blocks for that long.
     ///
-    /// Reading goes on, and the directory is free for another process. Once is enough, more often does no harm; each call returns when the writer has ended.
+    /// Reads still work afterwards, and another process can open the directory. Repeated calls are harmless, and each
+    /// returns when the writer has ended.
     pub fn close(&self) {
-        // Nobody can send any more: the writer ends when it has done what is in the queue.
+        // Dropping the sender ends the writer once it has emptied the queue.
         drop(self.queue.write().take());
         if thread::current().id() == self.writer_id {
             // An observer that closes the store cannot wait for the thread that called it.
@@ -109,7 +110,7 @@ impl UserStore {
     /// All users as of now, in order of names, while changes go on: for a backup or another node.
     ///
     /// # Errors
-    /// If four are being read already.
+    /// If four snapshots are already being read.
     pub fn snapshot(&self) -> Result<Snapshot, DirectoryError> {
         Snapshot::begin(&self.records)
     }
@@ -131,7 +132,7 @@ impl UserStore {
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
-    /// The same for a snapshot of the replicated log, with the log's state.
+    /// Like [`Self::install_snapshot`], and also stores the state of the replicated log.
     pub(crate) async fn install_agreed<I>(
         &self,
         last_applied: Revision,
@@ -187,7 +188,7 @@ impl UserStore {
         self.records.raft_state()
     }
 
-    /// What has happened since the store was opened.
+    /// Statistics since the store was opened.
     pub fn counters(&self) -> Counters {
         let Tally { commits, applied, rejected, failed, busy } = &*self.tally;
         let [commits, applied, rejected, failed, busy] =
@@ -253,7 +254,7 @@ impl UserDirectory for UserStore {
 
     fn status(&self) -> DirectoryStatus {
         let (users, fault) = self.records.facts();
-        // A size that cannot be had is shown as 0; what is wrong with the disk shows in the writes.
+        // Report an unknown size as 0. A disk fault shows in the writes.
         let bytes = disk::size(&self.config.path).unwrap_or(0);
         let closed = self.queue.read().is_none().then(|| CLOSED.to_owned());
         let low_space = || disk::space_problem(&self.config.path).map(|problem| problem.to_string());
@@ -268,7 +269,7 @@ impl Drop for UserStore {
     }
 }
 
-/// Refuses what could not be stored.
+/// Refuses a command whose hash or permissions are too large to store.
 pub(crate) fn check(command: &Command) -> Result<(), ExecuteError> {
     let hash = password_hash(command);
     if hash.is_some_and(|hash| hash.profile_bytes() > PROFILE_BYTES_MAX) {

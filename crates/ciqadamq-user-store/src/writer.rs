@@ -1,8 +1,8 @@
 //! The one thread that changes users.
 //!
-//! It takes what is waiting, up to a batch, applies it, makes it durable with one fsync, tells the observers, and then
-//! responds. While it waits for the disk the next batch gathers: under load many commands share an fsync, and a lonely
-//! command does not wait for company.
+//! It takes a batch of waiting commands, applies it, makes it durable with one fsync, notifies the observers and
+//! responds. The next batch collects during that fsync. Under load many commands thus share an fsync, and a single
+//! command is never delayed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -34,16 +34,16 @@ pub(crate) enum Job {
     Execute(Command, Responder),
     /// Changes of the replicated log, and its state after them.
     Agreed(Vec<Command>, Vec<u8>, AgreedResponder),
-    /// Other users instead of these, and the state of the replicated log that belongs to them.
+    /// Replaces all users, and optionally the state of the replicated log.
     Install(Revision, Source, Option<Vec<u8>>, Responder),
-    /// The same from another history, because this one has diverged.
+    /// Replaces all users with those of another history, because this one has diverged.
     Discard(Revision, Source, Vec<u8>, Responder),
 }
 
-/// Where the outcomes of agreed commands go: one each, or why none could be written.
+/// Receives one outcome for each committed command, or the reason why none could be written.
 pub(crate) type AgreedResponder = oneshot::Sender<Result<Vec<Result<Applied, Rejection>>, StoreError>>;
 
-/// What has happened since the store was opened.
+/// Statistics since the store was opened.
 #[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) commits: AtomicU64,
@@ -58,7 +58,7 @@ pub(crate) fn count(counter: &AtomicU64, n: usize) {
     counter.fetch_add(n as u64, Ordering::Relaxed);
 }
 
-/// Who is told of changes.
+/// The observers of user changes.
 pub(crate) type Observers = RwLock<Vec<Arc<dyn UserObserver>>>;
 
 /// The thread's state.
@@ -78,7 +78,7 @@ impl Writer {
         while let Ok(first) = jobs.recv() {
             let (mut commands, mut responders) = (Vec::new(), Vec::new());
             let mut next = Some(first);
-            // Anything but a single change ends the batch and comes after it, as it was sent.
+            // Any other job ends the batch and runs after it, which keeps the order of the queue.
             let other = loop {
                 match next {
                     Some(Job::Execute(command, responder)) => {
@@ -126,14 +126,14 @@ impl Writer {
         }
     }
 
-    /// Commands that a quorum has in its logs. They cannot be refused, only delayed.
+    /// Applies commands that the replicated log has committed. They cannot be refused, only delayed.
     fn agreed(&mut self, commands: &[Command], raft_state: &[u8], responder: AgreedResponder) {
         let outcome = self.apply(commands, Some(raft_state));
         if let Err(reason) = &outcome {
             count(&self.tally.failed, commands.len());
             tracing::error!(commands = commands.len(), %reason, "committed user changes cannot be written");
         }
-        // Whoever asked may be gone; the changes stand.
+        // The caller may have stopped waiting. The changes still apply.
         let _ = responder.send(outcome.map(|batch| batch.results));
     }
 
@@ -206,8 +206,8 @@ impl Writer {
         Ok(())
     }
 
-    /// sled panics where it finds its own files inconsistent: that ends the changes, not the thread, which still has to
-    /// respond.
+    /// Catches the panic that sled raises on inconsistent files. The store becomes read-only, but the thread survives
+    /// to respond.
     fn guarded<T>(&mut self, f: impl FnOnce(&mut StateMachine) -> Result<T, StoreError>) -> Result<T, StoreError> {
         catch_unwind(AssertUnwindSafe(|| f(&mut self.machine))).unwrap_or_else(|_| Err(self.machine.give_up()))
     }

@@ -73,7 +73,7 @@ pub(super) async fn check_snapshot(
     check_request(node, &request.vote, entry.into_iter()).map_err(unavailable)
 }
 
-/// What a member that has applied `entry` can compare its users with: see [`Report::earlier`].
+/// The state to send to a member whose last applied entry is `entry`. See [`Report::earlier`].
 pub(super) fn own_state_at(node: &Node, entry: Position) -> Option<StateAt> {
     match node.progress.applied_instead_of(entry.into()) {
         Some(own) => node.progress.state_at(None).map(|latest| StateAt { entry: own.into(), ..latest }),

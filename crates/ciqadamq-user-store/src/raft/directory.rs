@@ -1,4 +1,4 @@
-//! The user directory of the broker: read here, changed through the replicated log.
+//! The broker's user directory. Reads are local, and changes go through the replicated log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,19 +24,19 @@ use super::service::UsersService;
 use super::{formation, members, probes, rewound};
 use crate::{OpenError, UserStore, store};
 
-/// How long a node alone may take to lead itself.
+/// How long a single node may take to elect itself.
 const ALONE_WITHIN: Duration = Duration::from_secs(20);
 
-/// Pause between looks at whether it has caught up.
+/// How often to check whether the node has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Why the directory did not start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The files are not as they should be.
+    /// The files cannot be opened or are damaged.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It is a copy of another node's.
+    /// The store is a copy of another node's.
     #[error(
         "user store {path:?}: it is a copy of node {of}'s, and this is node {node}; two nodes with the same state \
          would vote twice. If this is node {of}, correct cluster.node_id (NODE_ID). Otherwise move it aside, start \
@@ -44,20 +44,20 @@ pub enum StartError {
          ciqadamq cluster add {node} URL"
     )]
     Copied {
-        /// of the database
+        /// The database's directory.
         path: PathBuf,
-        /// whose it is
+        /// The node that the store belongs to.
         of: NodeId,
-        /// this node
+        /// This node.
         node: NodeId,
     },
-    /// It belongs to a cluster, and this node is configured to be alone.
+    /// The store belongs to a cluster, but this node is configured as a single node.
     #[error(
         "the user directory belongs to a cluster of the nodes {0:?}; set cluster.enabled = true, or remove the other \
          nodes first (ciqadamq cluster remove)"
     )]
     Clustered(Vec<NodeId>),
-    /// The log does not run.
+    /// The replicated log failed to start.
     #[error("cannot start the replicated log of users: {0}")]
     Raft(String),
 }
@@ -70,9 +70,10 @@ impl StartError {
 
 /// The user directory, the same on all members.
 ///
-/// Reads come from this node and need no other. Until it has caught up with what was acknowledged before it started, and
-/// again after it may have missed something (it was paused, its disk is full or slow, it was removed), reads are refused: a
-/// user deleted meanwhile must not be let in once more. Else it goes on with what it knows, whoever else can be reached.
+/// Reads are local. They are refused until the node has applied all changes that were acknowledged before it started,
+/// so that a deleted user cannot log in. They are refused again whenever the node may have missed a change: after a
+/// pause, with a full or slow disk, or after its removal. Otherwise the node keeps serving reads, even if it reaches no
+/// other member.
 pub struct ReplicatedUsers {
     node: Arc<Node>,
     proposer: Proposer,
@@ -80,8 +81,8 @@ pub struct ReplicatedUsers {
 }
 
 impl ReplicatedUsers {
-    /// Starts the log of these users and offers the service `users` to other nodes. A node alone can be used when this
-    /// returns; one of a cluster says in `health` (condition `users`) when it can.
+    /// Starts the replicated log and offers the service `users` to other nodes. A single node is ready when this
+    /// returns. A cluster node reports its readiness in `health`, as the condition `users`.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing was emptied or replaced.
@@ -117,7 +118,7 @@ impl ReplicatedUsers {
         Ok(Arc::new(Self { node, proposer, tasks: Mutex::new(tasks) }))
     }
 
-    /// Waits until this node may be asked about users. In a cluster without a quorum this does not end.
+    /// Waits until this node serves reads. In a cluster without a quorum, it waits indefinitely.
     pub async fn caught_up(&self) {
         while !self.node.has_caught_up() {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -141,7 +142,7 @@ impl ReplicatedUsers {
         FaultMetrics::new(self.node.clone())
     }
 
-    /// Hands over, takes no more changes, stops the log, and closes the store; reads go on.
+    /// Hands over the leadership, stops the log and closes the store. Reads still work afterwards.
     pub async fn close(&self) {
         self.hand_over().await;
         for task in self.tasks.lock().drain(..) {

@@ -1,11 +1,11 @@
-//! How a cluster begins, and how a node learns that it has caught up. One task, for as long as the process runs.
+//! The task that forms the cluster and tracks whether this node has caught up.
 //!
-//! **Forming.** Only the founder forms a cluster, only with all configured nodes, and only when each of them says that it
-//! has no users yet. So no two nodes ever form one, a founder that lost its disk does not begin anew beside the others,
-//! and a node that comes late is added by an operator.
+//! **Forming.** Only the founder forms a cluster, and only when every configured node reports that it has no users yet.
+//! Two nodes therefore never both form one, and a founder that lost its disk cannot start a second cluster. An operator
+//! adds any later node.
 //!
-//! **Catching up.** A node lets nobody log in before it has applied everything that was acknowledged up to a moment after
-//! its start. The leader says up to where that is, after a quorum has confirmed that it leads.
+//! **Catching up.** A node accepts no login until it has applied every change that was acknowledged before its start.
+//! The leader supplies that log index, the *read index*, after a quorum has confirmed its leadership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use super::recovery;
 use super::service::{hello, read_index};
 use super::types::{Call, Hello, Member, ReadIndexError, Reply};
 
-/// Time for a node to say who it is.
+/// The timeout of a `Hello` call.
 const HELLO: Duration = Duration::from_secs(1);
-/// Time for the leader to ask its quorum, and to apply what is missing, before both are tried again.
+/// The timeouts for getting the read index and for applying up to it. Both steps are retried afterwards.
 const READ_INDEX: Duration = Duration::from_secs(2);
 const APPLY: Duration = Duration::from_secs(5);
-/// How long a leader with a quorum is looked for by who wants to know the latest. Longer than an election.
+/// How long [`up_to_date`] waits for a leader with a quorum. It is longer than an election.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// Pause between tries, and between looks at a running cluster.
+/// The intervals between attempts to catch up, and between checks of a running cluster.
 const TRY_EVERY: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How often a node that serves asks whether it knows everything, while it hears of a leader. It is a call for each member.
+/// How often a ready node with a leader requests the read index. Each request costs a call to every member.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// A node that lacks acknowledged changes for this long stops being ready, so that clients go to the others.
 const LAG_LIMIT: Duration = Duration::from_secs(2);
 
-/// Runs for ever in a cluster, and until it has caught up on a node alone.
+/// Never returns in a cluster. On a single node, it returns once the node has caught up.
 pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
     loop {
         let mut logged = None;
@@ -55,13 +55,13 @@ pub(crate) async fn run(node: Arc<Node>, proposer: Proposer) {
         announce(&node).await;
         node.set_caught_up(Ok(()));
         if let Some(reason) = node.take_missed() {
-            // While it caught up.
+            // The node may have missed another change while it was catching up.
             node.set_caught_up(Err(reason));
             continue;
         }
         tracing::info!(members = ?node.members().keys().collect::<Vec<_>>(), "users: caught up");
         if !node.config.is_clustered() {
-            // Nobody else changes anything: it misses nothing, whether it was paused or its log cannot be written.
+            // A single node makes all changes itself, so a pause or a full disk cannot make it miss one.
             return;
         }
         let reason = keep_looking(&node).await;
@@ -139,7 +139,7 @@ async fn read_index_from_leader(node: &Node) -> Result<u64, ReadIndexError> {
 async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
     let metrics = node.metrics().ok_or(ReadIndexError::NotLeader)?;
     if is_leader(&metrics) {
-        // It is a member as long as it leads.
+        // A leader always passes the check for membership, so any error means that it has no quorum.
         return read_index(node, (node.id(), node.incarnation())).await.map_err(|_| ReadIndexError::NoQuorum);
     }
     // A removed node gets no more heartbeats, so it may know no leader. It then asks every member, and the leader responds.
@@ -169,7 +169,7 @@ async fn request_read_index(node: &Node) -> Result<u64, ReadIndexError> {
     Err(worst)
 }
 
-/// Whether another configured node has users of its own, though this one believes to be the only member.
+/// Detects another configured node with its own user directory, if this node considers itself the only member.
 async fn not_the_only_one(node: &Node) -> Option<NotReady> {
     if !node.config.is_clustered() || node.members().len() > 1 {
         return None;
@@ -183,10 +183,10 @@ async fn not_the_only_one(node: &Node) -> Option<NotReady> {
     Some(NotReady::SecondDirectory { other: other.node })
 }
 
-/// What the other configured nodes say of who they are.
+/// The response of each other configured node to `Hello`.
 type Greeted = BTreeMap<NodeId, Result<Hello, PeerError>>;
 
-/// Asks them.
+/// Sends `Hello` to all other configured nodes.
 async fn greet(node: &Node) -> Greeted {
     let others = node.config.nodes.keys().copied().filter(|id| *id != node.id());
     let greeted = others.map(|id| async move {
@@ -270,13 +270,14 @@ fn own_url(node: &Node) -> String {
 /// Tells the others that this node is back, so that they wait for it again when a user changes.
 async fn announce(node: &Node) {
     let told = node.other_members().into_iter().map(|(id, member)| async move {
-        // Whoever does not hear it finds out by itself.
+        // A member that misses this call finds the node with its periodic `Hello`.
         let _ = node.network.call(id, Some(member.incarnation), Call::Announce, HELLO).await;
     });
     join_all(told).await;
 }
 
-/// Calls members that were not reached, so that their return is noticed; ends with why this node must not serve.
+/// Monitors a ready node, and returns the reason when it must stop serving. It also calls unreachable members, to
+/// notice their return.
 async fn keep_looking(node: &Node) -> NotReady {
     let mut asked = Instant::now();
     let mut lags_since = None;
@@ -302,7 +303,7 @@ async fn keep_looking(node: &Node) -> NotReady {
             .into_iter()
             .filter(|(id, _)| matches!(node.network.peers.reachability(*id), Reachability::Unreachable { .. }));
         let called = unreached.map(|(id, member)| async move {
-            // What it says is noted where calls are made.
+            // The network layer records whether the member was reachable.
             let _ = node.network.call(id, Some(member.incarnation), Call::Hello, HELLO).await;
         });
         join_all(called).await;
@@ -315,8 +316,8 @@ async fn keep_looking(node: &Node) -> NotReady {
     }
 }
 
-/// Why this node must not go on with what it knows, if a quorum says that there is more, or that it is none of them. Without a
-/// quorum nobody changes anything.
+/// Returns a reason to stop serving if the leader reports changes that this node cannot apply, or that it is not a
+/// member. Without a quorum no change can be made, so the node keeps serving.
 async fn is_behind(node: &Node) -> Option<NotReady> {
     match read_index_from_leader(node).await {
         Ok(index) => apply_up_to(node, index).await.err(),

@@ -9,9 +9,9 @@
 //! | default | `purged` | the last entry that was dropped because a snapshot has it |
 //! | `log` | index, 8 bytes big endian | the entry |
 //!
-//! Every commit is one sled transaction over both trees, one flush and one fsync, and the number of commits is
-//! noted in a file beside it. A log that knows of fewer commits than the note has lost some. A node with peers then
-//! abstains until it has caught up, and any other refuses to start.
+//! Every commit is one sled transaction over both trees, with one flush and one fsync. A separate file records the
+//! number of commits. If the log has fewer, it has lost some: a node with peers then abstains until it has caught up,
+//! and any other node refuses to start.
 //!
 //! An entry is purged only after the users on disk include it.
 
@@ -47,7 +47,8 @@ use crate::error::WriteError;
 const FORMAT: u32 = 1;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Entries read at once for another node; with the limit of a batch this stays below the limit of a call.
+/// The most entries to read for one call to another node. Together with the batch limit, this keeps the call below its
+/// size limit.
 const READ_MAX: usize = 32;
 
 /// The log of this node. Clones are the same log.
@@ -63,9 +64,9 @@ struct Inner {
     log: Tree,
     /// The last entry that is durable in the state machine.
     applied: watch::Receiver<Option<LogId<NodeId>>>,
-    /// taken for each write
+    /// Locked for each write.
     writer: Mutex<Writer>,
-    /// Apart from the writer, so that readers do not wait for the disk.
+    /// Separate from the writer's lock, so that readers do not wait for the disk.
     extent: Mutex<Extent>,
     disk_watch: Arc<DiskWatch>,
 }
@@ -93,14 +94,14 @@ impl Extent {
 
 struct Writer {
     disk: Disk,
-    /// after a failed write nothing is known of what is on the disk: no other one is tried
+    /// Set by a failed write. The state of the disk is then unknown, so no further write is attempted.
     broken: Option<Arc<WriteError>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         if self.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen()) {
-            // sled syncs when it is dropped, and panics if that fails: it is never dropped then.
+            // Leak the database: sled syncs when it is dropped, and panics if that fails.
             std::mem::forget((self.db.clone(), self.log.clone()));
         }
     }
@@ -205,12 +206,11 @@ impl LogStore {
         [self.last(), self.applied()].into_iter().flatten().all(|own| own.index < entry.index)
     }
 
-    /// Which data directory this is.
+    /// The random identifier of this data directory.
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.inner.incarnation
     }
 
-    /// The last entry.
     pub(crate) fn last(&self) -> Option<LogId<NodeId>> {
         self.extent().last
     }
@@ -245,7 +245,6 @@ impl LogStore {
         *self.inner.applied.borrow()
     }
 
-    /// The last vote.
     pub(crate) fn vote(&self) -> Option<Vote<NodeId>> {
         self.extent().vote
     }
@@ -258,17 +257,17 @@ impl LogStore {
         self.save_vote_blocking(&Vote::new(entry.leader_id.term, entry.leader_id.node_id))
     }
 
-    /// Whether a write failed in a way that opening it again cannot mend.
+    /// Whether a write has failed in a way that reopening the log cannot repair.
     pub(crate) fn is_lost(&self) -> bool {
         self.inner.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen())
     }
 
-    /// All entries after `index`. For the start; they are few, because a snapshot is made every so many.
+    /// All entries after `index`. Used at start-up; regular snapshots keep their number small.
     pub(crate) fn entries_after(&self, index: Option<u64>) -> Result<Vec<Entry>, LogError> {
         self.read((index.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded), usize::MAX)
     }
 
-    /// Why nothing may be added, if the disk is nearly full.
+    /// Returns an error value if the disk is nearly full.
     pub(crate) fn space_problem(&self) -> Option<LowSpace> {
         disk::space_problem(&self.inner.path)
     }
@@ -283,7 +282,7 @@ impl LogStore {
         self.write(Batch::default(), Some(batch), |extent| extent.last = last.or(extent.last))
     }
 
-    /// Notes a vote, durably. Blocks.
+    /// Saves a vote durably. Blocks.
     pub(crate) fn save_vote_blocking(&self, vote: &Vote<NodeId>) -> Result<(), LogError> {
         let mut batch = Batch::default();
         batch.insert("vote", encode(&wire::Ballot::from(*vote))?);
@@ -379,7 +378,7 @@ impl LogStore {
         entries
     }
 
-    /// Runs something that writes on a thread that may wait for the disk.
+    /// Runs a write on a blocking thread, and times it.
     async fn blocking(
         &self,
         what: ErrorVerb,
@@ -434,10 +433,10 @@ impl RaftLogStorage<Types> for LogStore {
         self.blocking(ErrorVerb::Write, move |this| this.save_vote_blocking(&vote)).await
     }
 
-    /// As one that no quorum has given yet: a leader that is started again must ask once more.
+    /// Returns the vote as uncommitted, so that a restarted leader must be elected again.
     ///
-    /// It would go on where it was otherwise, without knowing up to where its quorum has had the log: that is not on the disk. Asked
-    /// what was acknowledged, it would name an earlier entry, and who asked would miss a user that exists, or let in one that does not.
+    /// It would otherwise resume as leader without its commit index, which is not on disk. Its read index would be too
+    /// low, and a node that relied on it could refuse a new user or accept a deleted one.
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, StorageError<NodeId>> {
         Ok(self.vote().map(|vote| Vote { committed: false, ..vote }))
     }

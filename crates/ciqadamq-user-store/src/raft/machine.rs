@@ -1,7 +1,7 @@
-//! Entries of the log into the user store.
+//! Applies log entries to the user store.
 //!
-//! The users and how far the log was applied are written as one sled batch, so they are always of one moment, whatever
-//! is killed when. Whoever waits for a batch of this node, or for an index, is told here.
+//! The users and the last applied entry are written in one sled batch, so they stay consistent through any crash. This
+//! module also wakes the tasks that wait for a batch or a log index.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::Cursor;
@@ -31,12 +31,12 @@ use crate::UserStore;
 /// How many past states are kept for comparisons with members that are behind.
 const STATES_KEPT: usize = 1024;
 
-/// What others can see and wait for.
+/// The state machine's progress, which other tasks can read and wait for.
 pub(crate) struct Progress {
     store: Arc<UserStore>,
     applied: watch::Sender<Option<LogId<NodeId>>>,
     waiting: Mutex<HashMap<BatchId, oneshot::Sender<(u64, Outcome)>>>,
-    /// snapshots that were installed: entries were skipped, and what they did cannot be told
+    /// The number of installed snapshots. A snapshot skips entries, whose outcomes are then unknown.
     jumps: AtomicU64,
     current: RwLock<Option<Kept>>,
     /// The users after each of the last writes, oldest first.
@@ -55,7 +55,7 @@ pub(crate) struct Kept {
 }
 
 impl Progress {
-    /// As far as the store has come.
+    /// Starts from the last entry that the store has applied.
     pub(crate) fn new(store: Arc<UserStore>) -> Result<Arc<Self>, MachineError> {
         let last = Self::read(&store)?.last;
         let progress = Arc::new(Self {
@@ -107,7 +107,7 @@ impl Progress {
         Applied::decode(&bytes).map_err(MachineError::UnreadableState)
     }
 
-    /// What the store holds.
+    /// The last applied entry and the membership, as stored.
     pub(crate) fn state(&self) -> Result<Applied, MachineError> {
         Self::read(&self.store)
     }
@@ -128,14 +128,15 @@ impl Progress {
         let _ = self.applied().wait_for(|last| last.is_some_and(|last| last.index >= index)).await;
     }
 
-    /// Will hear of a batch when this node applies it: index and outcome. Bounded by the batches under way.
+    /// Returns a receiver for a batch's index and outcome, which are sent when this node applies it. Only batches in
+    /// flight are registered.
     pub(crate) fn expect(&self, id: BatchId) -> oneshot::Receiver<(u64, Outcome)> {
         let (told, hears) = oneshot::channel();
         self.waiting.lock().insert(id, told);
         hears
     }
 
-    /// Nobody waits for it any more.
+    /// Cancels [`Self::expect`].
     pub(crate) fn forget(&self, id: &BatchId) {
         self.waiting.lock().remove(id);
     }
@@ -164,7 +165,7 @@ impl Progress {
         Ok(())
     }
 
-    /// The same for a snapshot of another history.
+    /// Like [`Self::install`], for a snapshot of a different history.
     pub(crate) async fn replace(
         &self,
         meta: &SnapshotMeta<NodeId, Member>,
@@ -192,13 +193,13 @@ impl Progress {
         Ok(())
     }
 
-    /// How often entries were skipped.
+    /// The number of snapshots installed so far.
     pub(crate) fn jumps(&self) -> u64 {
         self.jumps.load(Ordering::Acquire)
     }
 }
 
-/// The state machine as openraft wants it.
+/// Implements openraft's `RaftStateMachine`.
 pub(crate) struct Machine {
     progress: Arc<Progress>,
     log: LogStore,
@@ -210,7 +211,7 @@ impl Machine {
     }
 }
 
-/// Reads all users of one moment.
+/// Builds a snapshot from a consistent view of all users.
 pub(crate) struct Builder {
     progress: Arc<Progress>,
     begun: Result<(crate::Snapshot, Applied), MachineError>,
@@ -282,20 +283,20 @@ impl RaftStateMachine<Types> for Machine {
         let mut waiting = self.progress.waiting.lock();
         let tell = |((id, outcome), index): ((Option<BatchId>, Outcome), u64)| {
             if let Some(told) = id.and_then(|id| waiting.remove(&id)) {
-                // Whoever waited may have given up.
+                // The proposer may have stopped waiting.
                 let _ = told.send((index, outcome.clone()));
             }
             outcome
         };
         let outcomes = outcomes.into_iter().zip(indexes).map(tell).collect();
         drop(waiting);
-        // Afterwards: whoever sees an entry of a later reign here has heard of all before it.
+        // Advance last, so that a proposer that sees an entry of a later reign already has all earlier outcomes.
         self.progress.advance(last);
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        // No entry is applied meanwhile, so the two belong together.
+        // No entry is applied during this call, so the state and the users match.
         let begun = self.progress.state().and_then(|state| {
             let users = self.progress.store.snapshot().map_err(SnapshotError::Users)?;
             Ok((users, state))
@@ -325,7 +326,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// What an entry will have done.
+/// An entry's outcome if it is already known, or else its batch and number of commands.
 enum Slot {
     Settled(Option<BatchId>, Outcome),
     Commands(BatchId, usize),
@@ -336,7 +337,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let unreadable = |error: MachineError| failure(ErrorSubject::Snapshot(None), ErrorVerb::Read, error);
         let begun = std::mem::replace(&mut self.begun, Err(SnapshotError::AlreadyRead.into()));
         let (users, state) = begun.map_err(unreadable)?;
-        // Many users take a while; other tasks go on.
+        // Encoding many users would block the runtime.
         let bytes = spawn_blocking(move || snapshot::encode(users)).await;
         let bytes = bytes.unwrap_or_else(|panic| Err(SnapshotError::Panicked(panic)));
         let bytes = bytes.map_err(|error| unreadable(error.into()))?;

@@ -1,4 +1,4 @@
-//! Nodes taken in and out. Any member takes the order and hands it to the leader.
+//! Adds and removes members. Any member accepts the request and forwards it to the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use super::formation::not_a_member;
 use super::node::{Node, is_leader};
 use super::types::{Call, ChangeError, Incarnation, Member, Raft, RaftError, Reply};
 
-/// Time for the new node to say who it is.
+/// The timeout of a `Hello` call.
 const HELLO: Duration = Duration::from_secs(2);
-/// How long a new node may take to catch up before the order is answered; repeating it goes on from there.
+/// How long a request waits for a new node to catch up. Repeating the request resumes the wait.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// How long a change of the members may take to be agreed on.
+/// How long to wait for a membership change to commit.
 const AGREE: Duration = Duration::from_secs(5);
-/// For a leader to be elected, when none leads.
+/// How long to wait for an election if there is no leader.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 const LEADER_POLL: Duration = Duration::from_millis(50);
-/// For the whole, when another node leads. Shorter than the time limit of a request.
+/// The total time limit of a forwarded request. It is shorter than the API's request timeout.
 const FORWARDED: Duration = Duration::from_secs(18);
 
 pub(crate) async fn add(node: &Arc<Node>, id: NodeId, url: &str) -> Result<(), MembersError> {
@@ -90,7 +90,7 @@ fn refused<T>(text: String) -> Result<T, ChangeError> {
 }
 
 pub(crate) async fn add_as_leader(node: &Node, id: NodeId, url: &str) -> Result<(), ChangeError> {
-    // One at a time; a second one is told, not queued.
+    // Only one change runs at a time. A concurrent one is refused.
     let Ok(_one) = node.changing.try_lock() else {
         return Err(ChangeError::Unavailable("a membership change is already in progress; try again".into()));
     };
@@ -135,8 +135,8 @@ pub(crate) async fn add_as_leader(node: &Node, id: NodeId, url: &str) -> Result<
     agreed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)).await
 }
 
-/// The nodes' credential opens the password hashes, and whoever may change members need not have it: it is sent only to
-/// where the configuration says that a node is.
+/// Allows only a configured address. A call carries the node credential, which gives access to the password hashes and
+/// which the caller of this API need not have.
 fn may_be_called(node: &Node, id: NodeId, url: &str) -> Result<(), ChangeError> {
     match node.config.nodes.get(&id) {
         Some(configured) if configured.trim_end_matches('/') == url.trim_end_matches('/') => Ok(()),
@@ -202,7 +202,8 @@ pub(crate) async fn remove_as_leader(node: &Node, id: NodeId) -> Result<(), Chan
     let ids = BTreeSet::from([id]);
     let change = if voters.contains(&id) { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
     agreed(raft.change_membership(change, false)).await?;
-    // From now on it does not hear who is deleted. By itself it finds out within seconds, and lets clients in until then.
+    // The removed node no longer learns of deleted users, so tell it now. It would otherwise accept logins for a few
+    // more seconds.
     if id == node.id() {
         node.miss(not_a_member(node));
     } else if let Err(error) = node.network.call(id, Some(member.incarnation), Call::Removed, HELLO).await {
@@ -211,7 +212,8 @@ pub(crate) async fn remove_as_leader(node: &Node, id: NodeId) -> Result<(), Chan
     Ok(())
 }
 
-/// Refuses to take a node out whose absence would leave members that cannot agree on anything: neither on users, nor on taking it in again.
+/// Refuses a removal that would leave no reachable majority. The cluster could then neither change users nor add the
+/// node again.
 async fn leaves_a_majority(node: &Node, voters: &BTreeSet<NodeId>, id: NodeId) -> Result<(), ChangeError> {
     let left: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != id).collect();
     let answers = left.iter().map(|voter| async move { (*voter, responds(node, *voter).await) });
@@ -226,7 +228,7 @@ async fn leaves_a_majority(node: &Node, voters: &BTreeSet<NodeId>, id: NodeId) -
     ))
 }
 
-/// Waits until a quorum has a change of the members, with a limit.
+/// Waits up to [`AGREE`] for a membership change to commit.
 async fn agreed<T>(
     change: impl Future<Output = Result<T, RaftError<ClientWriteError<NodeId, Member>>>>,
 ) -> Result<(), ChangeError> {

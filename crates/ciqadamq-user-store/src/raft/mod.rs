@@ -1,29 +1,28 @@
-//! The replicated log that makes the history of users, on openraft.
+//! The replicated log of user changes, built on openraft.
 //!
-//! **The model.** A change is an entry of a log that a quorum of the members has on disk. Every member applies the same
-//! entries in the same order to its [`UserStore`](crate::UserStore). A node alone is a log with one voter: there is one
-//! way for a change, whatever the number of nodes.
+//! **The model.** A change is a log entry that a quorum of the members has on disk. Every member applies the same
+//! entries in the same order to its [`UserStore`](crate::UserStore). A single node is a log with one voter, so all
+//! deployments use the same code.
 //!
-//! **A change's way.** [`ReplicatedUsers::execute`](directory::ReplicatedUsers) puts it in a bounded queue; `proposer`
-//! takes what waits as one batch and gives it to the leader, wherever that is; there it becomes one entry, one fsync on
-//! each member. Its outcome is what the entry did *here*, when this node applied it. Then the other members that can be
-//! reached are waited for, so that whoever gets the answer can log in anywhere.
+//! **The path of a change.** [`ReplicatedUsers::execute`](directory::ReplicatedUsers) puts it in a bounded queue.
+//! `proposer` sends all waiting changes to the leader as one batch, which becomes one entry and costs one fsync on each
+//! member. The outcome is the result of applying that entry. Before it responds, the node waits for the other reachable
+//! members, so that the user can log in on any of them.
 //!
-//! **Whether a change happened** is never guessed. An entry carries the reign (term and leader) it was proposed in, and
-//! has no effect in any other. So once this node has applied an entry of a later reign, a change of the earlier one that
-//! did not show up never will, and can be proposed again. Where that cannot be known in time, the caller is told so.
+//! **Retries.** A batch carries the *reign* (term and leader) in which it was proposed, and has no effect in any other.
+//! Once this node has applied an entry of a later reign, a missing batch can never take effect, so it is safe to
+//! propose it again. If the outcome is still unknown at the deadline, the caller is told so.
 //!
-//! **Who is who.** Every data directory has a random incarnation, which is part of the membership. A node that comes
-//! back with an empty directory is not the member it was: it has forgotten its votes, so nobody lets it vote until it
-//! has been taken out and in again.
+//! **Identity.** Every data directory has a random *incarnation*, which is part of the membership. A node that returns
+//! with an empty directory has forgotten its votes. It cannot vote until an operator removes it and adds it again.
 //!
 //! | file | idea |
 //! | --- | --- |
-//! | `types.rs` | entries, members, and what nodes say to each other |
+//! | `types.rs` | entries, and the calls between nodes |
 //! | `log.rs` | log, vote and incarnation on sled |
-//! | `machine.rs`, `snapshot.rs` | entries into the user store; all users as bytes |
-//! | `network.rs`, `service.rs` | calls out, calls in |
-//! | `node.rs` | the raft of this node: started, watched, started again |
+//! | `machine.rs`, `snapshot.rs` | applies entries to the user store; encodes snapshots |
+//! | `network.rs`, `service.rs` | outgoing and incoming calls |
+//! | `node.rs` | starts, supervises and restarts this node's raft |
 //! | `repair.rs` | fetches a snapshot when the log was purged too early |
 //! | `probes.rs`, `status.rs`, `disk_watch.rs` | what members report to each other, apart from openraft |
 //! | `host.rs` | connects the group to the leadership layer of `ciqadamq-consensus` |
@@ -31,9 +30,9 @@
 //! | `recovery.rs`, `standing.rs`, `rewound.rs` | brings back a node that has diverged or forgotten |
 //! | `events.rs` | the metrics of those faults |
 //! | `formation.rs` | how a cluster begins, and how a node learns that it has caught up |
-//! | `proposer.rs`, `proposed.rs` | from a change to its outcome; what a leader was asked to put into the log |
+//! | `proposer.rs`, `proposed.rs` | proposes changes; the batches that a leader has received |
 //! | `visibility.rs` | members apply a change before it is acknowledged, or refuse reads |
-//! | `members.rs` | nodes taken in and out |
+//! | `members.rs` | adds and removes members |
 //! | `error.rs`, `not_ready.rs` | why a part failed; why the node refuses logins |
 //! | `directory.rs` | the `UserDirectory` of the broker |
 

@@ -23,7 +23,7 @@ use super::wire::Taken;
 /// Name of the service at the other end.
 pub(crate) const SERVICE: &str = "users";
 
-/// Pause before the next try after a member was not reached.
+/// The delay before retrying an unreachable member.
 const PAUSE: Duration = Duration::from_millis(250);
 
 type CallError<E = RaftError> = RPCError<NodeId, Member, E>;
@@ -33,7 +33,8 @@ impl Request for Call {
     const SERVICE: &str = SERVICE;
     const VERSION: u8 = PROTOCOL;
 
-    /// Entries and heartbeats are one kind of call. There are at most as many at once as batches under way on all nodes.
+    /// Appends use the vital lane because heartbeats are appends too. The batches in flight on all nodes limit their
+    /// number.
     fn lane(&self) -> Lane {
         match self {
             Call::Append(_) | Call::Vote(_) | Call::Status(_) => Lane::Vital,
@@ -42,7 +43,7 @@ impl Request for Call {
     }
 }
 
-/// What all lines of a node share.
+/// Creates a [`Line`] for each member, and holds their shared state.
 #[derive(Clone)]
 pub(crate) struct Lines {
     pub(crate) network: Network,
@@ -59,7 +60,7 @@ impl RaftNetworkFactory<Types> for Lines {
     }
 }
 
-/// The way to one member.
+/// openraft's client for one member.
 pub(crate) struct Line {
     shared: Lines,
     target: NodeId,

@@ -1,4 +1,4 @@
-//! The raft of this node: opened with its checks, started, watched, and started again after a disk that was full.
+//! Opens, checks and supervises this node's raft, and restarts it after a failure such as a full disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -37,30 +37,30 @@ use super::{recovery, repair};
 use crate::disk::LowSpace;
 use crate::{OpenError, UserStore};
 
-/// Directory of the log, in that of the users: they belong together.
+/// The log's directory. It is inside that of the users, because the two are valid only together.
 const LOG_DIRECTORY: &str = "raft";
 /// Entries after which a snapshot is made.
 const SNAPSHOT_EVERY: u64 = 5000;
-/// Entries sent at once; with the limit of a batch this stays below the limit of a call.
+/// The most entries in one call. Together with the batch limit, this keeps the call below its size limit.
 const PAYLOAD_ENTRIES: u64 = 32;
 pub(super) const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 /// Time to send a piece of a snapshot, and to install it after the last.
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause before a raft that broke off is started again.
+/// The delay before a failed raft is restarted.
 const RESTART_EVERY: Duration = Duration::from_secs(1);
-/// How often this process notes that it runs.
+/// The interval of the heartbeat that detects a pause of this process.
 const PULSE: Duration = Duration::from_millis(100);
 /// After a pause of this length, the others may have acknowledged a change without this process.
 pub(super) const LONG_PAUSE: Duration = Duration::from_secs(1);
-/// Name of the condition of readiness.
+/// The name of the readiness condition.
 const CONDITION: &str = "users";
 
-/// How patient the members are with each other.
+/// The heartbeat interval and the timeouts of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// between heartbeats of the leader; also the time a member has to answer one
+    /// The interval between the leader's heartbeats, and the time that a member has to respond to one.
     pub heartbeat: Duration,
-    /// A write that takes the first counts as slow. A member gives up a leader that it has not heard for the second.
+    /// A write counts as slow after the first duration. A member replaces a leader that is silent for the second.
     pub election: (Duration, Duration),
 }
 
@@ -85,29 +85,29 @@ impl Timing {
     }
 }
 
-/// This node among others.
+/// This node's raft configuration.
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
-    /// this node; 0 outside a cluster
+    /// This node's id; 0 outside a cluster.
     pub node: NodeId,
-    /// the API of each configured node, this one included; empty outside a cluster
+    /// The API address of each configured node, including this one. Empty outside a cluster.
     pub nodes: BTreeMap<NodeId, String>,
-    /// the node that forms the cluster at the first start
+    /// The node that forms the cluster at the first start.
     pub founder: NodeId,
-    /// how patient
+    /// Heartbeats and timeouts.
     pub timing: Timing,
-    /// Entries after which a snapshot is made and the log before it dropped, except for a fifth. Each holds up to 256
-    /// changes.
+    /// The number of entries between snapshots. After a snapshot, the log keeps a fifth of that number. An entry holds
+    /// up to 256 changes.
     pub snapshot_every: u64,
 }
 
 impl RaftConfig {
-    /// A node alone.
+    /// The configuration of a single node.
     pub fn alone(node: NodeId) -> Self {
         Self { node, nodes: BTreeMap::new(), founder: node, timing: Timing::default(), snapshot_every: SNAPSHOT_EVERY }
     }
 
-    /// A node of a cluster: all its nodes with their APIs, this one included, and the one that forms it.
+    /// The configuration of a cluster node. `nodes` includes this node, and `founder` forms the cluster.
     pub fn clustered(node: NodeId, nodes: BTreeMap<NodeId, String>, founder: NodeId) -> Self {
         Self { nodes, founder, ..Self::alone(node) }
     }
@@ -117,7 +117,7 @@ impl RaftConfig {
     }
 }
 
-/// What runs while the raft runs.
+/// A running raft and its log.
 struct Running {
     raft: Raft,
     log: LogStore,
@@ -136,12 +136,12 @@ pub(crate) struct Node {
     caught_up: AtomicBool,
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) read_rounds: Rounds<Result<(), NotReady>>,
-    /// why others may know of changes that this node does not, since it caught up
+    /// Why this node may have missed a change since it caught up.
     missed: parking_lot::Mutex<Option<NotReady>>,
-    /// when this process was last seen to run, since `begun`: milliseconds
+    /// When this process was last seen running, in milliseconds since `begun`.
     pulse: AtomicU64,
     begun: Instant,
-    /// held while the members are being changed
+    /// Held during a membership change.
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) proposed: parking_lot::Mutex<Proposed>,
     pub(crate) probes: Probes,
@@ -175,7 +175,7 @@ impl Node {
         let members = progress.state().map_err(corrupt)?.membership;
         let has_peers = members.nodes().count() > 1 && members.voter_ids().any(|id| id != config.node);
         if !has_peers {
-            // Nobody could supply other users.
+            // Without peers, there is no other history to rejoin.
             standing.change(|marks| marks.is_diverged = false);
         }
         let log = LogStore::open(&path, &progress, has_peers.then_some(&*standing))?;
@@ -284,7 +284,6 @@ impl Node {
         members
     }
 
-    /// One member.
     pub(crate) fn member(&self, id: NodeId) -> Option<Member> {
         self.members().remove(&id)
     }
@@ -308,13 +307,13 @@ impl Node {
         self.running.read().as_ref().and_then(|running| running.log.space_problem())
     }
 
-    /// Whether logins may be answered: since this process began, it has seen everything acknowledged before that, and nothing
-    /// has happened by which it may have missed a change.
+    /// Whether this node may serve logins: it has applied all changes from before its start, and cannot have missed one
+    /// since.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.caught_up.load(Ordering::Acquire) && (!self.config.is_clustered() || self.paused_for() < LONG_PAUSE)
     }
 
-    /// Others may know of changes that this node does not: it serves no logins before it has caught up again.
+    /// Records that this node may have missed a change. It refuses logins until it has caught up again.
     pub(crate) fn miss(&self, reason: NotReady) {
         if !self.config.is_clustered() {
             return;
@@ -325,7 +324,7 @@ impl Node {
         }
     }
 
-    /// Why it has to catch up again, if it does; asked once.
+    /// Returns and clears the reason that [`Self::miss`] has recorded.
     pub(crate) fn take_missed(&self) -> Option<NotReady> {
         self.missed.lock().take()
     }
@@ -368,7 +367,7 @@ impl Node {
         }
     }
 
-    /// Sees to it that log and users fit, and that a node alone is its own cluster.
+    /// Checks that the log and the users belong together, and makes a single node its own cluster.
     async fn prepare(&self, log: &LogStore) -> Result<(), StartError> {
         let path = &self.store.config().path;
         let state = self.progress.state().map_err(|error| OpenError::corrupt(path, error))?;
@@ -391,8 +390,8 @@ impl Node {
 
         if voters.is_empty() {
             let has_users = self.store.raft_state().is_none() && self.store.last_applied().0 > 0;
-            // Users from before there was a replicated log, or none in a node alone: it is its own cluster. Empty nodes
-            // of a cluster form it together.
+            // A single node, or one with users from before replication, becomes its own cluster. Empty cluster nodes
+            // form one together later.
             if !self.config.is_clustered() || has_users {
                 return self.found_alone().await;
             }
@@ -428,15 +427,14 @@ impl Node {
         self.config.nodes.len() > 1 && (is_new || has_peers) && log.last() == log.purged()
     }
 
-    /// Begins the history here: this node is the only member, and what users there are count as a snapshot.
+    /// Starts a history with this node as the only member. Existing users count as its first snapshot.
     async fn found_alone(&self) -> Result<(), StartError> {
         let origin = LogId::new(CommittedLeaderId::new(0, 0), 0);
         let membership = StoredMembership::new(Some(origin), self.only_me());
         self.progress.begin(Applied { last: Some(origin), membership }).await.map_err(StartError::raft)
     }
 
-    /// Continues the history as its only member, under this node's number. Only where there is no other member that
-    /// could know better.
+    /// Continues the history under this node's new id. This is safe only if there is no other member.
     fn become_sole_member(
         &self,
         log: &LogStore,
@@ -486,7 +484,7 @@ impl Node {
         raft.with_raft_state(|_| ()).await.map_err(Box::new)?;
         let only_voter = raft.metrics().borrow().membership_config.voter_ids().eq([self.id()]);
         if only_voter {
-            // Nobody else can be leading: no need to wait for an election timeout.
+            // The only voter need not wait for an election timeout.
             raft.trigger().elect().await.map_err(Box::new)?;
         }
         *self.running.write() = Some(Running { raft, log });
@@ -494,7 +492,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until the raft breaks off, and starts it again. For as long as the process runs.
+    /// Restarts the raft whenever it stops, unless its log cannot be reopened.
     async fn watch(self: Arc<Self>) {
         loop {
             let Some(mut metrics) = self.running.read().as_ref().map(|running| running.raft.metrics()) else { return };
@@ -550,7 +548,6 @@ impl Node {
     }
 }
 
-/// What openraft calls it.
 pub(crate) fn is_leader(metrics: &Metrics) -> bool {
     metrics.state == ServerState::Leader
 }

@@ -1,33 +1,34 @@
-//! Which batches a leader was asked to put into the log, in its present reign.
+//! The batches that a leader has received in its current reign.
 //!
-//! Whoever proposed a batch and got no answer asks for it here: a batch that has not come is not taken any more, so it
-//! can be proposed again at once, under another name. What came in an earlier reign, or before this process began, is not
-//! remembered: of that nobody is told that it has not come. It may be in the log, and have had its effect.
+//! A proposer that got no response asks the leader about its batch. If the batch has not arrived, the leader bans it,
+//! and the proposer can retry at once with a new id. Batches from an earlier reign or process are not remembered. They
+//! may be in the log, so the leader never reports them as missing.
 
 use std::collections::{HashSet, VecDeque};
 
 use super::types::{BatchId, Reign};
 
-/// Batches remembered; those before have been answered long ago.
+/// The number of batches to remember. Older ones were resolved long ago.
 const REMEMBERED: usize = 8192;
 
 #[derive(Default)]
 pub(crate) struct Proposed {
     /// The last reign that began before this process did.
     before: Option<Reign>,
-    /// The one that is remembered.
+    /// The reign that `known` belongs to.
     reign: Option<Reign>,
     known: HashSet<BatchId>,
     order: VecDeque<BatchId>,
 }
 
 impl Proposed {
-    /// Nothing has come yet; `before` is the reign at the start of this process.
+    /// An empty set. `before` is the reign at the start of this process.
     pub(crate) fn since(before: Option<Reign>) -> Self {
         Self { before, ..Self::default() }
     }
 
-    /// Takes note of a batch; `false` if it must not be put into the log, because it was, or was banned, or its reign is over.
+    /// Records a batch. Returns `false` if it must not enter the log: it is a duplicate, is banned, or its reign is
+    /// over.
     pub(crate) fn admit(&mut self, reign: Reign, id: BatchId) -> bool {
         if self.before.is_some_and(|before| reign <= before) {
             return false;
@@ -35,7 +36,7 @@ impl Proposed {
         match self.reign {
             Some(present) if reign < present => return false,
             Some(present) if reign == present => {}
-            // Those of earlier reigns have no effect any more if they come now.
+            // Forget the earlier reign, whose batches can no longer take effect.
             _ => *self = Self { before: self.before, reign: Some(reign), ..Self::default() },
         }
         if !self.known.insert(id) {
@@ -50,9 +51,9 @@ impl Proposed {
         true
     }
 
-    /// Bans a batch that has not come; `false` if it has, or nobody knows.
+    /// Bans a batch that has not arrived. Returns `false` if it has arrived or may have.
     pub(crate) fn ban(&mut self, reign: Reign, id: BatchId) -> bool {
-        // For the log, a batch that was admitted here and never put into it is banned.
+        // Admitting a batch without appending it makes any later copy a duplicate.
         self.admit(reign, id)
     }
 }
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_taken_once_and_not_after_it_was_asked_for() {
+    fn a_batch_is_admitted_once_and_not_after_a_ban() {
         let mut proposed = Proposed::default();
         assert!(proposed.admit(FIRST, id(1)));
         assert!(!proposed.admit(FIRST, id(1)), "twice");
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_reign_that_is_over_or_older_than_the_process_nobody_is_told_that_a_batch_has_not_come() {
+    fn a_batch_of_an_earlier_reign_or_process_is_never_reported_missing() {
         let mut proposed = Proposed::since(Some(FIRST));
         assert!(!proposed.ban(FIRST, id(0)), "it may have come before");
         assert!(proposed.admit(SECOND, id(2)));

@@ -1,8 +1,8 @@
-//! From a change to its outcome.
+//! Proposes changes to the leader and determines their outcomes.
 //!
-//! What waits is taken as one batch, proposed to the leader, and answered with what it did here. A batch that may or may
-//! not have got into the log is followed until this node has seen either it, or an entry of a later reign: then it never
-//! will have an effect, and is proposed again.
+//! All waiting changes are proposed as one batch. If it is unclear whether a batch reached the log, this node waits
+//! until it applies either the batch or an entry of a later reign. In the second case the batch can never take effect,
+//! and is proposed again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,18 +18,18 @@ use super::node::Node;
 use super::types::{Batch, BatchId, Call, Member, Outcome, ProposeError, Reign, Reply};
 use super::{service, visibility};
 
-/// Changes that may wait; one more is refused as busy.
+/// The number of changes that may wait. Further ones are refused as busy.
 const QUEUE: usize = 1024;
-/// Most changes in one entry, and about how many bytes: 32 entries go in one call between nodes.
+/// The most changes, and roughly the most bytes, in one entry. One call between nodes must hold 32 entries.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 128 * 1024;
-/// Batches under way at once.
+/// The maximum number of batches in flight.
 const AT_ONCE: usize = 4;
-/// How long a leader with a quorum is looked for before a change is refused. Longer than an election.
+/// How long to wait for a leader with a quorum before refusing a change. It is longer than an election.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// How long an outcome is waited for. Shorter than the time limit of a request.
+/// How long to wait for an outcome. It is shorter than the API's request timeout.
 const OUTCOME_WAIT: Duration = Duration::from_secs(10);
-/// When the leader is asked for a batch that it did not answer, and how long it may take to say.
+/// The delay before asking the leader about a batch without a response, and the timeout of that call.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 const ASK_WAIT: Duration = Duration::from_secs(1);
 /// Pause before another try.
@@ -37,20 +37,20 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 type Answer = oneshot::Sender<Result<Applied, ExecuteError>>;
 
-/// A change and who asked for it.
+/// A change, and the channel for its outcome.
 pub(crate) struct Proposal {
     command: Command,
     answer: Answer,
 }
 
-/// The way in.
+/// The handle through which changes are proposed.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Proposal>,
 }
 
 impl Proposer {
-    /// Starts working; ends when all clones are dropped.
+    /// Starts the task, which ends when all clones of the handle are dropped.
     pub(crate) fn start(node: Arc<Node>) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         spawn(work(node, proposals));
@@ -70,10 +70,10 @@ impl Proposer {
 
 async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
     let slots = Arc::new(Semaphore::new(AT_ONCE));
-    // Not to be confused with those of another process that had this node's number.
+    // A random id distinguishes these batches from those of this node's earlier processes.
     let ids = Arc::new(Ids { proposer: random(), count: AtomicU64::new(0) });
     loop {
-        // First the place, then the batch: while all places are taken, it grows.
+        // Take the slot first, so that the batch grows while all slots are busy.
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
         let Some(first) = proposals.recv().await else { return };
         let mut bytes = size(&first.command);
@@ -94,7 +94,7 @@ async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
                 Ok((index, results)) => {
                     visibility::wait_for_members(&node, index, until).await;
                     for (answer, result) in answers.into_iter().zip(results) {
-                        // Whoever asked may be gone; the change stands.
+                        // The caller may have stopped waiting. Its change still applies.
                         let _ = answer.send(result.map(|revision| Applied { revision }).map_err(Into::into));
                     }
                 }
@@ -109,7 +109,7 @@ async fn work(node: Arc<Node>, mut proposals: mpsc::Receiver<Proposal>) {
 }
 
 fn size(command: &Command) -> usize {
-    // Names and hash; the rest is small.
+    // Only the name and the hash vary much in size.
     let hash = match command {
         Command::Create { password, .. } | Command::Put { password, .. } | Command::Rehash { password, .. } => {
             password.0.len()
@@ -125,7 +125,7 @@ struct Ids {
     count: AtomicU64,
 }
 
-/// One batch until its outcome.
+/// Proposes one batch, with retries, until its outcome is known or the deadline passes.
 struct Attempt<'a> {
     node: &'a Arc<Node>,
     ids: &'a Ids,
@@ -146,7 +146,8 @@ impl Attempt<'_> {
             let id = BatchId { proposer: self.ids.proposer, count: self.ids.count.fetch_add(1, Ordering::Relaxed) };
             let hears = self.node.progress.expect(id);
             let mut followed = std::pin::pin!(self.follow(reign, hears, self.node.progress.jumps()));
-            // A leader that does not answer may have been replaced long before the call to it ends.
+            // Watch the log during the call, because an unresponsive leader may be replaced long before the call times
+            // out.
             let sent = tokio::select! {
                 biased;
                 settled = &mut followed => settled,
@@ -164,7 +165,7 @@ impl Attempt<'_> {
                 Sent::Made(index, Outcome::Done(results)) if results.len() == commands.len() => {
                     return Ok((index, results));
                 }
-                // There is another leader: it gets as long as the first.
+                // The new leader gets a full wait of its own.
                 Sent::Made(_, _) | Sent::Reigned => {
                     why = "the leader changed".into();
                     looking_until = self.until.min(Instant::now() + LEADER_WAIT);
@@ -184,7 +185,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Who leads now, as far as this node knows.
+    /// Waits until this node knows a leader, and returns its reign.
     async fn reign(&self, until: Instant) -> Option<Reign> {
         loop {
             let Ok(raft) = self.node.raft() else {
@@ -199,7 +200,7 @@ impl Attempt<'_> {
             match timeout_at(until, known).await {
                 Ok(Some(reign)) => return Some(reign),
                 Err(_) => return None,
-                // It has just broken off.
+                // The raft has just stopped.
                 Ok(None) => sleep(PAUSE).await,
             }
         }
@@ -233,7 +234,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Asks the leader for a batch whose answer did not come, until it says that it never got it. Does not end otherwise.
+    /// Asks the leader about a batch without a response. Returns only if the leader confirms that it never arrived.
     async fn never_came(&self, reign: Reign, id: BatchId) -> Sent {
         loop {
             sleep(ASK_AFTER).await;
@@ -252,7 +253,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Watches what is applied here until it is clear what became of a batch.
+    /// Watches the applied entries until the batch's outcome is clear.
     async fn follow(&self, reign: Reign, mut hears: oneshot::Receiver<(u64, Outcome)>, jumps: u64) -> Sent {
         let mut applied = self.node.progress.applied();
         let seen = timeout_at(self.until, async {
@@ -266,7 +267,7 @@ impl Attempt<'_> {
             Ok(Some((index, outcome))) => Sent::Made(index, outcome),
             Ok(None) => match hears.try_recv() {
                 Ok((index, outcome)) => Sent::Made(index, outcome),
-                // Entries were skipped, and it may have been among them.
+                // A snapshot has skipped entries, and the batch may have been among them.
                 Err(_) if self.node.progress.jumps() != jumps => Sent::Perhaps,
                 Err(_) => Sent::Reigned,
             },
@@ -276,15 +277,15 @@ impl Attempt<'_> {
 }
 
 enum Sent {
-    /// It is in the log, and did this.
+    /// The batch is in the log at this index, with this outcome.
     Made(u64, Outcome),
-    /// It is not in the log and never will have an effect; try again.
+    /// The batch is not in the log and can never take effect. Retry.
     Not(String),
-    /// The same, because its reign is over.
+    /// The batch's reign ended without it. Retry.
     Reigned,
-    /// The same, and trying again will not help.
+    /// The batch is not in the log, and a retry would not help.
     Never(String),
-    /// Nobody knows.
+    /// The outcome is unknown.
     Perhaps,
 }
 

@@ -1,4 +1,4 @@
-//! What other nodes ask of this one.
+//! Handles calls from other nodes.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::types::{
 use super::wire::Taken;
 use super::{comparison, members, probes, repair, visibility};
 
-/// How long a node that is back is called.
+/// The timeout of the call to a node that has announced its return.
 const CALL_BACK: Duration = Duration::from_millis(500);
 
 /// The service `users`.
@@ -79,7 +79,7 @@ impl InternalService for UsersService {
             Call::Hello => Reply::Hello(hello(node)),
             Call::Announce => {
                 if matches!(node.network.peers.reachability(from.0), Reachability::Unreachable { .. }) {
-                    // Its outcome is noted where calls are made.
+                    // The network layer records whether the node was reachable.
                     let _ = node.network.call(from.0, Some(from.1), Call::Hello, CALL_BACK).await;
                 }
                 Reply::Hello(hello(node))
@@ -91,7 +91,7 @@ impl InternalService for UsersService {
             Call::AddMember(id, url) => Reply::Members(members::add_as_leader(node, id, &url).await),
             Call::RemoveMember(id) => Reply::Members(members::remove_as_leader(node, id).await),
             Call::Removed => {
-                // It finds out for itself whether that is so.
+                // This only triggers a check: the node then asks the leader whether it was really removed.
                 node.miss(not_a_member(node));
                 Reply::Hello(hello(node))
             }
@@ -129,7 +129,7 @@ pub(super) fn unavailable(error: impl Display) -> ServiceError {
     ServiceError::Unavailable(error.to_string())
 }
 
-/// The raft here has stopped; the other one tries again later.
+/// The response if this node's raft has stopped. The caller retries later.
 fn broken(error: impl Display) -> ServiceError {
     ServiceError::Unavailable(format!("the replicated log has stopped: {error}"))
 }
@@ -139,10 +139,10 @@ pub(crate) fn hello(node: &Node) -> Hello {
     Hello { node: node.id(), incarnation: node.incarnation(), members }
 }
 
-/// Puts a batch into the log, as the leader of its reign, once a quorum has confirmed that it still is.
+/// Appends a batch, after a quorum has confirmed that this node still leads in the batch's reign.
 ///
-/// Asking the quorum first means that without one nothing is begun: an entry that only this node has might come true
-/// much later, when the caller has long been told that it was not made.
+/// Without that check, an entry that only this node has could commit long after its caller was told that the change
+/// failed.
 pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome), ProposeError> {
     let raft = node.raft().map_err(|_| ProposeError::NotLeader)?;
     {
@@ -165,7 +165,7 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
         return Err(ProposeError::NotLeader);
     }
     if !node.proposed.lock().admit(batch.reign, batch.id) {
-        // It came twice, or too late.
+        // The batch is a duplicate or was banned.
         return Err(ProposeError::Unknown);
     }
     match raft.client_write(batch).await {
@@ -178,14 +178,14 @@ pub(crate) async fn propose(node: &Node, batch: Batch) -> Result<(u64, Outcome),
     }
 }
 
-/// Up to where a member must have applied to know all that was acknowledged before it asked.
+/// The index that a member must apply to have every change that was acknowledged before its request.
 pub(crate) async fn read_index(node: &Node, from: (u64, Incarnation)) -> Result<u64, ReadIndexError> {
     let raft = node.raft().map_err(|_| ReadIndexError::NotLeader)?;
     let (read, _) = raft.get_read_log_id().await.map_err(|error| match error {
         RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ReadIndexError::NoQuorum,
         RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)) | RaftError::Fatal(_) => ReadIndexError::NotLeader,
     })?;
-    // Only now: a quorum agrees that this is the leader, so it knows the members.
+    // Check this last: only a confirmed leader is sure to know the current members.
     if node.member(from.0).is_none_or(|member| member.incarnation != from.1) {
         return Err(ReadIndexError::NotMember);
     }

@@ -1,8 +1,8 @@
-//! All users as bytes, for another node.
+//! Encodes all users as a snapshot for another node.
 //!
-//! A header with the last revision, then the records in order of names: length of the name, name, length of the record,
-//! record as it is on disk; then a zero length, the number of records, and nothing. A snapshot is in memory as a whole
-//! while it is sent or received, about 250 bytes a user.
+//! A snapshot starts with a header that has the last revision. The records follow in order of name, each as a
+//! length-prefixed name and a length-prefixed record in its disk format. A zero length and the number of records end
+//! it. The whole snapshot is in memory during a transfer, about 250 bytes per user.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ fn put(bytes: &mut Vec<u8>, part: &[u8]) {
     bytes.extend(part);
 }
 
-/// The records of received bytes, read as they are asked for.
+/// An iterator that decodes the records of a received snapshot.
 pub(crate) struct Records {
     received: Vec<u8>,
     at: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Records {
     over: bool,
 }
 
-/// The revision at which received bytes end, and their records.
+/// Returns a received snapshot's last revision and its records.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), SnapshotError> {
     let mut records = Records { received: bytes, at: 0, count: 0, over: false };
     if records.bytes(8)? != MAGIC {
@@ -53,8 +53,8 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<(Revision, Records), SnapshotErro
     Ok((last, records))
 }
 
-/// Whether received bytes can be a later state of the store's own history. Whatever they date from a revision that the
-/// store has applied must be the same in the store.
+/// Whether a received snapshot can be a later state of the store's own history. Anything that it dates to a revision
+/// that the store has applied must be the same in the store.
 pub(crate) fn continues(bytes: Vec<u8>, store: &UserStore) -> Result<bool, SnapshotError> {
     let applied = store.last_applied();
     let (last, records) = decode(bytes)?;

@@ -1,7 +1,7 @@
-//! Entries, members, and what nodes say to each other.
+//! Log entries, and the calls between nodes.
 //!
-//! Everything here is stored or sent, in postcard: fields and variants are only ever added at the end, and a change of
-//! meaning is a new [`PROTOCOL`].
+//! These types are stored or sent in postcard. Add fields and variants only at the end, and raise [`PROTOCOL`] if a
+//! meaning changes.
 
 use ciqadamq_consensus::EncodingError;
 pub(crate) use ciqadamq_consensus::{Incarnation, Member, Metrics};
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::status::{Report, Status};
 use super::wire;
 
-/// Version of the calls between nodes. A node refuses what it does not speak.
+/// The version of the calls between nodes. A node refuses other versions.
 pub(super) const PROTOCOL: u8 = 1;
 
 openraft::declare_raft_types!(
-    /// What openraft is told of our types.
+    /// The type configuration for openraft.
     pub(crate) Types:
         D = Batch,
         R = Outcome,
@@ -32,7 +32,7 @@ pub(crate) type Entry = openraft::Entry<Types>;
 pub(crate) type RaftError<E = openraft::error::Infallible> = openraft::error::RaftError<NodeId, E>;
 pub(crate) type Envelope = ciqadamq_consensus::Envelope<Call>;
 
-/// Who leads: entries are ordered by this first.
+/// A term and its leader. Entries are ordered by their reign first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Reign {
     pub(crate) term: u64,
@@ -49,7 +49,7 @@ impl Reign {
     }
 }
 
-/// Which batch, among all that were ever proposed: the process that proposed it, and its count.
+/// Identifies a batch by the process that proposed it and that process's counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct BatchId {
     pub(crate) proposer: u64,
@@ -60,7 +60,7 @@ pub(crate) struct BatchId {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Batch {
     pub(crate) id: BatchId,
-    /// it has an effect in this reign only
+    /// The batch takes effect only in this reign.
     pub(crate) reign: Reign,
     pub(crate) commands: Vec<Command>,
 }
@@ -68,15 +68,15 @@ pub(crate) struct Batch {
 /// What an entry did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// it held no changes
+    /// The entry held no changes.
     Nothing,
-    /// it came into the log in another reign than it was meant for, and did nothing
+    /// The batch entered the log in another reign than its own, and had no effect.
     Superseded,
-    /// one result for each change
+    /// One result for each change.
     Done(Vec<Result<Revision, Rejection>>),
 }
 
-/// How far the log was applied to the users, kept with them.
+/// The last applied entry and the membership. They are stored with the users.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Applied {
     pub(crate) last: Option<LogId<NodeId>>,
@@ -94,27 +94,27 @@ impl Applied {
     }
 }
 
-/// What a node asks of another.
+/// A request from one node to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     Append(wire::Append<Batch>),
     Vote(wire::AskVote),
     Snapshot(wire::Piece),
-    /// who are you
+    /// Asks for the node's identity and members.
     Hello,
-    /// the same from a node that is back: call it, so that you know that it can be reached
+    /// Like `Hello`, from a node that has returned. The receiver calls back to confirm that it is reachable.
     Announce,
-    /// put this into the log; you are the leader
+    /// Asks the leader to append a batch.
     Propose(Batch),
-    /// has this batch reached you in this reign; if not, do not take it any more
+    /// Asks whether a batch has reached the leader in this reign. If it has not, the leader bans it.
     Seen(Reign, BatchId),
-    /// tell me when you have applied this entry
+    /// Asks the node to respond when it has applied the entry at this index.
     Reached(u64),
-    /// up to where must I have applied to know what was acknowledged before this call
+    /// Asks the leader for an index that covers all changes acknowledged before this call.
     ReadIndex,
     AddMember(NodeId, String),
     RemoveMember(NodeId),
-    /// you are no member any more
+    /// Tells the node that it was removed from the cluster.
     Removed,
     /// Requests one chunk of a snapshot that includes the entry `covering`.
     FetchSnapshot {
@@ -125,16 +125,16 @@ pub(crate) enum Call {
     Status(Status),
 }
 
-/// The answers, in the order of the calls.
+/// The responses, in the order of the calls.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     Append(wire::Appended),
     Vote(wire::GiveVote),
     Snapshot(wire::Taken),
     Hello(Hello),
-    /// the entry's index, and what it did
+    /// The entry's index and outcome.
     Propose(Result<(u64, Outcome), ProposeError>),
-    /// whether it has
+    /// Whether the batch may have reached the leader.
     Seen(bool),
     Reached(Reached),
     ReadIndex(Result<u64, ReadIndexError>),
@@ -143,25 +143,25 @@ pub(crate) enum Reply {
     Status(Report),
 }
 
-/// What a node says of itself.
+/// A node's identity and members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
-    /// members of the cluster it belongs to; empty: none yet
+    /// The members of its cluster. Empty if it has not joined one.
     pub(crate) members: Vec<(NodeId, Incarnation)>,
 }
 
 /// Why an entry was not, or perhaps not, put into the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProposeError {
-    /// not the leader of that reign; nothing was proposed
+    /// The node is not the leader of that reign. Nothing was proposed.
     NotLeader,
-    /// no quorum answered; nothing was proposed
+    /// No quorum responded. Nothing was proposed.
     NoQuorum,
-    /// the disk is full or the like; nothing was proposed
+    /// The leader cannot write, for example because its disk is full. Nothing was proposed.
     CannotWrite(String),
-    /// it is in the log, and this node is no longer sure to be the leader
+    /// The batch may be in the log.
     Unknown,
 }
 
@@ -175,12 +175,12 @@ pub(crate) enum Reached {
     NotServing,
 }
 
-/// Why a node was not told up to where to apply.
+/// Why a request for the read index failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadIndexError {
     NotLeader,
     NoQuorum,
-    /// it is no member, with this incarnation
+    /// The caller is not a member with this incarnation.
     NotMember,
 }
 
@@ -191,17 +191,17 @@ pub(crate) enum ChangeError {
     Unavailable(String),
 }
 
-/// As bytes, with the protocol's version in front.
+/// Encodes a value, prefixed with the protocol version.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodingError> {
     ciqadamq_consensus::to_bytes(PROTOCOL, value)
 }
 
-/// From bytes.
+/// Reverses [`encode`].
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     ciqadamq_consensus::from_bytes(PROTOCOL, bytes)
 }
 
-/// A call or an answer that cannot be encoded is a defect; it is answered, not panicked about.
+/// A response that cannot be encoded is a bug. The caller gets an error instead of this node panicking.
 pub(crate) fn encode_reply(reply: &Reply) -> Result<Vec<u8>, ServiceError> {
     encode(reply).map_err(|e| ServiceError::Unavailable(format!("the response cannot be encoded: {e}")))
 }

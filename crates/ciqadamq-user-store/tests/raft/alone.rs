@@ -1,4 +1,4 @@
-//! A node alone: the same log, with one voter.
+//! A single node, which runs the same log with one voter.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use ciqadamq_user_store::{StoreConfig, Timing, UserStore};
 use crate::support::{Cluster, create, delete, listed};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_from_before_there_was_a_log_are_kept_and_their_history_goes_on() {
+async fn users_from_before_replication_keep_their_records_and_revisions() {
     let mut cluster = Cluster::new(&[]);
     let store = UserStore::open(StoreConfig::at(cluster.path(0))).unwrap();
     for at in 0..20 {
@@ -28,12 +28,12 @@ async fn users_from_before_there_was_a_log_are_kept_and_their_history_goes_on() 
     assert_eq!(next.revision, Revision(before.0 + 1));
     let error = cluster.users(0).execute(create("n3")).await.unwrap_err();
     assert!(matches!(error, ExecuteError::Rejected(Rejection::Exists)));
-    // The log alone makes changes from now on.
+    // From now on, only the log can make changes.
     assert!(matches!(cluster.users(0).store().execute(create("x")).await, Err(ExecuteError::Unavailable(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_may_get_another_number() {
+async fn a_single_node_can_change_its_id() {
     let mut cluster = Cluster::new(&[]);
     cluster.try_start(0, &[]).await.unwrap();
     cluster.users(0).execute(create("a")).await.unwrap();
@@ -62,7 +62,8 @@ async fn a_short_log_and_many_restarts_lose_nothing() {
     }
 }
 
-/// For a figure: `cargo test --release -p ciqadamq-user-store --test raft -- --ignored --exact alone::throughput --nocapture`
+/// A benchmark:
+/// `cargo test --release -p ciqadamq-user-store --test raft -- --ignored --exact alone::throughput --nocapture`
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement"]
 async fn throughput() {

@@ -1,4 +1,4 @@
-//! What becomes of changes when nodes stop, come back, or cannot hear each other.
+//! User changes while nodes stop, restart or are partitioned.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::support::{Cluster, create, delete, eventually, listed};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_nothing_is_changed_now_or_later_and_reads_go_on() {
+async fn without_a_quorum_changes_fail_for_good_and_reads_continue() {
     let mut cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("before")).await.unwrap();
     let leader = cluster.leader(1).await;
@@ -21,7 +21,7 @@ async fn without_a_quorum_nothing_is_changed_now_or_later_and_reads_go_on() {
     for follower in &followers {
         cluster.stop(*follower).await;
     }
-    // At once, while the leader still believes in its quorum.
+    // The leader has not yet noticed that it lost its quorum.
     let error = cluster.users(leader).execute(create("nobody")).await.unwrap_err();
     assert!(matches!(error, ExecuteError::Unavailable(_)), "{error:?}");
     assert!(cluster.users(leader).get("before").unwrap().is_some());
@@ -36,7 +36,7 @@ async fn without_a_quorum_nothing_is_changed_now_or_later_and_reads_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_away_lets_nobody_in_before_it_knows_what_it_missed() {
+async fn a_restarted_node_refuses_reads_until_it_has_caught_up() {
     let mut cluster = Cluster::of_three().await;
     for name in ["stays", "goes"] {
         cluster.users(3).execute(create(name)).await.unwrap();
@@ -81,7 +81,7 @@ async fn a_leader_that_is_started_again_has_to_be_elected_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_asks_for_the_latest_is_not_told_of_a_moment_ago() {
+async fn a_read_after_up_to_date_is_never_stale() {
     let cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("goes")).await.unwrap();
     let away = cluster.leader(1).await % 3 + 1;
@@ -102,7 +102,7 @@ async fn whoever_asks_for_the_latest_is_not_told_of_a_moment_ago() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_changes_nothing_and_the_others_go_on() {
+async fn a_partitioned_leader_changes_nothing_and_the_others_continue() {
     let cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("before")).await.unwrap();
     let old = cluster.leader(1).await;
@@ -119,7 +119,7 @@ async fn a_leader_that_is_cut_off_changes_nothing_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_creation_whose_answer_got_lost_is_still_a_creation() {
+async fn a_creation_succeeds_although_the_leaders_response_is_lost() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader(1).await;
     let follower = leader % 3 + 1;
@@ -146,7 +146,7 @@ async fn a_creation_that_never_reached_the_leader_is_proposed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_leaders_that_come_and_go() {
+async fn acknowledged_changes_survive_leader_changes() {
     let mut cluster = Cluster::of_three().await;
     let over = Arc::new(AtomicBool::new(false));
     let (made, doubtful) = (Arc::new(Mutex::new(BTreeSet::new())), Arc::new(Mutex::new(BTreeSet::new())));
@@ -203,7 +203,7 @@ async fn what_was_acknowledged_survives_leaders_that_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_far_behind_gets_a_snapshot_and_tells_what_changed() {
+async fn a_node_far_behind_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     cluster.snapshot_every = 20;
     for node in [1, 2, 3] {
@@ -220,7 +220,7 @@ async fn a_node_far_behind_gets_a_snapshot_and_tells_what_changed() {
     cluster.ready(&[3]).await;
     assert_eq!(listed(cluster.users(3)).len(), 120);
     assert!(cluster.users(3).get("goes").unwrap().is_none());
-    // It goes on from there, also through a restart.
+    // The node continues from the snapshot, also after a restart.
     cluster.users(3).execute(create("later")).await.unwrap();
     cluster.stop(3).await;
     cluster.start(3).await;
@@ -229,7 +229,7 @@ async fn a_node_far_behind_gets_a_snapshot_and_tells_what_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_was_stopped_as_a_whole_comes_back_with_everything() {
+async fn a_full_cluster_restart_keeps_all_users() {
     let mut cluster = Cluster::of_three().await;
     for at in 0..30 {
         cluster.users(at % 3 + 1).execute(create(&format!("n{at}"))).await.unwrap();

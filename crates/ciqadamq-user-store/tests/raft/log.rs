@@ -1,4 +1,4 @@
-//! What is refused at the start, because a member that forgot something must not count.
+//! A node refuses to start if its log and its users do not match.
 
 use std::fs;
 

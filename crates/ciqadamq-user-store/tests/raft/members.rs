@@ -1,4 +1,4 @@
-//! Nodes taken in and out, lost disks, and clusters that must not come about.
+//! Membership changes, lost disks, and clusters that must not form.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,7 @@ async fn one_node_grows_to_three_with_its_users() {
     let before = listed(cluster.users(1));
     cluster.stop(1).await;
 
-    // It goes on alone until others are taken in.
+    // Node 1 serves alone until the others are added.
     cluster.start(1).await;
     cluster.ready(&[1]).await;
     cluster.start(2).await;
@@ -29,28 +29,28 @@ async fn one_node_grows_to_three_with_its_users() {
     })
     .await;
     assert!(!cluster.nodes[&2].health.is_ready());
-    // The nodes' credential goes nowhere but where the configuration says.
+    // The node credential is sent only to configured addresses.
     for (stray, at) in [(2, "mem://3"), (4, "mem://4")] {
         let error = cluster.users(1).add_member(stray, at).await.unwrap_err();
         assert!(matches!(&error, MembersError::Refused(text) if text.contains("configur")), "{error}");
     }
     cluster.users(1).add_member(2, &url(2)).await.unwrap();
     cluster.ready(&[2]).await;
-    // Any member takes the order.
+    // Any member accepts the request.
     cluster.users(2).add_member(3, &url(3)).await.unwrap();
     cluster.ready(&[3]).await;
     assert_eq!(cluster.users(3).raft().voters, [1, 2, 3]);
     assert_eq!(cluster.equal().await, before);
     cluster.users(3).execute(create("later")).await.unwrap();
 
-    // The first one is not needed any more.
+    // The cluster no longer needs its first node.
     cluster.stop(1).await;
     cluster.users(2).execute(create("without")).await.unwrap();
     assert_eq!(cluster.equal().await.len(), 42);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_order_right_after_a_start_waits_for_the_election() {
+async fn a_membership_change_right_after_a_start_waits_for_the_election() {
     let mut cluster = Cluster::new(&[1, 2]);
     cluster.try_start(1, &[]).await.unwrap();
     cluster.stop(1).await;
@@ -61,7 +61,7 @@ async fn an_order_right_after_a_start_waits_for_the_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lost_its_disk_does_not_vote_until_it_was_taken_out_and_in() {
+async fn a_node_that_lost_its_disk_does_not_vote_until_it_is_added_again() {
     let mut cluster = Cluster::of_three().await;
     for at in 0..20 {
         cluster.users(1).execute(create(&format!("n{at}"))).await.unwrap();
@@ -91,7 +91,7 @@ async fn a_node_that_lost_its_disk_does_not_vote_until_it_was_taken_out_and_in()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_founder_without_its_disk_does_not_begin_anew() {
+async fn a_founder_that_lost_its_disk_forms_no_second_cluster() {
     let mut cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("a")).await.unwrap();
     for node in [1, 2, 3] {
@@ -131,7 +131,7 @@ async fn nodes_with_users_of_their_own_do_not_serve_side_by_side() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_taken_out_while_it_was_down_does_not_serve() {
+async fn a_node_that_was_removed_while_down_does_not_serve() {
     let mut cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("a")).await.unwrap();
     cluster.stop(3).await;
@@ -140,14 +140,14 @@ async fn a_node_that_was_taken_out_while_it_was_down_does_not_serve() {
     cluster.start(3).await;
     eventually(&|| cluster.nodes[&3].reason(), || cluster.nodes[&3].reason().contains("was removed")).await;
     assert!(cluster.users(3).get("a").is_err());
-    // And it does not disturb the others.
+    // The removed node does not disturb the others.
     cluster.users(1).execute(create("c")).await.unwrap();
     let error = cluster.users(1).remove_member(3).await.unwrap_err();
     assert!(matches!(error, MembersError::Refused(_)), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_not_taken_out_if_the_others_could_not_agree_on_anything_then() {
+async fn a_removal_that_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::of_three().await;
     cluster.stop(3).await;
     let error = cluster.users(1).remove_member(2).await.unwrap_err();
@@ -168,13 +168,13 @@ async fn a_node_of_a_cluster_does_not_start_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_another_nodes_directory_is_told_from_a_damaged_one() {
+async fn a_copy_of_another_nodes_directory_is_reported_as_a_copy() {
     let mut cluster = Cluster::of_three().await;
     cluster.users(1).execute(create("a")).await.unwrap();
     cluster.stop(2).await;
     cluster.stop(3).await;
     std::fs::remove_dir_all(cluster.path(3)).unwrap();
-    // Onto a member, and onto a node that was never one.
+    // Copy the directory to a member, and to a node that never was one.
     for node in [3, 4] {
         copy(&cluster.path(2), &cluster.path(node));
         let error = cluster.try_start(node, &[1, 2, 3, 4]).await.unwrap_err();

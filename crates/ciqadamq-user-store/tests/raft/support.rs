@@ -15,24 +15,24 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Nothing here may take longer.
+/// The time limit of every wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Quick, and patient enough for a machine with other work.
+/// Short timeouts that still tolerate a busy machine.
 pub const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election: (Duration::from_millis(300), Duration::from_millis(600)),
 };
 
-/// Who can be called by whom.
+/// The simulated network and its faults.
 #[derive(Default)]
 pub struct Net {
     services: Mutex<BTreeMap<NodeId, Arc<InternalServices>>>,
-    /// ordered pairs: calls from the first to the second do not arrive
+    /// Ordered pairs: nothing from the first node reaches the second.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// calls that are made and whose answers get lost: from, to, how many
+    /// Long calls from the first node to the second arrive, but their responses are lost.
     deaf: Mutex<Option<(NodeId, NodeId)>>,
-    /// the same for calls that do not even arrive
+    /// The next long call from the first node to the second is lost.
     mute: Mutex<Option<(NodeId, NodeId)>>,
     pub lost: AtomicUsize,
     /// Ordered pairs: calls from the first to the second do not arrive, but responses do.
@@ -87,7 +87,7 @@ impl Net {
 struct TestPeers {
     net: Arc<Net>,
     this: NodeId,
-    /// since when a node does not answer; `None`: it does
+    /// When each node became unreachable; `None` if it responds.
     reach: Mutex<BTreeMap<NodeId, Option<Instant>>>,
 }
 
@@ -214,7 +214,7 @@ pub struct Cluster {
     pub dir: TempDir,
     pub net: Arc<Net>,
     pub nodes: BTreeMap<NodeId, TestNode>,
-    /// numbers of the configured nodes
+    /// The ids of the configured nodes.
     pub configured: Vec<NodeId>,
     pub snapshot_every: u64,
     pub timing: Timing,
@@ -327,7 +327,7 @@ impl Cluster {
         &self.nodes[&node].users
     }
 
-    /// Waits until these nodes let people in.
+    /// Waits until these nodes accept logins.
     pub async fn ready(&self, nodes: &[NodeId]) {
         for node in nodes {
             let node = &self.nodes[node];
@@ -369,7 +369,7 @@ pub fn names(users: &[Arc<User>]) -> Vec<&str> {
     users.iter().map(|user| user.username.as_str()).collect()
 }
 
-/// All users of a node, whether it lets people in or not.
+/// All users of a node, even if it is not ready.
 pub fn listed(users: &ReplicatedUsers) -> Vec<Arc<User>> {
     users.store().list(&UserQuery { limit: usize::MAX, ..UserQuery::default() }).unwrap().users
 }

@@ -1,4 +1,4 @@
-//! What three healthy nodes do.
+//! A healthy cluster of three nodes.
 
 use ciqadamq_core::{ClusterPart, ExecuteError, RaftRole, Rejection, UserDirectory};
 use tokio::task::JoinSet;
@@ -25,7 +25,7 @@ async fn an_acknowledged_change_is_seen_on_every_node_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_many_creations_of_one_name_on_all_nodes_one_wins() {
+async fn one_of_many_concurrent_creations_on_all_nodes_wins() {
     let cluster = Cluster::of_three().await;
     for name in ["a", "b", "c"] {
         let mut tasks = JoinSet::new();

@@ -23,7 +23,7 @@ pub enum Fault {
     HungDisk,
     /// The process is stopped, and its clocks and sockets are not.
     Paused,
-    /// It goes on at about the time at which the others give it up.
+    /// The process resumes at about the time when the others time it out.
     PausedBriefly,
     Isolated,
     CannotBeCalled,

@@ -33,7 +33,7 @@ pub struct World {
     size: NodeId,
     snapshot_every: u64,
     nodes: Mutex<BTreeMap<NodeId, Arc<Node>>>,
-    /// Those of the processes that have ended.
+    /// The divergences of the processes that have ended.
     divergences: Mutex<u64>,
     root: TempDir,
 }

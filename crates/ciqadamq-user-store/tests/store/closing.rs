@@ -1,4 +1,4 @@
-//! The bounds of the queue, and the end.
+//! The queue's limit, and closing the store.
 
 use ciqadamq_core::{Command, ExecuteError, PasswordHash, UserChange, UserDirectory, UserObserver};
 use ciqadamq_user_store::{StoreConfig, UserStore};
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::support::{Gate, Recorder, create, open, settle};
 
 #[tokio::test]
-async fn a_full_queue_is_busy_and_what_was_queued_is_done() {
+async fn a_full_queue_refuses_as_busy_and_queued_commands_complete() {
     let dir = tempfile::tempdir().unwrap();
     let config = StoreConfig { queue: 3, ..StoreConfig::at(dir.path().join("users")) };
     let store = UserStore::open(config).unwrap();
@@ -30,7 +30,7 @@ async fn a_full_queue_is_busy_and_what_was_queued_is_done() {
 }
 
 #[tokio::test]
-async fn closing_finishes_what_waits_and_refuses_the_rest() {
+async fn closing_completes_queued_commands_and_refuses_new_ones() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("users");
     let store = open(&path);
@@ -73,7 +73,7 @@ async fn a_panicking_observer_stops_neither_the_others_nor_the_writer() {
 }
 
 #[tokio::test]
-async fn an_absurd_password_hash_is_not_stored() {
+async fn an_oversized_password_hash_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir.path().join("users"));
     let mut command = create("a", "u");

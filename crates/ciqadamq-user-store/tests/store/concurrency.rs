@@ -1,4 +1,4 @@
-//! Many at once: one winner, every change heard, whole pages, shared commits.
+//! Concurrent commands, observers and listings.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -171,7 +171,7 @@ fn a_page_names_the_next_one_only_if_there_is_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn concurrent_commands_share_commits_and_a_lonely_one_does_not_wait() {
+async fn concurrent_commands_share_commits_and_a_single_one_does_not_wait() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir.path().join("users"));
     let seconds = load(&store, 64, 25).await;
@@ -183,7 +183,8 @@ async fn concurrent_commands_share_commits_and_a_lonely_one_does_not_wait() {
     assert_eq!(store.counters().commits, counters.commits + 1);
 }
 
-/// A figure, not a check: `cargo test -p ciqadamq-user-store --test store -- --ignored --exact concurrency::throughput --nocapture`
+/// A benchmark:
+/// `cargo test -p ciqadamq-user-store --test store -- --ignored --exact concurrency::throughput --nocapture`
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures, checks nothing"]
 async fn throughput() {

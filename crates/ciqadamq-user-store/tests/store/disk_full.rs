@@ -1,4 +1,4 @@
-//! A write that fails: nothing half done, reads go on, and a restart on a healthy disk goes on where it ended.
+//! A failed write is atomic, reads continue, and the store recovers once the disk works again.
 //!
 //! The failure comes from the system: a limit on the size of files, with its signal ignored.
 #![cfg(target_os = "linux")]
@@ -28,7 +28,7 @@ fn a_failed_write_changes_nothing_and_reads_go_on() {
     let store = open(&path);
     let users = list(&*store, None, 1000);
     let more = users.len() - acknowledged;
-    // It is a batch that meets the limit, or the change in front of one.
+    // The write that hit the limit was either a whole batch or the single change before one.
     assert!([0, 1, BATCH].contains(&more), "half a batch: {more} of {BATCH}");
     assert_eq!(store.status().read_only, None);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -47,7 +47,7 @@ async fn process_that_meets_the_limit() {
     let (mut gates, mut others) = (0, 0);
     for round in 0.. {
         assert!(round < 10_000, "the limit does not work");
-        // While the writer stands at the gate a whole batch gathers: it works or fails as one.
+        // A whole batch collects while the gate blocks the writer. It must succeed or fail as a whole.
         let first = tokio::spawn(send(store.clone(), format!("gate{round}"), "gate"));
         settle().await;
         while at_gate.try_recv().is_err() && !first.is_finished() {
@@ -94,7 +94,7 @@ async fn process_that_meets_the_limit() {
     let own = std::process::id().to_string();
     let lifted = Process::new("prlimit").args(["--pid", &own, "--fsize=unlimited"]).status();
     assert!(lifted.is_ok_and(|status| status.success()), "this test needs prlimit");
-    // The disk takes writes again: so does the store, without a restart.
+    // The store accepts changes again, without a restart.
     let deadline = Instant::now() + Duration::from_secs(20);
     while let Err(error) = store.execute(create("gone-on", "good")).await {
         assert!(Instant::now() < deadline, "{error}");
@@ -106,7 +106,7 @@ async fn process_that_meets_the_limit() {
     assert!([0, 1, BATCH].contains(&(users - gates - others)), "half a batch");
     assert_eq!(recorder.0.lock().len(), users, "an observer missed a change");
     store.close();
-    // The test harness has begun a line.
+    // End the line that the test harness has started.
     println!("\nacknowledged {}", gates + others);
 }
 

@@ -1,4 +1,4 @@
-//! What was acknowledged is there after `kill -9`.
+//! Acknowledged changes survive `kill -9`.
 
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader, Write};
@@ -22,7 +22,7 @@ fn acknowledged_changes_survive_a_kill() {
             process.env("USER_STORE_TEST_ROUND", round.to_string()).stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut acknowledged = 0;
-        // The kill comes right after an acknowledgement; what is in the pipe still counts.
+        // Kill right after an acknowledgement, and also count the acknowledgements that are still in the pipe.
         for line in lines.map_while(Result::ok) {
             let words: Vec<_> = line.split(' ').collect();
             match words[..] {
@@ -60,7 +60,7 @@ fn process_that_is_killed() {
     let Some(path) = std::env::var_os(CHILD_DIRECTORY).map(PathBuf::from) else { return };
     let round = std::env::var("USER_STORE_TEST_ROUND").unwrap();
     let say = |text: String| writeln!(std::io::stdout().lock(), "{text}").unwrap();
-    // The test harness has begun a line.
+    // End the line that the test harness has started.
     say(String::new());
     let store = open(&path);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();

@@ -1,4 +1,4 @@
-//! What the user store promises, tested through its public face on a real disk.
+//! Tests of the store's guarantees, through its public API and on a real disk.
 #![allow(clippy::unwrap_used)]
 
 mod accounts;

@@ -21,10 +21,10 @@ const PEOPLE: [&str; 3] = ["u", "u1", "v"];
 #[derive(Debug, Clone)]
 enum Step {
     Burst(Vec<Command>),
-    /// a rehash of the record as it is, which must work if it is there
+    /// Rehashes the current record, which must succeed if the user exists.
     RehashCurrent(&'static str),
     Reopen,
-    /// snapshot of this store, installed into it
+    /// Installs a snapshot of the store into the same store.
     Reinstall,
 }
 
@@ -123,7 +123,7 @@ async fn run(path: &Path, steps: Vec<Step>) {
     }
 }
 
-/// All at once, in order: tasks of this runtime take their turns as they were spawned.
+/// Sends all commands at once. They stay in order, because this runtime polls tasks in the order of spawning.
 async fn burst(model: &mut Model, store: &Arc<UserStore>, commands: Vec<Command>) {
     let mut tasks = JoinSet::new();
     for (at, command) in commands.iter().cloned().enumerate() {

@@ -1,4 +1,4 @@
-//! What is opened, and what is refused.
+//! Opening the store, and refusing damaged or foreign databases.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ fn a_second_opening_is_refused_until_the_first_is_closed() {
 }
 
 #[test]
-fn a_database_of_somebody_else_is_refused_and_left_alone() {
+fn a_foreign_database_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("users");
     let db = sled(&path);
@@ -94,7 +94,7 @@ fn a_damaged_record_is_found_at_the_start() {
 }
 
 #[test]
-fn a_store_that_lost_its_file_is_refused_and_not_begun_anew() {
+fn a_store_that_lost_its_file_is_refused_and_not_recreated() {
     let losses: [fn(&Path); 3] = [
         |db| fs::remove_file(db).unwrap(),
         |db| fs::write(db, []).unwrap(),
@@ -116,7 +116,7 @@ fn a_store_that_lost_its_file_is_refused_and_not_begun_anew() {
 fn a_store_whose_log_was_cut_off_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = filled(dir.path(), 200);
-    // Without its start-up snapshot sled reads the log from the beginning and takes what it finds there for all.
+    // Without its snapshot file, sled replays its log and accepts a truncated one as complete.
     for entry in fs::read_dir(&path).unwrap().map(Result::unwrap) {
         if entry.file_name().to_string_lossy().starts_with("snap.") {
             fs::remove_file(entry.path()).unwrap();
@@ -128,7 +128,7 @@ fn a_store_whose_log_was_cut_off_is_refused() {
     assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
 }
 
-/// Whatever byte goes bad: the store is refused, or nothing is missing.
+/// After any corrupted byte, the store is either refused or complete.
 #[test]
 fn flipped_bytes_never_make_users_disappear_silently() {
     let dir = tempfile::tempdir().unwrap();

@@ -40,7 +40,7 @@ async fn a_snapshot_shows_one_moment_whatever_changes_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_snapshot_makes_the_same_users_elsewhere_and_tells_what_changed() {
+async fn installing_a_snapshot_copies_the_users_and_notifies_observers() {
     let dir = tempfile::tempdir().unwrap();
     let (from, path) = (open(&dir.path().join("from")), dir.path().join("to"));
     fill(&from, (0..2500).map(|at| format!("n{at:04}"))).await;
@@ -114,7 +114,7 @@ async fn a_bad_snapshot_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_given_up_when_all_users_are_replaced_and_few_may_be_read_at_once() {
+async fn snapshots_are_limited_in_number_and_fail_when_all_users_are_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir.path().join("users"));
     fill(&store, (0..600).map(|at| format!("n{at:04}"))).await;

@@ -16,7 +16,7 @@ pub fn open(path: &Path) -> Arc<UserStore> {
     UserStore::open(StoreConfig::at(path)).unwrap()
 }
 
-/// The database below a store that was dropped: sled lets go of its lock a moment after that.
+/// Opens the database of a dropped store. It retries, because sled releases its lock with a delay.
 pub fn sled(path: &Path) -> sled::Db {
     let since = Instant::now();
     loop {
@@ -71,7 +71,7 @@ pub fn list(store: &dyn UserDirectory, userid: Option<&str>, limit: usize) -> Ve
     }
 }
 
-/// Writes down what it hears.
+/// Records the changes that it observes.
 #[derive(Default)]
 pub struct Recorder(pub Mutex<Vec<UserChange>>);
 
@@ -93,10 +93,10 @@ impl Recorder {
     }
 }
 
-/// Tells a test that it is the other process of a test, and which directory to use.
+/// The environment variable that marks a test's child process and names its directory.
 pub const CHILD_DIRECTORY: &str = "USER_STORE_TEST_CHILD_DIRECTORY";
 
-/// This test program again, to run one ignored test as a process of its own. Arguments for `wrap` come before it.
+/// A command that runs one ignored test of this binary as a child process. `wrap` is an optional command prefix.
 pub fn child(wrap: &[&str], test: &str, directory: &Path) -> Process {
     let program = std::env::current_exe().unwrap();
     let mut process = match wrap.split_first() {
@@ -111,7 +111,7 @@ pub fn child(wrap: &[&str], test: &str, directory: &Path) -> Process {
     process
 }
 
-/// Holds the writer up while it tells of users whose names begin with `gate`, so that a test can fill the queue.
+/// Blocks the writer when it reports a user whose name starts with `gate`, so that a test can fill the queue.
 pub struct Gate {
     arrived: Mutex<mpsc::Sender<()>>,
     open: Mutex<mpsc::Receiver<()>>,
@@ -127,7 +127,7 @@ impl UserObserver for Gate {
 }
 
 impl Gate {
-    /// What says that the writer stands at the gate, and what lets it through.
+    /// Returns a receiver that signals a blocked writer, and a sender that releases it.
     pub fn on(store: &UserStore) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
         let ((arrived, is_there), (go, open)) = (mpsc::channel(), mpsc::channel());
         store.observe(Arc::new(Self { arrived: Mutex::new(arrived), open: Mutex::new(open) }));
