@@ -7,25 +7,25 @@ use ciqadamq_core::Secret;
 
 use crate::phc::HashParams;
 
-/// How logins are judged. Built by the launcher, which validates the values.
+/// The settings of authentication. The launcher validates the values.
 #[derive(Debug, Clone)]
 pub struct AuthConfig {
     /// Parameters of new password hashes.
     pub params: HashParams,
     /// Threads that hash passwords, each with `params.m_cost` KiB of memory of its own. At least 1.
     pub hash_concurrency: usize,
-    /// Passwords that may wait for a thread. Further ones are refused at once.
+    /// The number of passwords that may wait for a thread. Further ones are refused at once.
     pub hash_queue: usize,
     /// A password that waited longer than this is not hashed any more.
     pub hash_deadline: Duration,
-    /// How long a successful login is remembered. Zero: not at all.
+    /// How long a successful login is cached. Zero turns the cache off.
     pub cache_ttl: Duration,
-    /// Keys the fast verifier. `None` switches it off: without a secret kept elsewhere, a fast hash on disk would be
-    /// an invitation.
+    /// The key of the fast verifiers. `None` turns them off, because a fast hash on disk would be easy to crack without
+    /// a secret that is stored elsewhere.
     pub pepper: Option<Secret>,
-    /// Where the fast verifiers are kept (a sled database of its own; losing it costs one argon2 a user).
+    /// The directory of the fast verifiers' sled database. Losing it costs one Argon2 hash per user.
     pub verifiers: PathBuf,
-    /// Failed logins of one user name within `brake_window` before further ones are refused unhashed.
+    /// After this many failed logins of one user name within `brake_window`, further ones are refused without hashing.
     pub failures_per_user: u32,
     /// The same for one peer address.
     pub failures_per_address: u32,
@@ -39,8 +39,8 @@ pub struct AuthConfig {
     pub lag_max: Duration,
     /// Ignored, and kept for compatibility. `ciqadamq-gate` has these limits.
     pub silent: Option<Silent>,
-    /// Another authentication plugin is there for names that are not ours. Without one they are refused like wrong
-    /// passwords; with one it has the last word.
+    /// Set if another authentication plugin decides on names that are not built-in users. Otherwise such names are
+    /// refused like wrong passwords.
     pub defer_unknown: bool,
 }
 

@@ -1,12 +1,14 @@
-//! Deciding a login without argon2: by the fast verifier, or by the success cache where there is none.
+//! Accepts a login without Argon2, by its fast verifier or else by the cache of successful logins.
 //!
-//! Both are keyed by the stored hash, with its random salt, and by the record's `valid_from`: they die with the password, and when the person
-//! or a flag is taken away, and know nothing of another user who gets the name, even in another directory.
+//! Both depend on the stored hash, with its random salt, and on the record's `valid_from`. They therefore become
+//! invalid when the password or the userid changes or a flag is removed. They never match a later user with the same
+//! name, even in another directory.
 //!
-//! * The **cache** lives in memory for `cache_ttl`, under a key made at start. It is for those who have no pepper, and for the time in which the
-//!   verifiers' disk fails.
-//! * The **fast verifier** lives on disk, under the pepper: HMAC-SHA256 over user name, record and password. It lets ten thousand devices come back after a restart without ten thousand argon2. Who reads the disk
-//!   but not the pepper cannot guess against it.
+//! * The **cache** keeps a login in memory for `cache_ttl`, under a random key made at start-up. It is used if there is
+//!   no pepper, or while the verifiers' disk fails.
+//! * The **fast verifier** is stored on disk. It is an HMAC-SHA256 of the user name, record and password, keyed with
+//!   the pepper. It lets thousands of devices reconnect after a restart without an Argon2 hash each. An attacker who
+//!   has the disk but not the pepper cannot test guesses against it.
 //!
 //! A verifier carries a **seal**, an HMAC of the record and the verifier. It shows without the password whether the verifier is still valid,
 //! so that nodes can pass on valid ones and delete the rest.
@@ -41,7 +43,7 @@ fn tag(key: &Secret, user: &User, password: &Secret) -> Tag {
 }
 
 fn tag_of_record(mut mac: Hmac<Sha256>, user: &User, data: &[u8]) -> Tag {
-    // A user name holds no U+0000, and the hash comes behind its length: no two logins give the same input.
+    // The input is unambiguous: a user name contains no U+0000, and the hash is prefixed with its length.
     mac.update(user.username.as_str().as_bytes());
     mac.update(&[0]);
     mac.update(&(user.password.0.len() as u64).to_be_bytes());
@@ -51,19 +53,19 @@ fn tag_of_record(mut mac: Hmac<Sha256>, user: &User, data: &[u8]) -> Tag {
     mac.finalize().into_bytes().into()
 }
 
-/// What is known of earlier successful logins.
+/// Remembers earlier successful logins.
 pub struct FastVerdicts {
     cache_key: Secret,
     cache_ttl: Duration,
-    /// Made when it is needed: beside a verifier it would know nothing new, and take a third of a kilobyte for each user.
+    /// Created on first use. With verifiers it is redundant, and would take about 300 bytes per user.
     cache: OnceLock<Cache<Tag, ()>>,
     verifiers: Option<Arc<Verifiers>>,
     on_learned: OnceLock<Listener>,
 }
 
 impl FastVerdicts {
-    /// Opens the database of fast verifiers if there is a pepper. A database that cannot be opened is only a loss of
-    /// speed, so it is reported and left aside.
+    /// Opens the database of fast verifiers if there is a pepper. A failure only slows logins down, so it is logged and
+    /// ignored.
     pub fn open(cache_ttl: Duration, pepper: Option<Secret>, path: &Path) -> Self {
         let verifiers = pepper.map(|pepper| {
             let pepper_id = mac(&pepper, "\0pepper id").finalize().into_bytes()[..8].to_vec();
@@ -88,7 +90,7 @@ impl FastVerdicts {
         self.on_learned.get_or_init(|| Box::new(listener));
     }
 
-    /// Whether this login is known to be right. `false` means nothing: ask argon2.
+    /// Whether this login is known to be correct. After `false`, the caller must check it with Argon2.
     pub fn knows(&self, user: &User, password: &Secret) -> bool {
         let is_verified = self.verifiers.as_ref().is_some_and(|verifiers| {
             let Some(stored) = verifiers.get(user.username.as_str()) else { return false };
@@ -119,7 +121,7 @@ impl FastVerdicts {
         }
     }
 
-    /// Drops the verifier of a user whose record changed or went.
+    /// Drops the verifier of a user that was changed or deleted.
     pub fn forget(&self, username: &str, valid_from: Option<Revision>) {
         if let Some(verifiers) = &self.verifiers {
             verifiers.forget(username, valid_from);
@@ -182,7 +184,7 @@ mod tests {
         Some(Secret::new(text))
     }
 
-    /// Opens what was closed a moment ago: sled lets go of its files in a thread of its own.
+    /// Reopens a database that was just closed. It retries, because sled releases its files on a background thread.
     fn reopen(pepper_text: &str, dir: &Path) -> FastVerdicts {
         let since = std::time::Instant::now();
         loop {
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verifier_survives_a_restart_and_dies_with_the_revision() {
+    fn a_verifier_survives_a_restart_but_not_a_revocation() {
         let dir = tempfile::tempdir().unwrap();
         let (right, wrong) = (Secret::new("pw"), Secret::new("no"));
         {
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_user_of_the_name_does_not_inherit_the_password_of_the_one_before() {
+    fn a_recreated_user_does_not_inherit_the_old_password() {
         let dir = tempfile::tempdir().unwrap();
         let fast = FastVerdicts::open(Duration::ZERO, pepper("0123456789abcdef"), dir.path());
         let hashed = |hash: &str| User { password: PasswordHash(hash.into()), ..user("a", 1) };
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_remembers_while_the_disk_does_not() {
+    fn the_cache_is_used_while_the_disk_fails() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a file");
         std::fs::write(&file, "").unwrap();
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_pepper_only_memory_remembers() {
+    fn without_a_pepper_only_the_cache_is_used() {
         let dir = tempfile::tempdir().unwrap();
         let fast = FastVerdicts::open(Duration::from_secs(60), None, &dir.path().join("v"));
         fast.learn(&user("a", 1), &Secret::new("pw"));
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn name_and_password_do_not_run_into_each_other() {
+    fn the_tag_separates_the_name_from_the_password() {
         let key = Secret::new("k");
         assert_ne!(tag(&key, &user("ab", 1), &Secret::new("c")), tag(&key, &user("a", 1), &Secret::new("bc")));
     }

@@ -1,4 +1,4 @@
-//! The hooks, and nothing but their translation.
+//! Translates between rmqtt's hooks and the authenticator.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use crate::admission::Authenticator;
 use crate::login::{ExternalVerdict, Login, WillOf};
 
-/// Before `rmqtt-auth-http` (100) and `rmqtt-auth-jwt` (50): a user of ours is judged by nobody else.
+/// Before `rmqtt-auth-http` (100) and `rmqtt-auth-jwt` (50), so that no other plugin decides on a built-in user.
 pub const PRIORITY: Priority = 200;
 
 /// The part of the plugin that only a stock rmqtt server needs.

@@ -8,23 +8,23 @@ use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, 
 
 use crate::pool::HashPool;
 
-/// Registered once a process.
+/// The plugin's metrics. Register them once per process.
 pub struct AuthMetrics {
-    /// logins by result
+    /// Logins by result.
     pub logins: IntCounterVec,
-    /// seconds from CONNECT to verdict
+    /// Seconds from CONNECT to the decision.
     pub seconds: Histogram,
-    /// sessions ended because their user lost the right to act
+    /// Sessions that were ended because their login was revoked.
     pub withdrawn: IntCounter,
-    /// subscriptions that sessions did not keep, because the access rule forbids them now
+    /// Stored subscriptions that were removed because the ACL no longer allows them.
     pub unkept: IntCounter,
-    /// connections refused at the second line: the client id was taken by another user meanwhile
+    /// Logins refused after authentication, because another user took the client id meanwhile.
     pub contested: IntCounter,
-    /// logins whose password went to the hashing threads
+    /// Logins whose password went to the hashing threads.
     pub hashed: IntCounter,
-    /// fast verifiers that other nodes sent and this one lacked
+    /// New fast verifiers that other nodes have sent.
     pub verifiers_received: IntCounter,
-    /// peers whose pepper differs from this node's
+    /// Peers whose pepper differs from this node's.
     pub other_peppers: IntGauge,
 }
 
@@ -80,7 +80,7 @@ impl AuthMetrics {
     }
 }
 
-/// What the hashing pool has to do, read when somebody asks.
+/// The load of the hashing pool, read at each scrape.
 pub(crate) struct HashLoad {
     pool: Arc<HashPool>,
     gauge: IntGauge,

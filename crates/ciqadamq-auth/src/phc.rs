@@ -1,4 +1,4 @@
-//! Argon2 password hashes as PHC strings. Pure: bytes in, verdict out.
+//! Creates and verifies Argon2 password hashes in PHC format. No I/O.
 
 use argon2::password_hash::{Encoding, PasswordHash as Phc, PasswordHasher, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
@@ -99,7 +99,7 @@ fn parse(text: &str) -> Result<Parsed, PhcError> {
         None => Version::V0x13,
         Some(v) => Version::try_from(v).map_err(|_| PhcError::Bounds(format!("version {v}")))?,
     };
-    // Before argon2 looks at them: it multiplies.
+    // Check the limits first, because argon2 multiplies these values and could overflow.
     for (name, value) in phc.params.iter() {
         let max = match name.as_str() {
             "m" => M_COST_MAX,
@@ -133,12 +133,12 @@ pub fn check(text: &str) -> Result<(), PhcError> {
     parse(text).map(drop)
 }
 
-/// Whether a hash should be made anew with `wanted` parameters.
+/// Whether a hash should be replaced by one with the `wanted` parameters.
 pub fn is_outdated(text: &str, wanted: HashParams) -> bool {
     parse(text).is_ok_and(|p| p.params != wanted || p.algorithm != Algorithm::Argon2id)
 }
 
-/// Whether `password` is the one behind `text`, compared in constant time.
+/// Whether `password` matches the hash `text`. The comparison takes constant time.
 pub fn verify(text: &str, password: &[u8], scratch: &mut Scratch) -> Result<bool, PhcError> {
     let parsed = parse(text)?;
     let mut actual = vec![0u8; parsed.expected.len()];
@@ -197,7 +197,7 @@ mod tests {
         assert!(is_outdated(&stored.0, CHEAP) && !is_outdated(&stored.0, other));
         let greedy = stored.0.replace("m=128", "m=4000000");
         assert!(matches!(verify(&greedy, b"x", &mut scratch), Err(PhcError::Bounds(_))));
-        // Found by the fuzz target: eight times this many lanes is no number that argon2 knows.
+        // A regression from fuzzing: argon2 multiplies the lanes by eight, which overflowed.
         for absurd in ["m=999999999,t=4294967295,p=999999679", "m=8,t=1,p=536870912"] {
             let text = format!("$argon2d${absurd}$c2FsdHNhbHQ$AAAAAAAAAAAAAAAAAAAAAA");
             assert!(matches!(check(&text), Err(PhcError::Bounds(_))), "{text}");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_without_a_panic() {
+    fn malformed_hashes_are_refused_without_a_panic() {
         for text in [
             "",
             "$",

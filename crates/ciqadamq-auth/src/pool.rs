@@ -1,7 +1,7 @@
 //! The threads that hash passwords.
 //!
-//! Argon2 is meant to be slow; on the network threads it would stop everybody's messages. Here it has threads of its
-//! own, a bounded queue, and a deadline: a login that waited too long, or whose asker is gone, is thrown away unhashed.
+//! Argon2 is slow by design, and would delay all messages if it ran on the network threads. It therefore has its own
+//! threads, a bounded queue and a deadline. A job is discarded if it has waited too long or its caller has gone.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,8 +32,8 @@ impl Job {
     }
 }
 
-/// Logins first: a client is waiting on an open connection. One in four places goes to new passwords all the same, so
-/// that a storm of logins does not stop provisioning.
+/// Logins have priority, because their clients wait on open connections. New passwords still get every fourth turn, so
+/// that a reconnect storm does not stop provisioning.
 #[derive(Default)]
 struct Queue {
     logins: VecDeque<(Instant, Job)>,
@@ -97,7 +97,7 @@ impl HashPool {
         }
     }
 
-    /// Whether `password` is the one behind `stored`.
+    /// Whether `password` matches `stored`.
     pub async fn verify(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
         let (answer, result) = oneshot::channel();
         self.push(Job::Verify { stored: stored.clone(), password: password.clone(), answer })?;
@@ -178,7 +178,7 @@ fn work(shared: &Shared) {
     while let Some((since, job)) = next(shared, &mut scratch) {
         if since.elapsed() <= shared.deadline && !job.is_abandoned() {
             match job {
-                // The asker may have gone away meanwhile; then nobody wants the answer.
+                // Sending fails only if the caller has gone, and then the result is not needed.
                 Job::Hash(password, answer) => drop(answer.send(phc::hash(password.expose(), shared.params))),
                 Job::Verify { stored, password, answer } => {
                     drop(answer.send(verify(&stored, password.expose(), shared.params, &mut scratch)));
@@ -224,7 +224,7 @@ mod tests {
     const CHEAP: HashParams = HashParams { m_cost: 64, t_cost: 1, p_cost: 1 };
 
     #[tokio::test]
-    async fn what_was_hashed_verifies() {
+    async fn a_password_verifies_against_the_pools_hash() {
         let pool = HashPool::start(2, 16, Duration::from_secs(5), CHEAP).unwrap();
         let hash = pool.hash(Secret::new("pw")).await.unwrap();
         assert_eq!(pool.verify(&hash, &Secret::new("pw")).await, Ok(true));
@@ -236,7 +236,7 @@ mod tests {
         let slow = HashParams { m_cost: 65_536, t_cost: 4, p_cost: 1 };
         let pool = HashPool::start(1, 1, Duration::ZERO, slow).unwrap();
         let hash = phc::hash(b"x", CHEAP).unwrap();
-        // With a deadline of zero whatever waits at all is too old, and the bound lets one wait.
+        // With a deadline of zero every queued job is too old, and the queue holds only one.
         let password = Secret::new("x");
         let (first, second, third) =
             tokio::join!(pool.hash(Secret::new("a")), pool.verify(&hash, &password), pool.verify(&hash, &password));

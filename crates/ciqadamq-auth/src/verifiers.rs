@@ -1,6 +1,7 @@
-//! The database of fast verifiers: what lies there of a user, and what becomes of it where the disk fails.
+//! The database of fast verifiers.
 //!
-//! Losing it costs speed and nothing else. After an error it is closed, for sled answers nothing any more then, and opened again later.
+//! Losing it only slows logins down. sled is unusable after an error, so the database is then closed and reopened
+//! later.
 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -11,9 +12,9 @@ use ciqadamq_core::{LogBudget, Revision, Secret};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-/// Cache of the database.
+/// The size of sled's page cache.
 const CACHE_BYTES: u64 = 8 << 20;
-/// It needs no fsync: a lost verifier costs one argon2.
+/// Writes need no fsync, because a lost verifier costs only one Argon2 hash.
 const FLUSH_EVERY: Duration = Duration::from_secs(2);
 /// How long it stays closed after an error.
 const CLOSED_FOR: Duration = Duration::from_secs(10);
@@ -24,7 +25,7 @@ const PEPPER_ID_FILE: &str = "pepper-id";
 /// The size of an entry up to version 2.1: the user's `valid_from`, and the tag of the login.
 pub(crate) const UNSEALED_BYTES: usize = 40;
 
-/// What is kept of a user: [`UNSEALED_BYTES`], and a seal that ties them to the pepper and the user's record.
+/// A user's entry: [`UNSEALED_BYTES`], and a seal that ties them to the pepper and the user's record.
 pub(crate) type Entry = [u8; UNSEALED_BYTES + 8];
 
 pub(crate) struct Verifiers {
@@ -54,17 +55,17 @@ impl Verifiers {
         Arc::new(Self { pepper, pepper_id, path: path.into(), db: Mutex::new(db), log })
     }
 
-    /// What is kept of a user.
+    /// A user's stored entry.
     pub(crate) fn get(self: &Arc<Self>, username: &str) -> Option<sled::IVec> {
         self.with(|db| db.get(username)).flatten()
     }
 
-    /// Keeps that of a user; `false` if it cannot.
+    /// Stores a user's entry. Returns `false` if the database is unavailable.
     pub(crate) fn put(self: &Arc<Self>, username: &str, entry: &Entry) -> bool {
         self.with(|db| db.insert(username, &entry[..])).is_some()
     }
 
-    /// Drops what is kept of a user, unless it was made for this `valid_from`.
+    /// Removes a user's entry, unless it was made for this `valid_from`.
     pub(crate) fn forget(self: &Arc<Self>, username: &str, valid_from: Option<Revision>) {
         let holds = |stored: &[u8]| valid_from.is_some_and(|v| stored.starts_with(&v.0.to_be_bytes()));
         self.with(|db| db.fetch_and_update(username, |stored| stored.filter(|s| holds(s)).map(<[u8]>::to_vec)));
@@ -112,7 +113,7 @@ impl Verifiers {
             .ok()
     }
 
-    /// In a thread of its own, for it reads the disk. While that is full it fails, and is tried again.
+    /// Reopens the database on its own thread, because that reads the disk. After a failure, a later call tries again.
     fn reopen(self: Arc<Self>) {
         let reopen = move || {
             if let Ok(db) = open(&self.path, &self.pepper_id) {
@@ -120,7 +121,7 @@ impl Verifiers {
                 *self.db.lock() = Db::Open(db);
             }
         };
-        // Without a thread it is tried again, too.
+        // If the thread cannot start, a later call tries again.
         drop(std::thread::Builder::new().name("verifiers".into()).spawn(reopen));
     }
 }
@@ -141,7 +142,7 @@ fn open(path: &Path, pepper_id: &[u8]) -> Result<sled::Db, Box<dyn std::error::E
     Ok(config.flush_every_ms(Some(FLUSH_EVERY.as_millis() as u64)).open()?)
 }
 
-/// For its owner alone: whoever had the pepper too could guess quickly against what lies there.
+/// Only the owner may read the directory: with the pepper, its contents would allow fast password guessing.
 fn private_directory(path: &Path) -> std::io::Result<()> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true);
