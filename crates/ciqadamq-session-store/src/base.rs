@@ -1,8 +1,8 @@
-//! sled, which keeps what lives longer than the log.
+//! The *base*: the sled database into which checkpoints move the log's contents.
 //!
-//! A checkpoint writes what has changed since the last one, and then notes from which offset the log has to be read. sled
-//! alone would do without the log, at a price: a commit of 64 messages costs it twice the time, and most messages are
-//! acknowledged before a checkpoint ever sees them.
+//! A checkpoint writes all changes since the last one, and then records the offset from which the log must be replayed.
+//! The log exists for speed: sled takes twice as long to commit 64 messages, and most messages are acknowledged before
+//! any checkpoint.
 
 #[cfg(feature = "compat")]
 mod writing;
@@ -30,21 +30,21 @@ pub(crate) use writing::value;
 const FORMAT: u32 = 2;
 const META: &[u8] = b"meta";
 
-/// What sled notes about the whole.
+/// The store's metadata, which is one record in sled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// tells this store's log from another one's
+    /// A random id that distinguishes this store's log from others.
     pub(crate) store: u64,
-    /// the log's offset from which on sled may lack changes
+    /// The log offset from which sled may lack changes.
     pub(crate) replay_from: u64,
-    /// there is a segment of the log there: if it is not, that is damage, and not the first start
+    /// A segment exists at `replay_from`, so a missing one means damage and not a first start.
     pub(crate) has_log: bool,
-    /// the next numbers to give out
+    /// The next session and message numbers to assign.
     pub(crate) next_session: u64,
     pub(crate) next_message: u64,
 }
 
-/// What could not be read.
+/// Why sled could not be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BaseError {
     #[error("{0}")]
@@ -73,21 +73,21 @@ impl From<sled::Error> for BaseError {
 pub(crate) struct Base {
     db: Db,
     path: PathBuf,
-    /// names of the files in `blobs` that are durable: they are written once, and removed
+    /// The files in `blobs` that have been synced. sled never changes them, so one sync is enough.
     synced: Mutex<HashSet<OsString>>,
     /// see [`is_broken`](Self::is_broken)
     broken: AtomicBool,
 }
 
 impl Base {
-    /// Opens or makes it.
+    /// Opens or creates the database.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Self, BaseError> {
         let settings = sled::Config::default()
             .path(path)
             .cache_capacity(cache_bytes)
             .flush_every_ms(None)
             .mode(sled::Mode::LowSpace);
-        // sled has assertions where it reads its own files.
+        // sled can panic on damaged files.
         let opened = catch_unwind(AssertUnwindSafe(|| settings.open()));
         let db = opened.map_err(|_| BaseError::Corrupt("sled panicked while it was reading its files".into()))??;
         Ok(Self { db, path: path.to_owned(), synced: Mutex::default(), broken: AtomicBool::new(false) })
@@ -101,7 +101,7 @@ impl Base {
         Ok(outcome.inspect_err(|_| self.break_down())?)
     }
 
-    /// The note about the whole; `None` in a new one.
+    /// The metadata, or `None` in a new database.
     pub(crate) fn meta(&self) -> Result<Option<Meta>, BaseError> {
         let Some(bytes) = self.db.get(META)? else { return Ok(None) };
         let mut from = Take::new(&bytes);
@@ -112,17 +112,18 @@ impl Base {
         }
         let mut number = || from.u64().map_err(malformed);
         let (store, replay_from, next_session, next_message) = (number()?, number()?, number()?, number()?);
-        // Notes of earlier builds end here; but a checkpoint begins a segment before it notes where.
+        // Earlier builds did not write this flag. An offset above 0 implies it, because a checkpoint starts a segment
+        // before it records the offset.
         let has_log = from.u8().map_or(replay_from > 0, |has_log| has_log != 0);
         Ok(Some(Meta { store, replay_from, has_log, next_session, next_message }))
     }
 
-    /// Nothing in it, not even a note.
+    /// Whether the database is empty, without even its metadata.
     pub(crate) fn is_empty(&self) -> bool {
         self.db.is_empty()
     }
 
-    /// Reads everything into a state. Messages stay where they are, only their sizes are taken down.
+    /// Loads all records into `state`. Of a message it loads only the size and the expiry.
     pub(crate) fn load(&self, state: &mut State) -> Result<(), BaseError> {
         let malformed = |key: &[u8]| BaseError::Corrupt(format!("the record {key:?} is malformed"));
         for entry in self.db.iter() {
@@ -156,7 +157,7 @@ impl Base {
         Ok(value.get(8..).unwrap_or_default().to_vec())
     }
 
-    /// Makes what was written durable, and then, durably too, that the log counts from `meta.replay_from` on.
+    /// Syncs all writes, and then durably stores `meta`, which moves the start of the replay.
     pub(crate) fn finish(&self, meta: Meta) -> Result<(), BaseError> {
         self.sync()?;
         let mut note = Vec::new();
@@ -167,12 +168,12 @@ impl Base {
         self.sync()
     }
 
-    /// sled's flush leaves out the files for large values; and on Linux it ends in `sync_file_range`, which neither commits the
-    /// file's new size nor empties the drive's cache.
+    /// Makes all writes durable. sled's flush omits the files of large values. On Linux it also ends in
+    /// `sync_file_range`, which neither commits the file's new size nor empties the drive's cache.
     fn sync(&self) -> Result<(), BaseError> {
         #[cfg(test)]
         crate::trial::step(&self.path)?;
-        // Before what refers to them; and should flushing make more of them, before its end.
+        // Sync blobs before the flush writes pointers to them, and again because the flush can create more.
         self.sync_blobs()?;
         self.written(self.db.flush())?;
         self.sync_blobs()?;
@@ -182,7 +183,8 @@ impl Base {
         Ok(())
     }
 
-    /// sled writes what is larger than a quarter of its segments to a file of its own, and syncs neither that nor its name.
+    /// sled writes a value larger than a quarter of a segment to its own file, and syncs neither the file nor the
+    /// directory.
     fn sync_blobs(&self) -> io::Result<()> {
         let dir = self.path.join("blobs");
         let mut synced = self.synced.lock();
@@ -192,7 +194,7 @@ impl Base {
             if !synced.contains(&name) {
                 match OpenOptions::new().read(true).write(true).open(dir.join(&name)) {
                     Ok(file) => file.sync_all()?,
-                    // Removed in between, as those are whose page was written again.
+                    // sled has removed the blob meanwhile, because its page was rewritten.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(error),
                 }
@@ -222,7 +224,7 @@ fn encode_key(key: &Key) -> Vec<u8> {
         }
         Key::Message(id) => {
             out.push(b'm');
-            // In their order, so that those of one time lie side by side.
+            // Big endian, so that consecutive messages are stored next to each other.
             out.extend_from_slice(&MessageId::to_be_bytes(*id));
         }
         Key::Retained(topic) => {
@@ -243,7 +245,7 @@ fn decode_key(key: &[u8]) -> Option<Key> {
     match kind {
         b's' => number().map(Key::Session),
         b'h' => number().map(Key::Heard),
-        // The note's key begins with the same letter and is shorter.
+        // The key `meta` also starts with `m`, but is too short to parse as a number.
         b'm' => number().map(Key::Message),
         b'r' => Some(Key::Retained(String::from_utf8(rest.to_vec()).ok()?)),
         _ => None,

@@ -1,12 +1,12 @@
-//! Folding the log into sled.
+//! Checkpoints, which move the log's contents into sled. The code also calls this *folding*.
 //!
-//! A new segment begins; then the present values of all that has changed are written to sled, in portions, while everything
-//! goes on; then sled notes that the log counts from that segment on, and the ones in front of it are let go of. The values are
-//! those of different moments. That does no harm: what has changed since the segment began is in the log, which is applied
-//! on top; and is there before sled gets a value that was made by it.
+//! A checkpoint starts a new segment, and writes the current values of all changed keys to sled in portions while the
+//! store keeps running. It then records that the replay starts at that segment, and releases the older ones. The values
+//! are from different moments. That is safe, because every change since the segment began is in the log before it
+//! reaches sled, and the replay applies it again.
 //!
-//! Messages are read from where they were until sled has made its note. So one that fails, at whatever step, has only to give back
-//! the list of what had changed.
+//! Messages are read from their old location until the metadata is written. A checkpoint that fails at any step
+//! therefore only has to restore the set of changed keys.
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,15 +22,15 @@ use crate::state::{Key, Place};
 use crate::store::{Disk, Inner, count};
 use crate::writer;
 
-/// Values in one portion: the state is locked for so many.
+/// The number of values to read under one lock of the state.
 const PORTION: usize = 512;
 /// Bytes in one portion.
 const PORTION_BYTES: usize = 4 << 20;
-/// sled is rewritten when it has grown to so many times what is in it, ...
+/// sled is rewritten when its files are this many times larger than its data.
 const GARBAGE_FACTOR: u64 = 4;
-/// ... and is larger than this.
+/// sled is never rewritten for garbage below this size.
 const GARBAGE_MIN: u64 = 64 << 20;
-/// After one that failed the next is not begun before so long.
+/// The pause after a failed checkpoint.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Makes checkpoints when they are asked for, until the store is closed.
@@ -56,7 +56,7 @@ pub(crate) fn when_wanted(inner: &Inner) {
         }
         if has_failed {
             let mut core = inner.core.lock();
-            // Nobody asks for another one while this is wanted: only the end cuts it short.
+            // `want` does not notify while `checkpoint_wanted` is set, so only closing the store ends this pause early.
             if !core.closed {
                 inner.fold.wait_for(&mut core, PAUSE);
             }
@@ -65,16 +65,16 @@ pub(crate) fn when_wanted(inner: &Inner) {
     }
 }
 
-/// Has one made soon.
+/// Requests a checkpoint.
 pub(crate) fn want(inner: &Inner) {
     if !inner.checkpoint_wanted.swap(true, Ordering::AcqRel) {
-        // Whoever has just found nothing wanted is waiting now, and hears it.
+        // Take the lock once, so that a thread that has just seen the flag unset is waiting before it is notified.
         drop(inner.core.lock());
         inner.fold.notify_all();
     }
 }
 
-/// Has one made if most of what sled holds is garbage, although the log grows slowly.
+/// Requests a checkpoint if sled's files are mostly garbage. A slowly growing log would not trigger one.
 pub(crate) fn want_if_garbage(inner: &Inner) {
     let Some(disk) = &inner.disk else { return };
     let base = disk.base.lock().clone();
@@ -93,18 +93,18 @@ fn is_garbage(inner: &Inner, size: u64) -> bool {
     size > GARBAGE_MIN && size > GARBAGE_FACTOR * inner.core.lock().state.size()
 }
 
-/// Whether a checkpoint will find room. It has to be certain: a sled that met a full disk in the middle would have to be opened
-/// again. It may use the reserve, as all may that is no message.
+/// Checks that a checkpoint will fit on the disk, because sled must be reopened if it runs out of space. A checkpoint
+/// may use the reserve.
 fn fits(inner: &Inner, disk: &Disk) -> Result<(), Refusal> {
     let config = &inner.config;
-    // A file system that cannot say how much is free is not refused for that.
+    // Proceed if the file system cannot report its free space.
     let Ok(free) = fs2::available_space(&config.path) else { return Ok(()) };
     let is_rewritten = is_worn_out(inner, &disk.base.lock());
     let brings = {
         let state = &inner.core.lock().state;
         if is_rewritten { state.size() } else { state.size_of_touched() }
     };
-    // sled writes again what stands beside it; and a segment begins.
+    // Allow for sled rewriting neighbouring data, and for the new segment.
     let needs = 2 * brings + config.segment_bytes;
     if free < needs {
         return Err(Refusal::DiskFull(format!("{free} bytes free, and a checkpoint may need {needs}")));
@@ -112,7 +112,7 @@ fn fits(inner: &Inner, disk: &Disk) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// One checkpoint.
+/// Runs one checkpoint.
 pub(crate) fn run(inner: &Inner) -> Result<(), Refusal> {
     let Some(disk) = &inner.disk else { return Ok(()) };
     let _one_at_a_time = inner.folding.lock();
@@ -120,21 +120,21 @@ pub(crate) fn run(inner: &Inner) -> Result<(), Refusal> {
     fits(inner, disk)?;
     let cut = {
         let mut journal = disk.journal.lock();
-        // A frame that has failed since is for `recover`.
+        // If a write has failed since the flush, leave the checkpoint to `recover`.
         journal.check().and_then(|()| journal.rotate()).map_err(|e| broken(&e))?
     };
     fold(inner, disk, cut, || writer::flush(inner))
 }
 
-/// A checkpoint after writing has failed: the writer's thread calls it, nothing is being written. What changes while it is made
-/// gathers in frames again, and `write` writes them.
+/// Runs a checkpoint after a failed write, on the writer's thread. Changes during the checkpoint collect in frames
+/// again, and `write` writes those.
 pub(crate) fn recover(inner: &Inner, write: impl Fn() -> Result<(), Refusal>) -> Result<(), Refusal> {
     let Some(disk) = &inner.disk else { return Ok(()) };
     let _one_at_a_time = inner.folding.lock();
     fits(inner, disk)?;
     let cut = disk.journal.lock().rotate().map_err(|e| broken(&e))?;
     {
-        // Before it is taken down what has changed: from here on a change is in the log, or in the checkpoint, or in both.
+        // Resume logging before taking the changed keys, so that every change is in the log, the checkpoint or both.
         let mut core = inner.core.lock();
         (core.mending, core.frame_at) = (true, cut);
     }
@@ -152,7 +152,7 @@ fn fold(inner: &Inner, disk: &Disk, cut: u64, written: impl Fn() -> Result<(), R
     } else {
         let touched = std::mem::take(&mut inner.core.lock().state.touched);
         let mut keys: Vec<Key> = touched.iter().cloned().collect();
-        // Messages before those who are owed them.
+        // Write messages before the sessions that refer to them.
         keys.sort_unstable_by_key(|key| !matches!(key, Key::Message(_)));
         let outcome = caught(&old, || {
             write(inner, disk, &old, &old, cut, &keys, &written)?;
@@ -165,7 +165,7 @@ fn fold(inner: &Inner, disk: &Disk, cut: u64, written: impl Fn() -> Result<(), R
     Ok(())
 }
 
-/// What is done with sled, which has assertions: after one of them, too, it has to be known what was to be written.
+/// Turns a panic in sled into an error, so that the caller can restore the changed keys.
 fn caught(base: &Base, f: impl FnOnce() -> Result<(), BaseError>) -> Result<(), BaseError> {
     catch_unwind(AssertUnwindSafe(f)).unwrap_or_else(|_| {
         base.break_down();
@@ -173,7 +173,7 @@ fn caught(base: &Base, f: impl FnOnce() -> Result<(), BaseError>) -> Result<(), 
     })
 }
 
-/// The end of a checkpoint of `keys`, of which `touched` had changed.
+/// Finishes a checkpoint of `keys`. After a failure, it marks `touched` as changed again.
 fn settle(
     inner: &Inner,
     cut: u64,
@@ -187,15 +187,15 @@ fn settle(
             Ok(())
         }
         Err(error) => {
-            // Not known how many of them were written: all again, next time.
+            // It is unknown which keys were written, so the next checkpoint writes them all.
             inner.core.lock().state.touched.extend(touched);
             Err(broken(&error))
         }
     }
 }
 
-/// Makes a new sled with what is in the state, in place of one that is mostly garbage, for it does not give space back by itself, or that
-/// takes no writes any more.
+/// Replaces sled with a new database that holds the current state. This is needed if the old one refuses writes or is
+/// mostly garbage, because sled never frees disk space.
 fn rewrite(
     inner: &Inner,
     disk: &Disk,
@@ -219,7 +219,7 @@ fn rewrite(
     };
     let made = caught(old, || {
         let new = Arc::new(Base::open(&new_path, inner.config.cache_bytes)?);
-        // Its names are durable before its note is: with that it is the one that counts.
+        // Sync the directories first, because writing its metadata makes this database the current one.
         sync_dir(&new_path)?;
         sync_dir(path)?;
         write(inner, disk, old, &new, cut, &keys, written)?;
@@ -228,8 +228,8 @@ fn rewrite(
         Ok(())
     });
     let obsolete = if made.is_ok() { old.path() } else { &new_path };
-    // Readers that still hold the old one keep its files open until they are done. But one that failed may have its note already,
-    // and must not be there when this one goes on.
+    // Readers of the old database keep its files open, so removing them is safe. A failed new database may already have
+    // its metadata, and must not be taken for the current one later.
     let removed = std::fs::remove_dir_all(obsolete).and_then(|()| sync_dir(path));
     if let Err(error) = removed
         && error.kind() != std::io::ErrorKind::NotFound
@@ -247,7 +247,7 @@ fn finish(
     cut: u64,
     written: &impl Fn() -> Result<(), Refusal>,
 ) -> Result<(), BaseError> {
-    // Nor does it know of them now; but their frames may not be durable yet, and its note relies on them.
+    // The metadata may refer to changes whose frames are not durable yet, so write and sync those first.
     written().map_err(|e| BaseError::Corrupt(e.to_string()))?;
     disk.journal.lock().sync()?;
     let (next_session, next_message) = {
@@ -257,7 +257,7 @@ fn finish(
     base.finish(Meta { store: disk.store, replay_from: cut, has_log: true, next_session, next_message })
 }
 
-/// What a portion found under a key.
+/// The current value of a key.
 enum Found {
     Value(Vec<u8>),
     Message {
@@ -266,14 +266,14 @@ enum Found {
         expires_at: i64,
     },
     Nothing,
-    /// It came after the segment began, and its bytes may not be written yet: the log has it.
+    /// The message is newer than the checkpoint's segment. It stays in the log, where it may not be written yet.
     Later,
 }
 
 /// Writes the present values of `keys` to `to`; messages that are in sled are found in `from`.
 ///
-/// Messages are removed last: one that is made after a fault has changes that are not in the log, and if a crash cuts it short
-/// nobody may be owed what is not there any more.
+/// Messages are removed last. A checkpoint after a fault includes changes that are not in the log, and if a crash
+/// interrupts it, no queue may refer to a missing message.
 fn write(
     inner: &Inner,
     disk: &Disk,
@@ -289,7 +289,8 @@ fn write(
             let mut core = inner.core.lock();
             portion.iter().map(|key| (key.clone(), look(&mut core.state, key, cut))).collect()
         };
-        // sled must not know of changes that a crash takes from the log, or that are taken back: it writes when it likes.
+        // Make the log durable first. sled may write at any time, and must not hold a change that a crash or a rollback
+        // removes from the log.
         written().map_err(|e| BaseError::Corrupt(e.to_string()))?;
         disk.journal.lock().sync()?;
         let mut values = Vec::new();
@@ -323,7 +324,8 @@ fn write(
     gone.chunks(PORTION).try_for_each(|portion| to.write(portion.to_vec()))
 }
 
-/// From now on the messages under `keys` are read from sled. Before it is durable, and in use, an error leaves everything as it was.
+/// Makes reads of the messages under `keys` use sled. Call it only once the checkpoint is durable, so that an earlier
+/// error changes nothing.
 fn moved(inner: &Inner, cut: u64, keys: &[Key]) {
     inner.core.lock().folded = cut;
     for portion in keys.chunks(PORTION) {
@@ -347,7 +349,7 @@ fn look(state: &mut crate::state::State, key: &Key, cut: u64) -> Found {
     let stored = match key {
         Key::Session(no) => {
             let Some(session) = state.sessions.get_mut(no) else { return Found::Nothing };
-            // Marked now: whatever happens to it from here on is for the next checkpoint.
+            // Clear the flag now, so that any later change goes into the next checkpoint.
             (session.in_base, session.touched) = (true, false);
             return Found::Value(session.encode());
         }

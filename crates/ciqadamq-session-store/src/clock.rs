@@ -2,7 +2,7 @@
 
 use crate::Millis;
 
-/// The time of day.
+/// The current Unix time in milliseconds.
 pub(crate) fn now() -> Millis {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     // A clock before 1970 is wrong anyway; nothing expires then.

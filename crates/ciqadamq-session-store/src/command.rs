@@ -1,7 +1,7 @@
-//! The changes that the store knows. The log is a sequence of them, and state is what they make of nothing: whoever applies
-//! the same commands in the same order has the same sessions, on this node after a crash, or on another one.
+//! The commands that change the store. The log is a sequence of them, and applying it to an empty state always gives
+//! the same sessions.
 //!
-//! Each may be applied again to a state that has seen it already, if those that came after it are applied again too.
+//! Replaying a command that the state has already seen is safe, if all later commands are replayed too.
 
 use crate::records::{
     Inbound, MessageId, Millis, Origin, Owed, Reached, Seq, SessionNo, SessionRecord, decode_recipient,
@@ -11,15 +11,16 @@ use crate::wire::{Malformed, Take};
 /// One change.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Command<'a> {
-    /// Begins a session, or replaces its facts.
+    /// Begins a session, or replaces its record.
     Session { no: SessionNo, record: SessionRecord },
-    /// Ends a session with all it is owed.
+    /// Ends a session and drops its queue.
     End { no: SessionNo },
     /// Adds or replaces a subscription.
     Subscribe { no: SessionNo, filter: &'a str, options: &'a [u8] },
-    /// Removes one.
+    /// Removes a subscription.
     Unsubscribe { no: SessionNo, filter: &'a str },
-    /// A message, once, and the sessions that are owed it; and that the publisher's session has delivered it.
+    /// Stores a message once and queues it for its recipients. `inbound` records a QoS 2 publish in the publisher's
+    /// session.
     Publish {
         id: MessageId,
         expires_at: Millis,
@@ -27,27 +28,29 @@ pub(crate) enum Command<'a> {
         inbound: Option<(SessionNo, Inbound)>,
         message: &'a [u8],
     },
-    /// It was sent.
+    /// A queued message was sent.
     Sent { no: SessionNo, seq: Seq },
-    /// The client has it (PUBREC).
+    /// The client has received a QoS 2 message (PUBREC).
     Received { no: SessionNo, seq: Seq },
-    /// It is owed no longer: acknowledged, dropped or expired.
+    /// A message leaves the queue: it was acknowledged or dropped, or has expired.
     Done { no: SessionNo, seq: Seq },
     /// The client has released a QoS 2 message of its own (PUBREL).
     Released { no: SessionNo, packet_id: u16 },
     /// Sets the Retained Message of a topic.
     Retain { topic: &'a str, expires_at: Millis, message: &'a [u8] },
-    /// Removes it.
+    /// Removes the Retained Message of a topic.
     Clear { topic: &'a str },
-    /// A message of another node was stored: the one of the command behind this.
+    /// The next command's message came from this other node.
     Heard { node: u64, boot: u64, number: u64, origin: Option<u32> },
-    /// A message was stored of which another node's store has told a third one: the one of the command behind this.
+    /// The next command's message was published on another node, and arrived through a third.
     Origin(Origin),
-    /// A QoS 2 message that the session's client has published, on another node perhaps, and not released: how far it has got.
+    /// Records the progress of a QoS 2 message that the client has published, possibly on another node, and not
+    /// released.
     Inbound { no: SessionNo, inbound: Inbound },
-    /// A session of another node was stored, with all it is owed.
+    /// A session from another node was stored with its whole queue.
     Taken { node: u64, tag: u64 },
-    /// The process has ended while the session was online. QoS 2 messages that wait before this place may have been sent.
+    /// The process ended while the session was online. Its queued QoS 2 messages before position `before` may have been
+    /// sent.
     CutOff { no: SessionNo, at: Millis, before: Seq },
 }
 

@@ -1,4 +1,4 @@
-//! Where the store lives, what it promises, and how much it may hold.
+//! The store's directory, durability and limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use crate::OpenError;
 /// What an acknowledgement promises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Durability {
-    /// on the disk: it survives a power cut
+    /// The change is on disk, and survives a power cut.
     #[default]
     Fsync,
-    /// with the operating system: it survives the end of the process; what the last `flush_every` brought does not survive a
-    /// power cut
+    /// The change has reached the operating system, and survives a crash of the process. A power cut can lose the last
+    /// `flush_every`.
     Interval,
-    /// in memory, nothing on the disk: it survives neither
+    /// The change is only in memory, and is lost when the process ends.
     Memory,
 }
 
@@ -26,8 +26,8 @@ pub struct StoreConfig {
     pub path: PathBuf,
     /// What an acknowledgement promises.
     pub durability: Durability,
-    /// Longest time between two fsyncs while there is something to sync: all there is under [`Durability::Interval`], and
-    /// what nobody waits for under [`Durability::Fsync`].
+    /// The longest time that a write stays unsynced. It applies to all writes under [`Durability::Interval`], and to
+    /// those that no caller waits for under [`Durability::Fsync`].
     pub flush_every: Duration,
     /// Bytes of messages and Retained Messages kept at most; 0 = no limit. One more message is refused.
     pub max_bytes: u64,
@@ -35,11 +35,11 @@ pub struct StoreConfig {
     pub max_messages: u64,
     /// Size of one file of the log. 64 KiB to 1 GiB.
     pub segment_bytes: u64,
-    /// The log is folded into sled when it has grown by so much. At least one segment.
+    /// A checkpoint starts when the log has grown by this much. At least one segment.
     pub checkpoint_bytes: u64,
     /// sled's page cache. At least 1 MiB.
     pub cache_bytes: u64,
-    /// Free space of the disk below which no message is taken. It is for all else, which goes on being written.
+    /// Messages are refused if the disk has less free space than this. The reserve lets all other changes continue.
     pub reserve_bytes: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The state, and the commands that were applied to it and are not written yet. One lock guards both, so that the log has the
-//! order in which the state changed.
+//! The state, and the applied commands that are not written yet. One lock guards both, so that the log has the same
+//! order as the changes of the state.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -20,49 +20,50 @@ pub(crate) const FRAME_MAX: usize = 4 << 20;
 /// Where the outcome of a commit goes.
 pub(crate) type Waiter = oneshot::Sender<Result<(), Refusal>>;
 
-/// See the module.
+/// The data behind the store's main lock.
 pub(crate) struct Core {
     pub(crate) state: State,
-    /// the frame that is being filled
+    /// The frame that is being filled.
     pub(crate) frame: Frame,
-    /// the log's offset at which it will stand
+    /// The log offset at which that frame will be written.
     pub(crate) frame_at: u64,
-    /// why nothing can be written now
+    /// Why the log cannot be written now.
     pub(crate) fault: Option<Refusal>,
-    /// A checkpoint after a fault has begun: what changes from now on may not be in it, and is for the log again.
+    /// A checkpoint after a fault has begun. It may miss later changes, so those are logged again.
     pub(crate) mending: bool,
-    /// a frame is being written, or was and is not as durable as was promised
+    /// A frame is being written, or is written but not yet as durable as configured.
     pub(crate) unsettled: bool,
-    /// Topics of Retained Messages that were refused since nothing can be written, and may be on the disk after all. No more than were
-    /// on their way.
+    /// Topics whose change was refused during the current fault, but may be on disk anyway. Only changes that were in
+    /// flight are added.
     pub(crate) doubtful: HashSet<String>,
-    /// why no message is taken now, while all else is written: what is free of the disk is kept for that
+    /// Why messages are refused while other changes are still written: the disk's remaining space is reserved for
+    /// those.
     pub(crate) short: Option<Refusal>,
-    /// sled has what the log had in front of this
+    /// The offset of the last checkpoint. sled holds everything before it.
     pub(crate) folded: u64,
-    /// nothing is written any more
+    /// The store is closed, and writes nothing more.
     pub(crate) closed: bool,
-    /// nothing is ever written: [`crate::Durability::Memory`]
+    /// The store never writes, under [`crate::Durability::Memory`].
     pub(crate) volatile: bool,
-    /// the writer sleeps until so many wait
+    /// The writer sleeps until this many callers wait.
     pub(crate) enough: usize,
 }
 
 /// Commands for one commit.
 #[derive(Default)]
 pub(crate) struct Frame {
-    /// with room for the frame's head; empty if there is no command
+    /// The encoded commands, after room for the frame's head. Empty if there is no command.
     pub(crate) bytes: Vec<u8>,
     pub(crate) waiters: Vec<Waiter>,
-    /// Retained Messages that it replaces or removes: if it cannot be written they are put back
+    /// The previous Retained Messages of the topics that the frame changes. They are restored if the write fails.
     pub(crate) replaced: Vec<(String, Option<Stored>)>,
-    /// there is a message in it that is to be kept
+    /// The frame has a message that must be stored.
     pub(crate) has_messages: bool,
-    /// why there is none any more: what whoever waits is told once the rest is written
+    /// Why the frame's messages were removed. Waiters get this error after the rest is written.
     pub(crate) refused: Option<Refusal>,
-    /// when its first command came
+    /// When the first command was added.
     pub(crate) since: Option<Instant>,
-    /// what is in it should be with the operating system soon, although nobody waits
+    /// The frame should be written soon, even if no caller waits.
     pub(crate) urgent: bool,
     /// The priority for which the writer was last woken.
     announced: Priority,
@@ -74,7 +75,8 @@ enum Priority {
     Empty,
     Background,
     Urgent,
-    /// This many callers wait for the frame. The writer waits for a certain number, so each one is news.
+    /// This many callers wait for the frame. Each new one raises the priority, because the writer waits for a certain
+    /// number.
     Awaited(usize),
     Full,
 }
@@ -82,7 +84,7 @@ enum Priority {
 impl Core {
     /// Applies a command and puts it into the frame.
     pub(crate) fn push(&mut self, command: Command<'_>) {
-        // While nothing can be written the state goes on; what has changed is in its list for the next checkpoint.
+        // During a fault only the state changes. It tracks the changed keys for the next checkpoint.
         if self.volatile || self.closed || (self.fault.is_some() && !self.mending) {
             return self.state.apply(command, u64::MAX);
         }
@@ -109,7 +111,7 @@ impl Core {
         self.state.apply(command, at);
     }
 
-    /// Hands the frame out to be written; without its messages, if there is no room for them.
+    /// Takes the frame for writing. If the disk is short of space, its messages are rolled back and removed.
     pub(crate) fn take_frame(&mut self) -> Frame {
         let mut frame = std::mem::take(&mut self.frame);
         self.unsettled |= !frame.bytes.is_empty();
@@ -123,11 +125,11 @@ impl Core {
         frame
     }
 
-    /// Takes back what nobody was promised: messages, and changes of Retained Messages, in a frame that was not written. The
-    /// rest stands, and is written with the next checkpoint if not before.
+    /// Rolls back the messages and the changes of Retained Messages in a frame that was not written. None of them was
+    /// acknowledged. The other commands stay applied, and the next checkpoint writes them.
     pub(crate) fn take_back(&mut self, frame: &Frame) {
         let mut from = Take::new(frame.bytes.get(FRAME_HEAD + 8..).unwrap_or_default());
-        // Our own bytes of a moment ago.
+        // This process has just encoded these bytes, so decoding fails only at their end.
         while let Ok(command) = Command::decode(&mut from) {
             match command {
                 Command::Publish { recipients, inbound, .. } => {
@@ -155,13 +157,13 @@ impl Core {
         }
     }
 
-    /// Why no message is taken now.
+    /// Why messages are refused now, if they are.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.fault.clone().or_else(|| self.short.clone())
     }
 
-    /// Somebody waits for everything so far. What is on its way, or not durable yet, is waited for by a frame without a command
-    /// behind it.
+    /// Registers a waiter for all changes so far. If an earlier frame is not durable yet, this starts an empty frame to
+    /// wait for.
     pub(crate) fn wait_for_all(&mut self) -> Result<Option<oneshot::Receiver<Result<(), Refusal>>>, Refusal> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
@@ -172,7 +174,7 @@ impl Core {
         Ok(self.wait())
     }
 
-    /// Somebody waits for what is in the frame.
+    /// Registers a waiter for the current frame.
     pub(crate) fn wait(&mut self) -> Option<oneshot::Receiver<Result<(), Refusal>>> {
         if self.volatile || self.frame.bytes.is_empty() {
             return None;
@@ -204,7 +206,7 @@ impl Frame {
         }
     }
 
-    /// One that says only when it was written.
+    /// A frame that holds only its timestamp.
     pub(crate) fn without_commands() -> Self {
         let mut frame = Self::default();
         frame.begin();
@@ -212,13 +214,13 @@ impl Frame {
         frame
     }
 
-    /// Zeros at the end are no command.
+    /// Pads the frame with zeros, which do not decode as a command.
     fn pad(&mut self) {
         self.bytes.resize(self.bytes.len().next_multiple_of(FRAME_ALIGN), 0);
     }
 
-    /// Leaves in it what [`Core::take_back`] lets stand, but for notes that something of another node is here: that one sends it
-    /// again if this one dies before it can keep it.
+    /// Removes the commands that [`Core::take_back`] has rolled back. It also removes the receipts for other nodes, so
+    /// that they resend if this node crashes before it has stored their data.
     fn leave_out_what_was_taken_back(&mut self) {
         use Command::{Clear, Heard, Origin, Publish, Retain, Taken};
         let (head, commands) = self.bytes.split_at(FRAME_HEAD + 8);

@@ -189,7 +189,7 @@ fn encode_recipient(out: &mut Vec<u8>, seq: Seq, qos: u8, retain: bool, ids: Opt
     out.u64(seq);
     out.u8(qos | u8::from(retain) << 2);
     let ids = ids.unwrap_or_default();
-    // A filter has one, and a client's filters that match one topic are few.
+    // The limit is never reached in practice: each matching filter of a client adds one identifier.
     let n = ids.len().min(u16::MAX.into());
     out.u16(n as u16);
     ids[..n].iter().for_each(|id| out.u32(*id));

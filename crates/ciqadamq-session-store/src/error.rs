@@ -14,39 +14,39 @@ pub enum OpenError {
     /// The directory or the disk cannot be used.
     #[error("session store {path:?}: {source}; check its owner, its permissions and the disk")]
     Io {
-        /// of the store
+        /// The store's directory.
         path: PathBuf,
-        /// what the system says
+        /// The system's error.
         source: std::io::Error,
     },
     /// Another process has it open.
     #[error("session store {path:?}: it is open in another process; stop that process, or use another directory")]
     Locked {
-        /// of the store
+        /// The store's directory.
         path: PathBuf,
     },
-    /// What is there cannot be trusted.
+    /// The store is damaged.
     #[error("session store {path:?}: it is damaged: {reason}; move the directory aside or restore it from a backup")]
     Corrupt {
-        /// of the store
+        /// The store's directory.
         path: PathBuf,
-        /// what does not fit
+        /// The damage that was found.
         reason: String,
     },
     /// Written by another version of the store.
     #[error("session store {path:?}: {reason}; start the version that wrote it, or move the directory aside")]
     Version {
-        /// of the store
+        /// The store's directory.
         path: PathBuf,
-        /// what was found
+        /// The format that was found.
         reason: String,
     },
-    /// No thread for the writer.
+    /// The writer thread could not be started.
     #[error("session store: the writer thread cannot be started: {0}; raise the limit of threads")]
     Thread(#[source] std::io::Error),
 }
 
-/// Why a message is not taken. Nothing of it is kept.
+/// Why a message was refused. No part of it is stored.
 #[cfg(feature = "compat")]
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {

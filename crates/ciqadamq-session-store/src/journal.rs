@@ -1,16 +1,16 @@
-//! The log on disk: frames of commands in segment files, one frame a commit.
+//! The log on disk. Segment files hold frames of commands, one frame per commit.
 //!
-//! A frame says at which offset of the log it stands; offsets go on from segment to segment and never back. Its checksums
-//! cover that and the store's number, so that neither an old frame in a file that is used again, nor one of another store, nor what a
-//! client has made to look like one can pass for one that was written here.
+//! Each frame records its log offset, and offsets keep rising across segments. Its checksums cover the offset and the
+//! store's id. An old frame in a reused file, a frame of another store or a forgery in a payload therefore cannot pass
+//! as valid.
 //!
-//! It also says up to where the log was durable when it was written, and so does the head of a segment. A power cut may leave
-//! any pages of what was not synced, a later one without an earlier one too. So a broken frame is damage if something behind it says
-//! that it was durable; if nothing does, nobody was promised what is in it, and the log ends there. The head of a frame has a checksum of
-//! its own: to believe what it says, its content does not have to be read, which may be as broken.
+//! Each frame and segment header also records the offset up to which the log was durable. A power cut can keep any
+//! subset of the unsynced pages. A broken frame is therefore damage only if a later frame or segment says that it was
+//! durable. Otherwise it was never acknowledged, and the log ends there. A frame's head has its own checksum, so that
+//! it can be trusted even if its content is broken.
 //!
-//! Segments are filled with zeros before they are used, and used again when a checkpoint has made them needless: a commit
-//! then changes no file's size, which costs the disk half.
+//! Segments are filled with zeros before use, and reused after a checkpoint. A commit then changes no file's size,
+//! which halves its cost.
 
 #[cfg(feature = "compat")]
 mod writing;
@@ -31,16 +31,18 @@ pub(crate) use writing::{FRAME_HEAD, is_no_room};
 
 const MAGIC: &[u8; 8] = b"ciqadamq";
 const VERSION: u32 = 2;
-/// magic, version, store, offset of the first frame, checksum: as in all versions; up to where the log was durable, checksum, bytes of
-/// the file (0: it grows)
+/// The size of a segment's header. All versions start with the magic, version, store id, first offset and a checksum.
+/// The durable offset, a second checksum and the file's size follow. A size of 0 means that the file grows.
 const HEADER: u64 = 48;
-/// What is the same in the header of all versions.
+/// The size of the part of the header that all versions share.
 const HEADER_FIRST: usize = 32;
-/// length and checksum of the content, offset, up to where the log was durable, checksum of all that
+/// The size of a frame's head: the content's length and checksum, the offset, the durable offset, and a checksum of
+/// those fields.
 const FRAME: usize = 28;
-/// What was never written is zeros, and passed over so many at a time.
+/// One page of zeros, for skipping the unwritten end of a segment.
 const ZEROS: [u8; 4096] = [0; 4096];
-/// Says which segment is the newest: store, offset of its first frame, checksum. Without it nobody would miss that one.
+/// The file that names the newest segment, so that its loss is detected. It holds the store id, the segment's offset
+/// and a checksum.
 const NEWEST: &str = "newest";
 
 /// One file of the log.
@@ -64,9 +66,9 @@ impl Segment {
         self.file.sync_data()
     }
 
-    /// Makes durable what was read, of which nothing says from `durable` on that it is: the process that wrote it may have ended
-    /// before, and the next segment relies on it. To sync it would not be enough: after an fsync that failed the system may have, and
-    /// take for written, what the disk does not have.
+    /// Rewrites and syncs the content between `durable` and `end`. The previous process may not have synced it, and the
+    /// next segment relies on it. A sync alone is not enough: after a failed fsync, the kernel can treat pages as
+    /// written that are not on disk.
     fn write_again(&self, content: &[u8], durable: usize, end: usize) -> io::Result<()> {
         if durable < end {
             self.write(&content[durable..end], HEADER + durable as u64)?;
@@ -75,18 +77,18 @@ impl Segment {
     }
 }
 
-/// The segments by the offset at which they begin. Shared with whoever reads a message.
+/// The segments by their starting offset. Readers of messages share this map.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Segments {
     all: Arc<RwLock<BTreeMap<u64, Arc<Segment>>>>,
-    /// how far they are written; beside the journal, whose lock is held over an fsync
+    /// The end of the written log. It is kept outside the journal, whose lock is held during an fsync.
     end: Arc<AtomicU64>,
 }
 
 impl Segments {
     /// Reads `len` bytes from an offset of the log on.
     pub(crate) fn read(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
-        // Held while it reads: a segment that is let go of may be written again.
+        // Hold the lock during the read, because a released segment can be reused.
         let all = self.all.read();
         let (base, segment) = all
             .range(..=at)
@@ -98,7 +100,7 @@ impl Segments {
     }
 }
 
-/// What reading the log found.
+/// Why the log could not be replayed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
     #[error("{0}")]
@@ -109,11 +111,11 @@ pub(crate) enum ReplayError {
     Version(String),
 }
 
-/// What the head of a frame says.
+/// The decoded head of a frame.
 struct Head {
     len: usize,
     sum: u32,
-    /// up to where the log was durable
+    /// The offset up to which the log was durable when the frame was written.
     durable: u64,
 }
 
@@ -125,16 +127,16 @@ pub(crate) struct Journal {
     store: u64,
     segments: Segments,
     segment_bytes: u64,
-    /// where the current segment begins, and its file
+    /// The current segment and its starting offset.
     current: Option<(u64, Arc<Segment>)>,
-    /// the offset of the next frame
+    /// The offset of the next frame.
     end: u64,
-    /// everything in front of this is durable
+    /// Everything before this offset is durable.
     durable: u64,
-    /// Frames in front of the current segment may not be durable, and never will be: nothing in it counts before a checkpoint has
-    /// taken their place.
+    /// Frames before the current segment may never become durable. The current segment does not count as durable until
+    /// a checkpoint has replaced them.
     has_gap: bool,
-    /// a write failed: what is in the current segment behind `end` is unknown, and it must not be used again
+    /// A write has failed, so the current segment's content after `end` is unknown and it must not be written again.
     soiled: bool,
 }
 
@@ -158,11 +160,11 @@ impl Journal {
         self.segments.clone()
     }
 
-    /// Reads all frames from `from` on, in order, and gives each, with the offset of its content, to `each`. If the log has
-    /// `begun`, there is a segment at `from`.
+    /// Passes each frame from offset `from` to `each`, in order and with the offset of its content. If `begun` is set,
+    /// a segment must exist at `from`.
     ///
-    /// The first broken frame ends the log, if nothing behind it says that it was durable: that is what a crash leaves. Otherwise it is
-    /// damage, and so is a missing segment.
+    /// The first broken frame ends the log, as it does after a crash. It is damage if a later frame or segment says
+    /// that it was durable. A missing segment is damage too.
     pub(crate) fn replay(
         &mut self,
         from: u64,
@@ -177,7 +179,7 @@ impl Journal {
         if begun && !found.contains_key(&from) {
             return Err(ReplayError::Corrupt(format!("the log lacks its beginning, {from:016x}.log")));
         }
-        // Left by a checkpoint whose last step was cut short.
+        // Remove the segments that an interrupted checkpoint has left.
         remove(&obsolete)?;
         self.end = from;
         while let Some((base, path)) = found.pop_first() {
@@ -189,14 +191,14 @@ impl Journal {
             file.read_to_end(&mut content)?;
             let (mut durable, len) = self.header_of(&path, base, &content)?;
             if content.len() < len as usize {
-                // No crash does that: the zeros were on the disk before the header.
+                // A crash cannot cause this, because the file was filled and synced before its header was written.
                 let text = format!("{path:?} is cut short: {} of {len} bytes are there", content.len());
                 return Err(ReplayError::Corrupt(text));
             }
             let content = &content[HEADER as usize..];
             let next = found.first_key_value().map(|(next, _)| *next);
             let mut at = 0;
-            // What stands behind the beginning of the next segment was refused when it was written.
+            // Ignore frames beyond the start of the next segment. Their writes were reported as failed.
             while next.is_none_or(|next| base + (at as u64) < next)
                 && let Some((head, payload)) = self.frame(content, at, base)
             {
@@ -210,7 +212,8 @@ impl Journal {
             self.segments.all.write().insert(base, Arc::new(segment));
             if next != Some(self.end) {
                 self.check_end(&path, content, at, base, &found)?;
-                // Of a checkpoint that was to take the place of what was not durable, and was not made to its end.
+                // Later segments belong to an interrupted checkpoint that was to replace the frames that are not
+                // durable.
                 if !found.is_empty() {
                     self.note_newest(base)?;
                 }
@@ -223,7 +226,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Which segment is the newest, if that was said.
+    /// The offset of the newest segment, if it was recorded.
     fn newest(&self) -> Result<Option<u64>, ReplayError> {
         let said = match fs::read(self.dir.join(NEWEST)) {
             Ok(said) => said,
@@ -235,7 +238,7 @@ impl Journal {
         Ok(Some(base.ok_or_else(|| ReplayError::Corrupt(format!("what {NEWEST:?} says is damaged")))?))
     }
 
-    /// From now on this segment is missed if it is not there.
+    /// Records the newest segment, so that its loss is detected.
     fn note_newest(&self, base: u64) -> io::Result<()> {
         let making = self.dir.join("newest-new");
         let mut file = File::create(&making)?;
@@ -265,7 +268,7 @@ impl Journal {
         Ok(found)
     }
 
-    /// The log ends at `at` of this segment, and `later` come behind it: is that what a crash leaves?
+    /// Checks that a crash can explain why the log ends at `at` in this segment. `later` are the following segments.
     fn check_end(
         &self,
         path: &Path,
@@ -280,7 +283,7 @@ impl Journal {
         if later.keys().any(|later| *later < end) {
             return Err(damaged("the next segment begins in front of that"));
         }
-        // Most of it was never written.
+        // Skip the zeros at the end, which are usually most of the file.
         let unwritten = content.rchunks(ZEROS.len()).take_while(|page| **page == ZEROS[..page.len()]).map(<[u8]>::len);
         let written = content.len() - unwritten.sum::<usize>();
         let places = (at..written).step_by(FRAME_ALIGN).filter_map(|at| self.head(content, at, base));
@@ -297,14 +300,14 @@ impl Journal {
         Ok(())
     }
 
-    /// The sound frame at `at`: its head and its content.
+    /// The head and content of the frame at `at`, if it is valid.
     fn frame<'a>(&self, content: &'a [u8], at: usize, base: u64) -> Option<(Head, &'a [u8])> {
         let head = self.head(content, at, base)?;
         let payload = content.get(at + FRAME..(at + FRAME).checked_add(head.len)?)?;
         (checksum(self.store, base + at as u64, payload) == head.sum).then_some((head, payload))
     }
 
-    /// The sound head of a frame at `at`. What follows the end is zeros, or old frames, which name other offsets.
+    /// The head of the frame at `at`, if it is valid. After the log's end come zeros, or old frames with other offsets.
     fn head(&self, content: &[u8], at: usize, base: u64) -> Option<Head> {
         let bytes = content.get(at..at + FRAME)?;
         let mut from = Take::new(bytes);
@@ -332,7 +335,7 @@ impl Journal {
         header
     }
 
-    /// Checks the header of a segment; returns up to where the log was durable when it began, and how long the file was.
+    /// Checks a segment's header. Returns the durable offset at its creation, and the file's size.
     fn header_of(&self, path: &Path, base: u64, content: &[u8]) -> Result<(u64, u32), ReplayError> {
         let corrupt = || ReplayError::Corrupt(format!("{path:?} does not begin as a segment of this log"));
         let first = content.get(..HEADER_FIRST).ok_or_else(corrupt)?;
@@ -351,7 +354,7 @@ impl Journal {
     }
 }
 
-/// Frames begin at multiples of this, so that they can be looked for.
+/// Frames start at multiples of this, so that a scan can find them after a broken one.
 pub(crate) const FRAME_ALIGN: usize = 16;
 
 fn remove(segments: &BTreeMap<u64, PathBuf>) -> io::Result<()> {
@@ -368,7 +371,7 @@ fn checksum(store: u64, at: u64, payload: &[u8]) -> u32 {
 
 /// Makes the names in a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    // Elsewhere a directory cannot be opened, and the file system looks after its names.
+    // Other systems cannot open a directory, and leave its durability to the file system.
     if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
 }
 

@@ -1,4 +1,4 @@
-//! Opening: sled first, then the log on top of it.
+//! Opens a store: loads sled, and then replays the log on top of it.
 
 #[cfg(feature = "compat")]
 pub(crate) mod for_writing;
@@ -17,7 +17,7 @@ use crate::state::State;
 use crate::wire::Take;
 use crate::{OpenError, StoreConfig};
 
-/// A broker that is being restarted may still be letting go of the store.
+/// How long to wait for the lock, which the previous process may still hold during a restart.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// How often [`Store::beat`](crate::Store::beat) is called, at least.
@@ -122,8 +122,8 @@ fn apply(state: &mut State, payload: &[u8], at: u64) -> Result<Millis, crate::wi
     Ok(time)
 }
 
-/// Connections end with the process: sessions that were online are not, since the sign of life that did not come. It is written, for the next
-/// start finds later ones.
+/// The commands that take the previous process's online sessions offline, at the time of its first missed heartbeat. A
+/// writer must log them, because the next start would see a later heartbeat.
 pub(crate) fn cut_offs(state: &mut State, last: Millis) -> Vec<Command<'static>> {
     let at = last.saturating_add(BEAT_EVERY.as_millis() as Millis).min(now());
     let online = state.sessions.iter_mut().filter(|(_, session)| session.record.disconnected_at.is_none());
@@ -131,7 +131,7 @@ pub(crate) fn cut_offs(state: &mut State, last: Millis) -> Vec<Command<'static>>
     online.map(cut_off).map(|(no, before)| Command::CutOff { no, at, before }).collect()
 }
 
-/// The newest sled that was finished. Another one is what a rewriting that was cut short has left.
+/// Opens the newest complete sled database, and removes those that an interrupted rewrite has left.
 fn open_base(config: &StoreConfig, log: &Path) -> Result<(Base, Meta), Failure> {
     let mut generations = generations(&config.path)?;
     let is_new = generations.is_empty();
@@ -142,7 +142,8 @@ fn open_base(config: &StoreConfig, log: &Path) -> Result<(Base, Meta), Failure> 
         let path = base_path(&config.path, generation);
         let base = open_patiently(&path, config.cache_bytes)?;
         let Some(meta) = base.meta()? else {
-            // Without a note it was never in use, unless it was the only one and has something in it.
+            // A database without metadata was never in use. It is damaged only if it is the last one and the store
+            // holds data.
             if generations.is_empty() && !(base.is_empty() && fs::read_dir(log)?.next().is_none()) {
                 return Err(
                     BaseError::Corrupt("sled came up without its note, though it was in use before".into()).into()
@@ -164,7 +165,7 @@ fn open_base(config: &StoreConfig, log: &Path) -> Result<(Base, Meta), Failure> 
     sync_dir(&path)?;
     sync_dir(&config.path)?;
     if let Some(parent) = config.path.parent().filter(|p| !p.as_os_str().is_empty()) {
-        // It may belong to somebody else; then its durability is theirs too.
+        // The parent may belong to another user. Its owner must then make it durable.
         sync_dir(parent).or_else(|e| if e.kind() == io::ErrorKind::PermissionDenied { Ok(()) } else { Err(e) })?;
     }
     Ok((base, meta))
@@ -215,7 +216,7 @@ pub(crate) fn aside(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// A number that no other store has.
+/// A random store id.
 fn random() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(now())

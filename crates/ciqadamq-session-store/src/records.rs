@@ -1,4 +1,4 @@
-//! What is kept: sessions with what they are owed, and the messages behind that.
+//! The stored records: sessions, their queues, and receipts from other nodes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -16,7 +16,7 @@ pub type Seq = u64;
 /// Milliseconds since 1970, UTC.
 pub type Millis = i64;
 
-/// Packet Identifiers that the store gives out: 1 to this. What is delivered without the store has the rest.
+/// The store assigns the Packet Identifiers from 1 to this. Higher ones are for messages that are not stored.
 pub const PACKET_IDS: u64 = 49_151;
 
 /// Identifies one hand-over of a session.
@@ -31,48 +31,48 @@ pub struct Origin {
     pub message: u32,
 }
 
-/// Whose session it is.
+/// The owner of a session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Owner {
-    /// login name
+    /// The user name.
     pub username: Option<String>,
-    /// person; `None` if the login was not judged by the user directory
+    /// The userid, or `None` if the user directory did not check the login.
     pub userid: Option<String>,
-    /// what the directory had applied when the password was checked
+    /// The directory's revision when the password was checked.
     pub login: u64,
 }
 
-/// A session was handed to another node, which has not said yet that it has it.
+/// A hand-over to another node that has not confirmed it yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leaving {
-    /// to which node
+    /// The receiving node.
     pub to: u64,
-    /// what both nodes call it
+    /// Identifies the hand-over on both nodes.
     pub tag: MoveTag,
 }
 
-/// A session's facts, apart from subscriptions and queue. Replaced as a whole.
+/// A session's attributes, without its subscriptions and queue. It is always replaced as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionRecord {
-    /// Client Identifier
+    /// The Client Identifier.
     pub client_id: String,
-    /// whose it is
+    /// The session's owner.
     pub owner: Owner,
-    /// how its client connected, in the adapter's encoding; without a password
+    /// The encoded CONNECT details, without the password.
     pub connection: Vec<u8>,
-    /// when the session began
+    /// When the session began.
     pub created_at: Millis,
-    /// when its connection ended; `None` while it is online
+    /// When its connection ended; `None` while it is online.
     pub disconnected_at: Option<Millis>,
-    /// Session Expiry Interval that counts from then, in seconds
+    /// The Session Expiry Interval in seconds, counted from `disconnected_at`.
     pub expiry_secs: u32,
-    /// the Will Message in `connection` is still to be published
+    /// The Will Message in `connection` has yet to be published.
     pub will_pending: bool,
-    /// It is on its way to another node, and not to be used here.
+    /// Set while the session moves to another node. It must not be used here.
     pub leaving: Option<Leaving>,
-    /// It is on its way from another node, and not all of it is here: after a crash it is that node's still.
+    /// The session is still arriving from another node. After a crash, that node keeps it.
     pub arriving: bool,
-    /// So many messages its client takes without an acknowledgement: of no more a crash leaves open whether they were sent. 0: it takes none.
+    /// The client's Receive Maximum. After a crash, at most this many queued messages may have been sent; 0 means none.
     pub receive_maximum: u16,
 }
 
@@ -127,35 +127,35 @@ fn optional(from: &mut Take<'_>) -> Result<Option<String>, Malformed> {
 /// How far the delivery of a message has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// waits
+    /// Not sent yet.
     Queued,
-    /// sent, and not acknowledged
+    /// Sent, but not acknowledged.
     Sent,
-    /// QoS 2: the client has it (PUBREC); a PUBREL is owed
+    /// QoS 2: the client has sent PUBREC, and PUBREL is due.
     Received,
 }
 
-/// A message that a session is owed. One copy of the message serves all.
+/// An entry in a session's queue. All sessions share one copy of the message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owed {
-    /// which message
+    /// The message's number.
     pub message: MessageId,
-    /// its place in the session's queue
+    /// The position in the session's queue.
     pub seq: Seq,
-    /// how far its delivery has come
+    /// The progress of the delivery.
     pub stage: Stage,
-    /// QoS 2: it waits, but may have been sent a moment before a crash
+    /// QoS 2: the message is queued, but may have been sent just before a crash.
     pub perhaps_sent: bool,
-    /// as it is delivered: the smaller of the publisher's and the subscription's
+    /// The QoS of the delivery, which is the lower of the publisher's and the subscription's.
     pub qos: u8,
-    /// as it is delivered
+    /// The RETAIN flag of the delivery.
     pub retain: bool,
     /// Subscription Identifiers
     pub subscription_ids: Option<Box<[u32]>>,
 }
 
 impl Owed {
-    /// One that waits.
+    /// An entry that is not sent yet.
     pub(crate) fn new(
         message: MessageId,
         seq: Seq,
@@ -166,13 +166,13 @@ impl Owed {
         Self { message, seq, stage: Stage::Queued, perhaps_sent: false, qos, retain, subscription_ids }
     }
 
-    /// The Packet Identifier under which it is delivered. It follows from the place in the queue, so that nothing has to be
-    /// written before a delivery, and a delivery after a crash has the same one.
+    /// The delivery's Packet Identifier. It derives from the queue position, so it needs no write before sending and
+    /// stays the same after a crash.
     pub fn packet_id(&self) -> u16 {
         packet_id(self.seq)
     }
 
-    /// Whether the message itself is owed, and not only the end of its delivery.
+    /// Whether the entry still needs its message. After PUBREC it does not.
     pub fn holds_message(&self) -> bool {
         self.stage != Stage::Received
     }
@@ -210,11 +210,11 @@ pub(crate) fn decode_recipient(from: &mut Take<'_>, message: MessageId) -> Resul
 /// A QoS 2 message that a session's client has published, and not released (PUBREL).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inbound {
-    /// of the client
+    /// The client's Packet Identifier.
     pub packet_id: u16,
-    /// of the message, to tell a message sent again from another one under the same identifier, and when it came first
+    /// The message's fingerprint. It distinguishes a resent message from a new one with the same identifier.
     pub hash: u64,
-    /// who has it; the store knows, of a message that is published
+    /// How far the message has spread. [`Store::publish`](crate::Store::publish) sets it.
     pub reached: Reached,
 }
 
@@ -227,16 +227,16 @@ impl Inbound {
 /// How far a message has got that a client has sent at QoS 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reached {
-    /// This store has it, under this number; other nodes perhaps.
+    /// This store has it under this number. Other nodes may not have it yet.
     Here(MessageId),
-    /// The store of the node has it where it was published; this node and others perhaps.
+    /// The node where it was published has stored it. This node and others may not have it yet.
     There(Origin),
-    /// All have it.
+    /// All nodes have it.
     All,
 }
 
 impl Reached {
-    /// Not the number of a message: those count up from 1.
+    /// The tag bit of `There`. Message numbers count up from 1 and never reach it.
     pub(crate) const THERE: u64 = 1 << 63;
 
     fn decode(number: u64) -> Self {
@@ -248,19 +248,19 @@ impl Reached {
     }
 }
 
-/// Messages of another node that are remembered: more than it has on the way without hearing that they came.
+/// The number of receipts to keep for each node. It exceeds the messages that a node has unconfirmed at once.
 pub(crate) const HEARD_MAX: usize = 1024;
 
-/// The messages and sessions of another node that were stored last.
+/// Receipts for the latest messages and sessions from another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// of which of its processes
+    /// The sending process of that node.
     pub boot: u64,
-    /// their numbers, in the order in which they were stored
+    /// The link numbers of that process's messages, in the order in which they were stored.
     pub numbers: VecDeque<u64>,
-    /// by the numbers of its store, of all of its processes, whichever way they came
+    /// The messages' numbers in that node's store, from any of its processes and by any route.
     pub origins: VecDeque<u32>,
-    /// and its sessions that were taken over
+    /// The hand-overs of sessions from that node.
     pub taken: VecDeque<MoveTag>,
 }
 
@@ -285,14 +285,14 @@ impl Heard {
         let boot = from.u64()?;
         let numbers = (0..from.u32()?).map(|_| from.u64()).collect::<Result<_, _>>()?;
         let origins = (0..from.u32()?).map(|_| from.u32()).collect::<Result<_, _>>()?;
-        // Earlier versions have not written the rest.
+        // Earlier versions did not write the remaining fields.
         let taken = if from.is_empty() { 0 } else { from.u32()? };
         let taken = (0..taken).map(|_| from.u64()).collect::<Result<_, _>>()?;
         Ok(Self { boot, numbers, origins, taken })
     }
 }
 
-/// Puts something at the end, once; the first goes if there are too many.
+/// Appends a value unless it is present, and drops the oldest at the limit.
 pub(crate) fn remember<T: PartialEq>(all: &mut VecDeque<T>, new: T) {
     if all.contains(&new) {
         return;
@@ -303,22 +303,23 @@ pub(crate) fn remember<T: PartialEq>(all: &mut VecDeque<T>, new: T) {
     all.push_back(new);
 }
 
-/// All about one session.
+/// The complete state of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionState {
-    /// its facts
+    /// The session's attributes.
     pub record: SessionRecord,
-    /// Topic Filter -> options in the adapter's encoding. Most have one or two, for which a tree takes three times the memory.
+    /// The encoded options of each Topic Filter. Most sessions have one or two, for which a tree would take three times
+    /// the memory.
     pub subscriptions: HashMap<String, Vec<u8>>,
-    /// what it is owed, by `seq`, and so by message
+    /// The queue, ordered by `seq` and therefore also by message number.
     pub queue: VecDeque<Owed>,
-    /// in the order in which they were received
+    /// The client's unreleased QoS 2 messages, in order of arrival.
     pub inbound: Vec<Inbound>,
-    /// the next place in the queue
+    /// The next position in the queue.
     pub next_seq: Seq,
-    /// is in sled as well
+    /// sled has a record of this session.
     pub(crate) in_base: bool,
-    /// is going to be written to sled at the next checkpoint
+    /// The next checkpoint must write this session.
     pub(crate) touched: bool,
 }
 
@@ -338,14 +339,14 @@ impl SessionState {
         Ok(Self { record, subscriptions, queue, inbound, next_seq, in_base: true, touched: false })
     }
 
-    /// An upper limit on the encoded bytes of what does not change with each message.
+    /// An upper limit on the encoded size of the record and the subscriptions.
     pub(crate) fn size_of_facts(&self) -> u64 {
         let subscriptions = self.subscriptions.iter().map(|(filter, options)| size_of_subscription(filter, options));
         self.record.size() + subscriptions.sum::<u64>()
     }
 
-    /// Up to which place QoS 2 messages may have been sent, if the process has just ended. That one was is written down a moment later; so
-    /// of what its client takes at a time it is not known.
+    /// The position before which QoS 2 messages may have been sent when the process died. A send is logged afterwards,
+    /// so a whole Receive Maximum of messages is in doubt.
     pub(crate) fn perhaps_sent_before(&mut self) -> Seq {
         let window = self.record.receive_maximum.into();
         self.waiting_at_qos_2().take(window).last().map_or(0, |owed| owed.seq + 1)
@@ -355,7 +356,7 @@ impl SessionState {
         self.queue.iter_mut().filter(|owed| owed.stage == Stage::Queued && owed.qos == 2)
     }
 
-    /// Where the message with this place in the queue stands.
+    /// The index in `queue` of the entry with this `seq`.
     pub(crate) fn position(&self, seq: Seq) -> Option<usize> {
         self.queue.binary_search_by_key(&seq, |owed| owed.seq).ok()
     }

@@ -1,6 +1,6 @@
-//! What the commands have made: the state of all sessions, in memory. Pure: it knows neither files nor clocks.
+//! The in-memory state of all sessions, which the commands produce. It uses no files or clocks.
 //!
-//! Bytes of messages are not here but where they were written; [`Place`] says where. Where nothing is written they are here.
+//! Message contents stay on disk, at their [`Place`]. Only a store without a disk keeps them here.
 
 #[cfg(feature = "compat")]
 mod writing;
@@ -16,9 +16,9 @@ use crate::records::{
 /// Where the bytes of a message are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// in the log, from this offset on
+    /// In the log, at this offset.
     Log(u64),
-    /// in sled, under its own key
+    /// In sled, under the message's key.
     Base,
 }
 
@@ -27,10 +27,10 @@ pub(crate) enum Place {
 pub(crate) struct Stored {
     pub(crate) place: Place,
     pub(crate) len: u32,
-    /// how many sessions are owed it
+    /// The number of queue entries that need the message.
     pub(crate) owed: u32,
     pub(crate) expires_at: Millis,
-    /// sled knows a message's key. Of a topic that is not known: one that it had may have been cleared, and set again, since.
+    /// sled has this message's key. This is not reliable for a topic, which may have been cleared and set again since.
     pub(crate) in_base: bool,
 }
 
@@ -40,37 +40,37 @@ pub(crate) enum Key {
     Session(SessionNo),
     Message(MessageId),
     Retained(String),
-    /// what a node has sent
+    /// The receipts for one node.
     Heard(u64),
 }
 
-/// Whether a session owes a message after it was told to.
+/// The result of adding a message to a session's queue.
 enum Owes {
     New,
     Already,
     Nothing,
 }
 
-/// Everything.
+/// The whole state of the store.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) sessions: HashMap<SessionNo, SessionState>,
     pub(crate) by_client: HashMap<String, SessionNo>,
     pub(crate) messages: HashMap<MessageId, Stored>,
     pub(crate) retained: BTreeMap<String, Stored>,
-    /// by node; as many as there are nodes
+    /// The receipts for each other node.
     pub(crate) heard: BTreeMap<u64, Heard>,
-    /// What differs from sled. A key that is not in the state any more is to be removed there.
+    /// The keys that differ from sled. A key that is no longer in the state must be removed from sled.
     pub(crate) touched: HashSet<Key>,
     pub(crate) next_session: SessionNo,
     pub(crate) next_message: MessageId,
-    /// bytes of all messages and Retained Messages
+    /// The bytes of all messages and Retained Messages.
     pub(crate) bytes: u64,
-    /// messages owed, over all sessions
+    /// The number of entries in all queues.
     pub(crate) owed: u64,
-    /// bytes of all sessions, without their queues
+    /// The bytes of all sessions, without their queues.
     pub(crate) session_bytes: u64,
-    /// the messages themselves, under [`crate::Durability::Memory`]: what a broken connection did not take is sent again
+    /// The message contents under [`crate::Durability::Memory`], kept for resending after a reconnect.
     pub(crate) in_memory: Option<HashMap<MessageId, Box<[u8]>>>,
 }
 
@@ -85,7 +85,7 @@ impl State {
                 {
                     self.end(other);
                 }
-                // When the log is read again, one that sled has may have ended at an earlier command.
+                // During a replay, an earlier command may have ended a session that sled still has.
                 let in_base = self.touched.contains(&Key::Session(no));
                 self.session_bytes += record.size();
                 match self.sessions.entry(no) {
@@ -130,8 +130,9 @@ impl State {
                 if let Some(stored) = self.messages.get_mut(&id) {
                     stored.owed += new;
                 } else if all > 0 {
-                    // When the log is read again, sled's sessions may know of a message that sled does not have yet; and one that
-                    // sled has may have gone with its session, and is to be removed there.
+                    // During a replay, sessions from sled may refer to a message that sled does not have yet.
+                    // Conversely, sled may have a message that was released with its session and must still be removed
+                    // there.
                     let in_base = !self.touched.insert(Key::Message(id));
                     let len = message.len() as u32;
                     let stored = Stored { place: Place::Log(at), len, owed: all, expires_at, in_base };
@@ -234,7 +235,7 @@ impl State {
         let (message, before) = (owed.message, std::mem::replace(&mut owed.stage, stage));
         owed.perhaps_sent = false;
         self.touch_session(no);
-        // After PUBREC only its identifier is owed.
+        // After PUBREC only the Packet Identifier is needed.
         if stage == Stage::Received && before != Stage::Received {
             self.release(message);
         }
@@ -287,7 +288,7 @@ impl State {
         }
     }
 
-    /// A key is no more: sled has to be told if it knows it.
+    /// Records that a key was removed. The next checkpoint deletes it if sled has it.
     fn gone(&mut self, key: Key, in_base: bool) {
         if in_base {
             self.touched.insert(key);
@@ -296,8 +297,8 @@ impl State {
         }
     }
 
-    /// Counts who is owed what; after sled was read, and before the log is. Of two sessions with one Client Identifier the older one
-    /// has ended: a checkpoint that was cut short may not have said so to sled.
+    /// Recomputes the counters, after loading sled and before the replay. If two sessions share a Client Identifier,
+    /// this ends the older one, which an interrupted checkpoint has left in sled.
     pub(crate) fn count(&mut self) {
         self.owed = 0;
         self.messages.values_mut().for_each(|stored| stored.owed = 0);
@@ -321,9 +322,9 @@ impl State {
         }
     }
 
-    /// After the log was read: lets go of what nobody is owed, and of what nobody has.
+    /// After the replay, drops messages that no queue needs, and queue entries whose message is missing.
     ///
-    /// Returns how many sessions were owed a message whose bytes are nowhere. There is no such thing in a sound store.
+    /// Returns the number of sessions with a missing message, which is 0 in an undamaged store.
     pub(crate) fn settle(&mut self) -> usize {
         let mut dangling = Vec::new();
         for (no, session) in &mut self.sessions {
@@ -332,7 +333,7 @@ impl State {
             if session.queue.len() != before {
                 dangling.push(*no);
             }
-            // Most sleep for long.
+            // Most sessions stay offline for long, so free the spare capacity.
             session.queue.shrink_to_fit();
         }
         dangling.iter().for_each(|no| self.touch_session(*no));

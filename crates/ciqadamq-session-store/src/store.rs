@@ -1,4 +1,4 @@
-//! The store as its users see it. No call here waits for the disk: what has to be waited for is a [`Commit`].
+//! The store's public interface. Changes do not wait for the disk; a caller that needs durability awaits a [`Commit`].
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -22,11 +22,11 @@ use crate::{OpenError, Refusal, StoreConfig, open, writer};
 /// A session that is to get a message.
 #[derive(Debug, Clone)]
 pub struct Recipient {
-    /// which
+    /// The receiving session.
     pub session: SessionNo,
-    /// as it is delivered, 1 or 2
+    /// The QoS of the delivery, 1 or 2.
     pub qos: u8,
-    /// as it is delivered
+    /// The RETAIN flag of the delivery.
     pub retain: bool,
     /// Subscription Identifiers
     pub subscription_ids: Option<Box<[u32]>>,
@@ -39,7 +39,7 @@ pub struct Commit(pub(crate) Option<oneshot::Receiver<Result<(), Refusal>>>);
 impl Commit {
     fn refused(refusal: Refusal) -> Self {
         let (tx, rx) = oneshot::channel();
-        // The other end is here.
+        // This cannot fail, because `rx` is still alive.
         let _ = tx.send(Err(refusal));
         Self(Some(rx))
     }
@@ -52,7 +52,7 @@ impl Commit {
         }
     }
 
-    /// The same, for a thread that may block.
+    /// Like [`done`](Self::done), but blocks the thread.
     pub fn wait(self) -> Result<(), Refusal> {
         match self.0 {
             None => Ok(()),
@@ -64,31 +64,31 @@ impl Commit {
 /// Facts for metrics and health.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
-    /// sessions kept
+    /// Stored sessions.
     pub sessions: u64,
-    /// messages kept, each once
+    /// Stored messages. Each counts once, however many queues hold it.
     pub messages: u64,
-    /// messages owed, over all sessions
+    /// Entries in all queues.
     pub owed: u64,
     /// Retained Messages
     pub retained: u64,
-    /// bytes of messages and Retained Messages
+    /// Bytes of messages and Retained Messages.
     pub bytes: u64,
-    /// bytes on disk
+    /// Bytes on disk.
     pub disk_bytes: u64,
-    /// why no message is taken now, for want of a disk
+    /// Why the disk cannot take messages now.
     pub fault: Option<Refusal>,
-    /// commits so far
+    /// Commits since the store was opened.
     pub commits: u64,
-    /// messages in them
+    /// Messages in those commits.
     pub stored: u64,
-    /// messages that were refused
+    /// Messages that were refused.
     pub refused: u64,
-    /// messages that were not kept for one of their sessions, because it is owed as many as there are Packet Identifiers
+    /// Deliveries that were not stored, because the session's queue used up all Packet Identifiers.
     pub unkept: u64,
-    /// messages that left their queue because they had expired
+    /// Queued messages that expired.
     pub expired: u64,
-    /// checkpoints so far
+    /// Checkpoints since the store was opened.
     pub checkpoints: u64,
 }
 
@@ -109,16 +109,16 @@ pub(crate) fn count(counter: &AtomicU64, n: u64) {
 pub(crate) struct Inner {
     pub(crate) config: StoreConfig,
     pub(crate) core: Mutex<Core>,
-    /// there is something to write, or to end
+    /// Wakes the writer for a frame or for closing.
     pub(crate) wake: Condvar,
     /// `None` under [`crate::Durability::Memory`]
     pub(crate) disk: Option<Disk>,
-    /// there is a fault, or the disk is short of space
+    /// Set while there is a fault or the disk is short of space.
     pub(crate) faulted: AtomicBool,
     pub(crate) checkpoint_wanted: AtomicBool,
-    /// a checkpoint is wanted, or the store is to end
+    /// Wakes the checkpoint thread for a checkpoint or for closing.
     pub(crate) fold: Condvar,
-    /// held by who makes a checkpoint
+    /// Held during a checkpoint.
     pub(crate) folding: Mutex<()>,
     pub(crate) tally: Tally,
 }
@@ -145,8 +145,8 @@ impl Store {
         Ok(Self { inner, threads: Mutex::new(threads) })
     }
 
-    /// As [`open`](Self::open); a damaged store is moved aside and a new one made. The second value then says where it is
-    /// and what is wrong with it.
+    /// Like [`open`](Self::open), but moves a damaged store aside and creates a new one. The second value then gives
+    /// its new path and the damage.
     pub fn open_or_set_aside(config: StoreConfig) -> Result<(Self, Option<(PathBuf, String)>), OpenError> {
         match Self::open(config.clone()) {
             Err(OpenError::Corrupt { path, reason }) => {
@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// Writes what waits, and ends. Reads go on; changes are not kept any more.
+    /// Writes the pending changes and stops the threads. Reads still work, but later changes are not stored.
     pub fn close(&self) {
         {
             let mut core = self.inner.core.lock();
@@ -183,12 +183,12 @@ impl Store {
         self.inner.core.lock().state.sessions.get(&no).map(|session| session.record.clone())
     }
 
-    /// All about a session.
+    /// A copy of a session's complete state.
     pub fn session(&self, no: SessionNo) -> Option<SessionState> {
         self.inner.core.lock().state.sessions.get(&no).cloned()
     }
 
-    /// How many messages a session is owed, sent or not.
+    /// The number of messages in a session's queue, sent or not.
     pub fn owed(&self, no: SessionNo) -> usize {
         self.inner.core.lock().state.sessions.get(&no).map_or(0, |session| session.queue.len())
     }
@@ -200,7 +200,7 @@ impl Store {
         all
     }
 
-    /// The sessions whose Client Identifiers begin so, in the order in which they began.
+    /// The sessions whose Client Identifiers start with `prefix`, oldest first.
     pub(crate) fn sessions_named(&self, prefix: &str) -> Vec<(SessionNo, String)> {
         let core = self.inner.core.lock();
         let named = core.state.by_client.iter().filter(|(client_id, _)| client_id.starts_with(prefix));
@@ -218,7 +218,7 @@ impl Store {
         no
     }
 
-    /// Everything so far, to be waited for: what is written and not durable yet, too. Fails while nothing can be written.
+    /// A commit that completes when all earlier changes are durable. It fails while the log cannot be written.
     pub fn so_far(&self) -> Commit {
         let mut core = self.inner.core.lock();
         let refusal = (core.closed && !core.volatile).then_some(Refusal::Closed);
@@ -231,7 +231,7 @@ impl Store {
         }
     }
 
-    /// Changes a session's facts. Does nothing if it has ended.
+    /// Changes a session's record. Does nothing if the session has ended.
     pub fn change(&self, no: SessionNo, f: impl FnOnce(&mut SessionRecord)) {
         let mut core = self.inner.core.lock();
         let Some(session) = core.state.sessions.get(&no) else { return };
@@ -243,7 +243,7 @@ impl Store {
         }
     }
 
-    /// Ends a session, with all it is owed.
+    /// Ends a session and drops its queue.
     pub fn end(&self, no: SessionNo) {
         self.command(no, |no| Command::End { no });
     }
@@ -253,7 +253,7 @@ impl Store {
         self.commit(no, |no| Command::Subscribe { no, filter, options })
     }
 
-    /// Removes one. Refused while nothing can be written: it stays.
+    /// Removes a subscription. While the log cannot be written, this fails and keeps the subscription.
     pub fn unsubscribe(&self, no: SessionNo, filter: &str) -> Commit {
         let core = self.inner.core.lock();
         match &core.fault {
@@ -262,9 +262,9 @@ impl Store {
         }
     }
 
-    /// Why nothing can be written now, be it a message or not.
+    /// Why the log cannot be written now, if it cannot.
     pub fn fault(&self) -> Option<Refusal> {
-        // As in `refusal`.
+        // Avoid the lock while the store is healthy.
         if !self.inner.faulted.load(Ordering::Acquire) {
             return None;
         }
@@ -273,7 +273,7 @@ impl Store {
 
     /// Why a message would be refused now, if it would.
     pub fn refusal(&self) -> Option<Refusal> {
-        // Asked on every publish: no lock while all is well and there are no limits.
+        // Every publish calls this, so avoid the lock if the store is healthy and has no limits.
         if !self.inner.faulted.load(Ordering::Acquire)
             && self.inner.config.max_bytes == 0
             && self.inner.config.max_messages == 0
@@ -296,10 +296,10 @@ impl Store {
         None
     }
 
-    /// Keeps a message for its recipients, and notes that the publisher's session has sent it, if it is QoS 2.
+    /// Stores a message for its recipients. `inbound` records a QoS 2 publish in the publisher's session.
     ///
-    /// Recipients that have ended meanwhile are left out; so are those that are owed as much as can be, and counted. The message
-    /// may be delivered, and acknowledged to its publisher, once the commit is done; if that fails, nothing of it is kept.
+    /// Recipients that have ended are skipped. Those with a full queue are skipped and counted. Deliver and acknowledge
+    /// the message only after the commit is done. If the commit fails, nothing is stored.
     pub fn publish(
         &self,
         message: &[u8],
@@ -324,7 +324,7 @@ impl Store {
         inbound: Option<(SessionNo, Inbound)>,
         receipts: impl IntoIterator<Item = Command<'static>>,
     ) -> Result<MessageId, Refusal> {
-        // What nobody is owed takes no room: all there is to note is that it was sent.
+        // Without recipients the content is not needed, and only the publish itself is recorded.
         let message: &[u8] = if recipients.is_empty() {
             self.check_writable(core)?;
             &[]
@@ -351,13 +351,13 @@ impl Store {
         Ok(id)
     }
 
-    /// Whether a message is taken now.
+    /// Checks that a message can be stored now.
     pub(crate) fn check(&self, core: &Core, message: &[u8]) -> Result<(), Refusal> {
         self.check_writable(core)?;
         self.taken_unless(core.short.clone().or_else(|| self.full(core, message.len() as u64)))
     }
 
-    /// Whether what is waited for can be written now.
+    /// Checks that the log can be written now.
     fn check_writable(&self, core: &Core) -> Result<(), Refusal> {
         self.taken_unless(core.fault.clone().or_else(|| core.closed.then_some(Refusal::Closed)))
     }
@@ -368,12 +368,12 @@ impl Store {
         Err(refusal)
     }
 
-    /// There is no place for a message in the queue of a session, unless that has just ended.
+    /// Counts a delivery that did not fit in a session's queue, unless the session has ended.
     pub(crate) fn count_unkept(&self, core: &Core, no: SessionNo) {
         count(&self.inner.tally.unkept, core.state.sessions.contains_key(&no).into());
     }
 
-    /// A message is about to be sent: its Packet Identifier. `None` if the session is not owed it any more.
+    /// Marks a message as sent and returns its Packet Identifier. Returns `None` if it is no longer queued.
     ///
     /// `ticket` is the message's number, or the low half of it.
     pub fn deliver(&self, no: SessionNo, ticket: u32) -> Option<u16> {
@@ -386,7 +386,7 @@ impl Store {
         Some(packet_id)
     }
 
-    /// A message left the queue unsent.
+    /// Removes a message from a queue without sending it.
     pub fn drop_queued(&self, no: SessionNo, ticket: u32) {
         let mut core = self.inner.core.lock();
         let message = core.state.message_of(ticket);
@@ -398,7 +398,7 @@ impl Store {
         self.notify(core);
     }
 
-    /// The client has it (PUBREC).
+    /// Records the client's PUBREC.
     pub fn received(&self, no: SessionNo, packet_id: u16) -> Commit {
         let mut core = self.inner.core.lock();
         let Some(seq) = core.state.sessions.get(&no).and_then(|s| by_packet_id(s, packet_id)) else {
@@ -411,7 +411,7 @@ impl Store {
         Commit(answer)
     }
 
-    /// The client has acknowledged it (PUBACK or PUBCOMP).
+    /// Records the client's PUBACK or PUBCOMP.
     pub fn acknowledged(&self, no: SessionNo, packet_id: u16) {
         let mut core = self.inner.core.lock();
         let Some(seq) = core.state.sessions.get(&no).and_then(|s| by_packet_id(s, packet_id)) else { return };
@@ -426,12 +426,12 @@ impl Store {
         core.state.sessions.get(&no)?.inbound.iter().find(|inbound| inbound.packet_id == packet_id).copied()
     }
 
-    /// All of them, the oldest first.
+    /// All unreleased QoS 2 messages of the session's client, oldest first.
     pub fn all_inbound(&self, no: SessionNo) -> Vec<Inbound> {
         self.inner.core.lock().state.sessions.get(&no).map(|session| session.inbound.clone()).unwrap_or_default()
     }
 
-    /// The client has released it (PUBREL).
+    /// Records the client's PUBREL.
     pub fn released(&self, no: SessionNo, packet_id: u16) -> Commit {
         let mut core = self.inner.core.lock();
         if !core.state.sessions.contains_key(&no) {
@@ -454,8 +454,8 @@ impl Store {
         Ok(Commit(answer))
     }
 
-    /// Removes it. While nothing can be written it goes all the same, for another node may have cleared it; but who waits is told
-    /// that a restart may bring it back.
+    /// Removes the Retained Message of a topic. While the log cannot be written, it is still removed from memory,
+    /// because another node may have cleared it. The commit then fails, since a restart may bring it back.
     pub fn clear(&self, topic: &str) -> Commit {
         let mut core = self.inner.core.lock();
         let fault = core.fault.clone();
@@ -465,7 +465,7 @@ impl Store {
             return match fault {
                 Some(_) if is_certain => Commit(None),
                 Some(fault) => Commit::refused(fault),
-                // Another one that clears it may be on its way, and may fail.
+                // An earlier removal may still be in flight, and may fail.
                 None => self.so_far(),
             };
         }
@@ -514,7 +514,7 @@ impl Store {
             };
             let read = match stored.place {
                 Place::Base => disk.base.lock().clone().message(&key).map_err(|e| e.to_string()),
-                // It is in the frame that is being filled or written.
+                // The message is in a frame that is not written yet.
                 Place::Log(at) if !waited && (at >= frame_at || at >= disk.segments.end()) => {
                     self.flush().ok()?;
                     waited = true;
@@ -539,16 +539,16 @@ impl Store {
         writer::flush(&self.inner)
     }
 
-    /// Folds the log into sled now. Blocks.
+    /// Runs a checkpoint now. Blocks.
     pub fn checkpoint(&self) -> Result<(), Refusal> {
         crate::checkpoint::run(&self.inner)
     }
 
-    /// Lets go of what expired before `now`: messages that wait, and Retained Messages. What was sent stays until it is
-    /// acknowledged. If most of the disk's space is for nothing then, it is given back soon. Returns the topics of the Retained Messages.
+    /// Drops the queued and Retained Messages that expired before `now`, and returns the topics of the latter. A sent
+    /// message stays until it is acknowledged. If sled is then mostly garbage, this requests a checkpoint.
     pub fn sweep(&self, now: Millis) -> Vec<String> {
         for no in self.sessions() {
-            // One session at a time: nobody waits for the lock for long.
+            // Lock for one session at a time, so that other threads never wait long.
             let mut core = self.inner.core.lock();
             let state = &core.state;
             let Some(session) = state.sessions.get(&no) else { continue };
@@ -574,8 +574,8 @@ impl Store {
         topics
     }
 
-    /// Notes that the store is alive; to be called every [`BEAT_EVERY`](crate::BEAT_EVERY). The age of a session that was online when the process died counts from
-    /// the first time that this was not done.
+    /// Writes a heartbeat. Call it every [`BEAT_EVERY`](crate::BEAT_EVERY). After a crash, the sessions that were
+    /// online count as disconnected since the first missed heartbeat.
     pub fn beat(&self) {
         let mut core = self.inner.core.lock();
         let Some((no, record)) = core.state.sessions.iter().next().map(|(no, s)| (*no, s.record.clone())) else {
@@ -586,13 +586,13 @@ impl Store {
         self.notify(core);
     }
 
-    /// Where the log ends: tests cut it behind this.
+    /// The end offset of the log, for tests.
     #[doc(hidden)]
     pub fn log_end(&self) -> u64 {
         self.inner.disk.as_ref().map_or(0, |disk| disk.journal.lock().end())
     }
 
-    /// Up to where the log is durable: a power cut may take any pages behind this.
+    /// The offset up to which the log is durable, for tests. A power cut may lose any later page.
     #[doc(hidden)]
     pub fn log_durable(&self) -> u64 {
         self.inner.disk.as_ref().map_or(0, |disk| disk.journal.lock().durable())
@@ -656,7 +656,7 @@ impl Store {
         Commit(answer)
     }
 
-    /// Wakes the writer, if the frame is due sooner than it knows.
+    /// Wakes the writer if the frame has become more urgent.
     pub(crate) fn notify(&self, mut core: MutexGuard<'_, Core>) {
         let wakes = core.frame.waiters.len() >= core.enough && core.frame.raise_priority();
         drop(core);
@@ -672,16 +672,16 @@ impl Drop for Store {
     }
 }
 
-/// The first place of a message in a queue; a session may have it twice. Queues are in the order of messages.
+/// The first queue entry of a message at a matching stage. A queue is sorted by message, and can hold one twice.
 fn first(session: &SessionState, message: MessageId, stage: impl Fn(Stage) -> bool) -> Option<&Owed> {
     let at = session.queue.partition_point(|owed| owed.message < message);
     session.queue.range(at..).take_while(|owed| owed.message == message).find(|owed| stage(owed.stage))
 }
 
-/// The place of what was sent under a Packet Identifier. The identifier says all but how often the numbers went round.
+/// The queue position with this Packet Identifier. Identifiers wrap around, so this tries each round.
 fn by_packet_id(session: &SessionState, packet_id: u16) -> Option<Seq> {
     let front = session.queue.front()?.seq;
-    // What is above was not given out here: it would be taken for one of the next round.
+    // The store assigns no higher identifier. Without this check, one would match an entry of the next round.
     let wanted = u64::from(packet_id).checked_sub(1).filter(|wanted| *wanted < PACKET_IDS)?;
     let mut seq = front - front % PACKET_IDS + wanted;
     while seq < session.next_seq {

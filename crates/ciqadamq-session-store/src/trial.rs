@@ -1,4 +1,4 @@
-//! A disk that fails when a test wants it.
+//! Injects disk failures for tests.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,22 +7,22 @@ use parking_lot::Mutex;
 
 struct Plan {
     dir: PathBuf,
-    /// writes and syncs until one fails
+    /// The number of writes and syncs before the failure.
     left: usize,
-    /// all that come behind it fail too
+    /// All later ones fail too.
     is_lasting: bool,
     has_failed: bool,
 }
 
 static PLANS: Mutex<Vec<Plan>> = Mutex::new(Vec::new());
 
-/// From now on so many writes and syncs in this directory work, and the next one fails, or all of them.
+/// Lets `left` more writes and syncs in this directory succeed. Then the next one fails, or all if `is_lasting`.
 #[cfg(feature = "compat")]
 pub(crate) fn fail_after(dir: &Path, left: usize, is_lasting: bool) {
     PLANS.lock().push(Plan { dir: dir.to_owned(), left, is_lasting, has_failed: false });
 }
 
-/// The disk works again. Whether it had failed.
+/// Ends the failures, and returns whether one occurred.
 #[cfg(feature = "compat")]
 pub(crate) fn heal(dir: &Path) -> bool {
     let mut plans = PLANS.lock();
@@ -30,7 +30,7 @@ pub(crate) fn heal(dir: &Path) -> bool {
     plans.swap_remove(at).has_failed
 }
 
-/// A write or a sync of this file.
+/// Call this before each write or sync. It fails as planned.
 pub(crate) fn step(path: &Path) -> io::Result<()> {
     let mut plans = PLANS.lock();
     let Some(plan) = plans.iter_mut().find(|plan| path.starts_with(&plan.dir)) else { return Ok(()) };

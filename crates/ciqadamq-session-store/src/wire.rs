@@ -1,9 +1,9 @@
-//! How records become bytes: little-endian numbers of fixed width, lengths in front of what has one.
+//! The binary encoding of records: fixed-width little-endian numbers, and length-prefixed bytes.
 //!
-//! Written by hand because a message is copied once here, on the way of every publish, and because the log has to know where
-//! in a frame the bytes of a message stand.
+//! It uses no serialisation library, so that a publish copies its message only once, and so that the log knows the
+//! message's offset within a frame.
 
-/// What stands in the bytes is not what should.
+/// The bytes are not a valid record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed record: {0}")]
 pub struct Malformed(pub &'static str);

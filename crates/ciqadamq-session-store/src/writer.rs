@@ -1,13 +1,14 @@
 //! The one thread that writes the log.
 //!
-//! While it waits for the disk the next frame fills: under load many publishers share an fsync, and a lonely one does not wait
-//! for company. But whoever was answered by one commit comes back in a moment, most often, and would find the next one just begun: so
-//! that one begins when about as many wait as were seen lately, or after a part of the time that the disk takes. What nobody waits for is written a moment later, so that acknowledgements of subscribers do not cost a system
+//! The next frame fills while the thread waits for the disk. Under load many publishers thus share an fsync, and a
+//! single one is not delayed. A publisher usually returns right after its commit, and would just miss the next one. The
+//! writer therefore waits until about as many callers wait as last time, for at most a fraction of a commit's duration.
+//! Commands without a waiter are written a little later, so that subscribers' acknowledgements do not cost a system
 //! call each.
 //!
-//! A disk gets full in two steps. With less than `reserve_bytes` free it is *short* of space: what makes the store grow is refused,
-//! and all else is written, into a space that lasts long for it. When a write fails there is a *fault*: nothing is written before
-//! a checkpoint has taken in what changed meanwhile. What changes while that is made is logged behind it.
+//! A disk fills in two steps. With less than `reserve_bytes` free it is *short* of space: messages are refused, and the
+//! reserve takes all other changes. A failed write is a *fault*: nothing is logged until a checkpoint starts, which
+//! covers the changes made meanwhile. Changes during that checkpoint are logged after it.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -28,11 +29,11 @@ use crate::{Durability, OpenError, Refusal, StoreConfig, checkpoint};
 
 /// How long commands that nobody waits for may gather.
 const GATHER: Duration = Duration::from_millis(5);
-/// The same for those that tell how far a delivery has come.
+/// The same for commands that record the progress of a delivery.
 const GATHER_URGENT: Duration = Duration::from_micros(200);
-/// Longest time in which those who wait gather company: half of what the disk took last, and no more than this.
+/// The longest wait for more callers to share a commit. The wait is half of the last commit's duration, up to this.
 const COMPANY: Duration = Duration::from_millis(1);
-/// How often it is tried to write again after a failure, and looked whether a disk that was short of space still is.
+/// The interval for retrying after a fault, and for checking the free space again.
 const RETRY: Duration = Duration::from_secs(1);
 /// After a commit with this many waiters the next one follows soon, so urgent commands wait for it.
 const BUSY: usize = 32;
@@ -66,7 +67,7 @@ pub(crate) fn flush(inner: &Inner) -> Result<(), Refusal> {
     };
     match answer {
         Some(answer) => answer.blocking_recv().unwrap_or(Err(Refusal::Closed)),
-        // The last frame of a store that is closed may still be on its way; it is written under this lock.
+        // A closed store may still be writing its last frame, and holds this lock while it does.
         None => match &inner.disk {
             Some(disk) => disk.journal.lock().check().map_err(|e| Refusal::Broken(e.to_string())),
             None => Ok(()),
@@ -76,13 +77,13 @@ pub(crate) fn flush(inner: &Inner) -> Result<(), Refusal> {
 
 struct Writer {
     inner: Arc<Inner>,
-    /// since when there is something written that is not synced
+    /// When the oldest unsynced write happened.
     unsynced: Option<Instant>,
-    /// how many waited for the last commit, and by its end for the next one
+    /// The callers that waited for the last commit, plus those that arrived during it.
     seen: usize,
-    /// how long those who wait for the next one are kept waiting
+    /// How long the next commit waits for more callers.
     patience: Duration,
-    /// when the disk was seen to be short of space, and how short
+    /// When the disk was last found short of space, and the resulting refusal.
     short: Option<(Instant, Refusal)>,
 }
 
@@ -95,7 +96,7 @@ impl Writer {
             let done = self.wait_for_work(&mut core);
             if core.fault.is_some() {
                 drop(core);
-                // At the end, too: the disk may work again, and all that has changed meanwhile is in memory alone.
+                // Also try when closing, because the changes since the fault exist only in memory.
                 self.try_again(disk);
                 if done {
                     return;
@@ -116,8 +117,9 @@ impl Writer {
                 }
                 continue;
             }
-            // Taken under the journal's lock, so that whoever sees an empty frame and gets that lock knows that all is written.
-            // And that lock first: a checkpoint may hold it for a while, in which the state must not be locked.
+            // Take the frame under the journal's lock, so that a thread that sees an empty frame and gets that lock
+            // knows that everything is written. Lock the journal first, because a checkpoint may hold it for long, and
+            // the state must stay available meanwhile.
             let mut journal = disk.journal.lock();
             let short = self.shortage();
             let mut frame = {
@@ -142,7 +144,7 @@ impl Writer {
                     count(&inner.tally.commits, 1);
                     self.unsynced = if must_sync { None } else { self.unsynced.or_else(|| Some(Instant::now())) };
                     for waiter in frame.waiters {
-                        // Whoever does not wait any more does not need the answer.
+                        // The caller may have stopped waiting.
                         let _ = waiter.send(frame.refused.clone().map_or(Ok(()), Err));
                     }
                     self.want_checkpoint(log_bytes);
@@ -152,7 +154,7 @@ impl Writer {
         }
     }
 
-    /// Waits until there is something to do; `true` when it is the last time.
+    /// Waits for work. Returns `true` if the store is closing.
     fn wait_for_work(&self, core: &mut MutexGuard<'_, Core>) -> bool {
         let wake = &self.inner.wake;
         let enough = self.seen - self.seen / 8;
@@ -207,7 +209,7 @@ impl Writer {
         }
     }
 
-    /// Why the disk has no room for messages: as it is now, or was when it was looked for a moment ago.
+    /// Why the disk has no room for messages. A shortage is cached for [`RETRY`].
     fn shortage(&mut self) -> Option<Refusal> {
         if self.short.as_ref().is_none_or(|(at, _)| at.elapsed() >= RETRY) {
             let short = shortage(&self.inner.config).map(|reason| (Instant::now(), reason));
@@ -223,7 +225,7 @@ impl Writer {
         self.short.as_ref().map(|(_, reason)| reason.clone())
     }
 
-    /// Has messages refused, or taken again.
+    /// Starts or stops refusing messages.
     fn note(&self, core: &mut Core, short: Option<Refusal>) {
         if core.short != short {
             core.short = short;
@@ -231,8 +233,8 @@ impl Writer {
         }
     }
 
-    /// A frame could not be written: whoever waits hears so, its messages are taken back, and nothing is accepted until
-    /// writing works again.
+    /// Handles a failed write: rolls back the frame's messages, fails its waiters, and refuses messages until the disk
+    /// recovers.
     fn fail(&mut self, frame: Frame, error: &io::Error) {
         let fault =
             if is_no_room(error) { Refusal::DiskFull(error.to_string()) } else { Refusal::Broken(error.to_string()) };
@@ -243,12 +245,13 @@ impl Writer {
         give_up(core, vec![frame], &fault);
     }
 
-    /// A checkpoint writes everything that has changed meanwhile; if it works, so does the log.
+    /// Tries to recover from a fault with a checkpoint, which writes all changes made since.
     fn try_again(&mut self, disk: &Disk) {
         if shortage(&self.inner.config).is_some() {
             return;
         }
-        // Who waits for a change that came while it was made is told when it is there: before, nothing counts that the log has.
+        // Hold back the waiters of frames that are logged during the checkpoint. Those frames count only once it has
+        // succeeded.
         let frames = RefCell::new(Vec::new());
         let write = || {
             let mut journal = disk.journal.lock();
@@ -266,7 +269,7 @@ impl Writer {
         core.mending = false;
         if !matches!(worked, Ok(Ok(()))) {
             let before = core.fault.take().unwrap_or(Refusal::Closed);
-            // A disk that works again may have no room for all that is to be written.
+            // The reason can change: a repaired disk may be too full for the checkpoint.
             let fault = worked.ok().and_then(Result::err).unwrap_or_else(|| before.clone());
             if discriminant(&fault) != discriminant(&before) {
                 tracing::warn!(reason = %fault, "session store still cannot write");
@@ -281,7 +284,7 @@ impl Writer {
         drop(core);
         self.unsynced = None;
         for waiter in frames.into_iter().flat_map(|frame| frame.waiters) {
-            // As above.
+            // The caller may have stopped waiting.
             let _ = waiter.send(Ok(()));
         }
         tracing::info!("session store writes again");
@@ -295,16 +298,17 @@ impl Writer {
     }
 }
 
-/// Lets the log say that all of it is durable: damage of its last frame is then no end that a crash has left.
+/// Appends an empty frame that records the log as durable, so that damage to the last commit is not mistaken for a
+/// crash.
 fn seal(disk: &Disk) {
     let mut journal = disk.journal.lock();
     if journal.has_unproven_end() {
-        // Nothing relies on it.
+        // A failure only weakens that detection.
         let _ = journal.append(&mut Frame::without_commands().bytes);
     }
 }
 
-/// These frames, and the one that is being filled, are not written: their messages are taken back, and whoever waits hears why.
+/// Abandons these frames and the current one: rolls back their messages and fails their waiters.
 fn give_up(mut core: MutexGuard<'_, Core>, mut frames: Vec<Frame>, fault: &Refusal) {
     frames.push(std::mem::take(&mut core.frame));
     for frame in frames.iter().rev() {
@@ -313,14 +317,14 @@ fn give_up(mut core: MutexGuard<'_, Core>, mut frames: Vec<Frame>, fault: &Refus
     }
     drop(core);
     for waiter in frames.into_iter().flat_map(|frame| frame.waiters) {
-        // Whoever does not wait any more does not need the answer.
+        // The caller may have stopped waiting.
         let _ = waiter.send(Err(fault.clone()));
     }
 }
 
 /// Why the disk has no room for messages.
 fn shortage(config: &StoreConfig) -> Option<Refusal> {
-    // A file system that cannot say how much is free is not refused for that: a failed write is noticed anyway.
+    // Allow the write if the file system cannot report its free space. A failed write is detected anyway.
     let free = fs2::available_space(&config.path).ok()?;
     (free < config.reserve_bytes)
         .then(|| Refusal::DiskFull(format!("{free} bytes free, less than {}", config.reserve_bytes)))

@@ -21,14 +21,14 @@ fn files_for_large_values_are_synced_and_forgotten_when_they_are_gone() {
     }
     assert!(most > 0, "sled has large values elsewhere");
     (0..10).for_each(|n| base.write(vec![(Key::Message(n), None)]).unwrap());
-    // The files go when the pages behind them are written again.
+    // sled removes a blob when it rewrites that blob's page.
     for round in 0..200 {
         base.write(vec![(Key::Heard(1), Some(vec![round; 100 << 10]))]).unwrap();
         base.finish(meta).unwrap();
     }
     assert_eq!(*base.synced.lock(), blobs(&path));
     drop(base);
-    // What an earlier process has left is not known to be durable.
+    // The blobs of an earlier process may not be durable.
     let base = Base::open(&path, 1 << 20).unwrap();
     assert!(base.synced.lock().is_empty());
     base.finish(meta).unwrap();

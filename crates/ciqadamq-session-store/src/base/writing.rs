@@ -11,12 +11,11 @@ use crate::state::Key;
 use crate::wire::Put;
 
 impl Base {
-    /// Whether a write has failed. sled takes none after that until it is opened anew; it can still be read.
+    /// Whether a write has failed. sled then refuses writes until it is reopened, but can still be read.
     pub(crate) fn is_broken(&self) -> bool {
         self.broken.load(Ordering::Acquire)
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

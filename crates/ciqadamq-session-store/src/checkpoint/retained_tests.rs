@@ -1,4 +1,4 @@
-//! Retained Messages that are set and cleared while the log is folded into a disk that fails at some write.
+//! Sets and clears Retained Messages during a checkpoint on a failing disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,13 +9,13 @@ use super::*;
 use crate::{Commit, Store, StoreConfig, trial};
 
 const LATER: i64 = i64::MAX;
-/// More than a fold has writes and syncs.
+/// More than the number of writes and syncs in a checkpoint.
 const STEPS: usize = 48;
 
-/// What a topic has; nothing, if there is no message.
+/// A topic's Retained Message, if any.
 type Value = Option<Vec<u8>>;
 
-/// What was acknowledged for a topic, and what was tried since.
+/// A topic's acknowledged value, and the values that were refused since.
 #[derive(Debug, Default, Clone)]
 struct Topic {
     acknowledged: Value,
@@ -38,7 +38,7 @@ fn acknowledged(model: &Model) -> BTreeMap<String, Value> {
     there.map(|(name, topic)| (name.clone(), topic.acknowledged.clone())).collect()
 }
 
-/// Sets and clears, all of them before any is waited for.
+/// Starts all changes, and then waits for each.
 fn change(store: &Store, model: &mut Model, changes: &[(&str, Option<&str>)]) {
     let begun: Vec<Option<Commit>> = changes
         .iter()
@@ -53,7 +53,8 @@ fn change(store: &Store, model: &mut Model, changes: &[(&str, Option<&str>)]) {
         if commit.is_some_and(|commit| commit.wait().is_ok()) {
             *topic = Topic { acknowledged: value, refused: Vec::new() };
         } else if is_clear && store.retained_until(name).is_none() {
-            // In memory alone: what was there may be back after a kill, and is not once the disk works again.
+            // The removal is in memory only. The old value may return after a kill, but not once the disk has
+            // recovered.
             topic.refused.push(topic.acknowledged.take());
         } else {
             topic.refused.push(value);
@@ -61,7 +62,7 @@ fn change(store: &Store, model: &mut Model, changes: &[(&str, Option<&str>)]) {
     }
 }
 
-/// As [`run`], with changes whenever something has to be written first.
+/// Like [`run`], but makes more changes each time the checkpoint flushes the log.
 fn fold_with_changes(store: &Store, model: &mut Model) {
     let inner = &store.inner;
     let disk = inner.disk.as_ref().unwrap();
@@ -82,11 +83,11 @@ fn fold_with_changes(store: &Store, model: &mut Model) {
         change(store, &mut model.borrow_mut(), &changes);
         writer::flush(inner)
     });
-    // Where the disk fails so does the fold; what counts is what is left.
+    // The checkpoint may fail with the disk. The test checks only the resulting state.
     drop(outcome);
 }
 
-/// One fold on a disk of which the n-th write fails. `false` if there are not so many.
+/// Runs a checkpoint whose n-th write fails. Returns `false` if it has fewer writes.
 fn fold_and_fail(n: usize, is_lasting: bool) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let (path, killed, later) = (dir.path().join("store"), dir.path().join("killed"), dir.path().join("later"));
@@ -101,7 +102,7 @@ fn fold_and_fail(n: usize, is_lasting: bool) -> bool {
     fold_with_changes(&store, &mut model);
     let said = format!("write {n} fails, lasting: {is_lasting}");
     assert_eq!(found(&store), acknowledged(&model), "{said}");
-    // What `kill -9` leaves may have what was refused, but not less than what was acknowledged.
+    // After `kill -9`, a refused change may appear, but no acknowledged one may be lost.
     copy(&path, &killed);
     let left = found(&open(&killed));
     for (name, topic) in &model {
@@ -128,7 +129,7 @@ fn fold_and_fail(n: usize, is_lasting: bool) -> bool {
 }
 
 #[test]
-fn whichever_write_fails_while_the_log_is_folded_retained_messages_are_as_they_were_acknowledged() {
+fn acknowledged_retained_messages_survive_any_failed_write_of_a_checkpoint() {
     for is_lasting in [false, true] {
         let failed = std::thread::scope(|scope| {
             let all: Vec<_> = (0..STEPS).map(|n| scope.spawn(move || fold_and_fail(n, is_lasting))).collect();
@@ -139,7 +140,7 @@ fn whichever_write_fails_while_the_log_is_folded_retained_messages_are_as_they_w
 }
 
 #[test]
-fn a_topic_that_is_cleared_set_and_cleared_between_two_folds_stays_cleared() {
+fn a_topic_cleared_set_and_cleared_between_checkpoints_stays_cleared() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     store.retain("t", LATER, b"1").unwrap().wait().unwrap();
@@ -153,7 +154,7 @@ fn a_topic_that_is_cleared_set_and_cleared_between_two_folds_stays_cleared() {
 }
 
 #[test]
-fn what_was_refused_is_not_said_to_be_cleared_while_it_may_be_on_the_disk() {
+fn clearing_fails_while_a_refused_message_may_be_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     store.retain("known", LATER, b"1").unwrap().wait().unwrap();
@@ -173,7 +174,7 @@ fn what_was_refused_is_not_said_to_be_cleared_while_it_may_be_on_the_disk() {
 }
 
 #[test]
-fn what_was_tried_with_a_topic_in_a_commit_that_fails_leads_back_to_what_was_there_before_all_of_it() {
+fn a_failed_commit_rolls_back_all_its_changes_of_a_topic() {
     let dir = tempfile::tempdir().unwrap();
     for was_folded in [false, true] {
         let path = dir.path().join(format!("store{was_folded}"));
@@ -185,7 +186,7 @@ fn what_was_tried_with_a_topic_in_a_commit_that_fails_leads_back_to_what_was_the
         }
         let bytes = store.status().bytes;
         trial::fail_after(&path, 0, true);
-        // The writer does not look while the state is locked: it is one commit.
+        // Holding the lock puts all these commands into one commit.
         let mut waiting = Vec::new();
         {
             let mut core = store.inner.core.lock();

@@ -1,4 +1,4 @@
-//! What a rewriting of sled leaves, when it fails and while it goes on.
+//! Checkpoints and rewrites of sled that fail, crash or run concurrently with changes.
 
 use std::path::Path;
 
@@ -43,7 +43,7 @@ fn rewrite_now(store: &Store, written: impl Fn() -> Result<(), Refusal>) -> Resu
     Ok(())
 }
 
-/// The log can be written while sled is, and not when it is to be finished.
+/// A flush of the log that succeeds once and then fails, at the checkpoint's last step.
 fn fails_at_the_end() -> impl Fn() -> Result<(), Refusal> {
     let calls = std::cell::Cell::new(0);
     move || {
@@ -59,13 +59,13 @@ fn assert_sound(store: &Store, ids: [u64; 2]) {
 }
 
 #[test]
-fn a_rewriting_that_fails_leaves_everything_as_it_was() {
+fn a_failed_rewrite_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (store, ids) = filled(dir.path());
     assert!(rewrite_now(&store, fails_at_the_end()).is_err());
     assert_eq!(generations(dir.path()).unwrap(), [1]);
     assert_sound(&store, ids);
-    // The next one writes all of it: what has ended, too.
+    // The next checkpoint writes all changes, including the ended session.
     store.checkpoint().unwrap();
     assert_sound(&store, ids);
     drop(store);
@@ -73,7 +73,7 @@ fn a_rewriting_that_fails_leaves_everything_as_it_was() {
 }
 
 #[test]
-fn a_sled_that_takes_no_writes_any_more_is_replaced() {
+fn a_sled_that_refuses_writes_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let (store, ids) = filled(dir.path());
     store.inner.disk.as_ref().unwrap().base.lock().break_down();
@@ -103,7 +103,7 @@ fn a_checkpoint_that_fails_leaves_messages_in_the_log() {
 }
 
 #[test]
-fn sled_gets_nothing_before_the_log_has_what_made_it() {
+fn a_change_reaches_the_log_before_sled() {
     let dir = tempfile::tempdir().unwrap();
     let (store, ids) = filled(dir.path());
     let disk = store.inner.disk.as_ref().unwrap();
@@ -134,10 +134,10 @@ fn messages_can_be_read_while_sled_is_rewritten() {
 }
 
 #[test]
-fn a_rewriting_takes_the_place_of_the_sled_that_it_has_read() {
+fn a_rewrite_replaces_the_sled_that_it_has_read() {
     let dir = tempfile::tempdir().unwrap();
     let (store, ids) = filled(dir.path());
-    // What one that failed could not remove.
+    // A directory that a failed rewrite could not remove.
     std::fs::create_dir(base_path(dir.path(), 2)).unwrap();
     rewrite_now(&store, || writer::flush(&store.inner)).unwrap();
     assert_eq!(generations(dir.path()).unwrap(), [2, 3]);
@@ -148,12 +148,12 @@ fn a_rewriting_takes_the_place_of_the_sled_that_it_has_read() {
 }
 
 #[test]
-fn what_changes_while_the_fold_after_a_fault_is_made_is_in_the_log() {
+fn changes_during_a_recovery_checkpoint_are_logged() {
     let dir = tempfile::tempdir().unwrap();
     let (path, killed) = (dir.path().join("store"), dir.path().join("killed"));
     let (store, _) = filled(&path);
     let inner = &store.inner;
-    // The writer sleeps for a second when it sees this, and has nothing to write before.
+    // The fault makes the writer sleep for a second, so it does not interfere.
     inner.core.lock().fault = Some(Refusal::Closed);
     let before = begin(&store, "before");
     let frames = std::cell::RefCell::new(Vec::new());
@@ -172,20 +172,20 @@ fn what_changes_while_the_fold_after_a_fault_is_made_is_in_the_log() {
         Ok(())
     })
     .unwrap();
-    // What `kill -9` leaves.
+    // A copy of the open store simulates `kill -9`.
     copy(&path, &killed);
     let found = open(&killed);
     assert!(found.find("meanwhile").is_some() && found.find("later").is_some() && found.find("before").is_none());
 }
 
-/// Lets sled write what it has been given, as it may at any moment.
+/// Flushes sled, which it may also do by itself at any moment.
 fn write_out(store: &Store) {
     let base = store.inner.disk.as_ref().unwrap().base.lock().clone();
     base.finish(base.meta().unwrap().unwrap()).unwrap();
 }
 
 #[test]
-fn of_a_clean_start_in_a_fold_that_a_crash_cuts_short_only_the_new_session_is_left() {
+fn a_crash_in_a_checkpoint_after_a_clean_start_leaves_only_the_new_session() {
     let dir = tempfile::tempdir().unwrap();
     let (path, killed) = (dir.path().join("store"), dir.path().join("killed"));
     let store = open(&path);
@@ -201,7 +201,7 @@ fn of_a_clean_start_in_a_fold_that_a_crash_cuts_short_only_the_new_session_is_le
     store.flush().unwrap();
     let disk = store.inner.disk.as_ref().unwrap();
     let base = disk.base.lock().clone();
-    // The new sessions are in sled, the messages are not any more, and the old sessions are there.
+    // sled now has both the old and the new sessions, but no longer the messages.
     let keys: Vec<Key> = new.iter().map(|no| Key::Session(*no)).chain(gone).collect();
     write(&store.inner, disk, &base, &base, disk.segments.end(), &keys, &|| Ok(())).unwrap();
     write_out(&store);
@@ -209,7 +209,7 @@ fn of_a_clean_start_in_a_fold_that_a_crash_cuts_short_only_the_new_session_is_le
     let found = open(&killed);
     assert_eq!(found.sessions(), new);
     assert!(names.iter().zip(&new).all(|(name, no)| found.find(name) == Some(*no)));
-    // What was in sled before the log was read is removed there, too.
+    // The next checkpoint also removes the old sessions from sled.
     new.iter().for_each(|no| found.end(*no));
     found.checkpoint().unwrap();
     drop(found);
@@ -217,7 +217,7 @@ fn of_a_clean_start_in_a_fold_that_a_crash_cuts_short_only_the_new_session_is_le
 }
 
 #[test]
-fn a_fold_after_a_fault_that_a_crash_cuts_short_leaves_no_session_without_what_it_is_owed() {
+fn a_crash_in_a_recovery_checkpoint_leaves_no_queue_with_a_missing_message() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     let store = open(&path);
@@ -228,7 +228,7 @@ fn a_fold_after_a_fault_that_a_crash_cuts_short_leaves_no_session_without_what_i
         owed.push((*no, store.publish(b"x", LATER, &[recipient(no)], None).unwrap().0));
     }
     store.checkpoint().unwrap();
-    // In memory alone.
+    // With a fault, the following changes are in memory only.
     store.inner.core.lock().fault = Some(Refusal::Closed);
     owed.iter().for_each(|(no, id)| store.drop_queued(*no, *id as u32));
     let inner = &store.inner;
@@ -245,7 +245,7 @@ fn a_fold_after_a_fault_that_a_crash_cuts_short_leaves_no_session_without_what_i
 }
 
 #[test]
-fn sled_gets_nothing_that_a_power_cut_can_take_from_the_log() {
+fn a_change_is_durable_in_the_log_before_it_reaches_sled() {
     let dir = tempfile::tempdir().unwrap();
     let (durability, flush_every) = (crate::Durability::Interval, std::time::Duration::from_secs(3600));
     let store = Store::open(StoreConfig { durability, flush_every, ..StoreConfig::at(dir.path()) }).unwrap();
@@ -266,7 +266,7 @@ fn sled_gets_nothing_that_a_power_cut_can_take_from_the_log() {
     assert_eq!(*durable.borrow(), [(false, false), (true, true)]);
 }
 
-/// As it stands at one moment: begins again if a file goes meanwhile, for the store is open.
+/// Copies an open store, and starts again if a file disappears meanwhile.
 pub(super) fn copy(from: &Path, to: &Path) {
     while let Err(error) = try_copy(from, to) {
         assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");

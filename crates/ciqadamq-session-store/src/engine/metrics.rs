@@ -1,4 +1,4 @@
-//! The store's numbers for Prometheus, read when somebody asks.
+//! Exports the store's statistics to Prometheus. They are read at each scrape.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A log whose last write has failed, and logs that a power cut or damage has been at.
+//! The log after failed writes, power cuts and damage.
 
 use proptest::prelude::*;
 
@@ -6,10 +6,10 @@ use super::*;
 
 const STORE: u64 = 1;
 const SEGMENT: u64 = 64 << 10;
-/// What a disk writes as a whole.
+/// The unit that a disk writes atomically.
 const PAGE: usize = 4096;
 
-/// Its content says which one it is.
+/// A frame filled with `n`, which identifies it.
 fn frame(n: u8, bytes: usize) -> Vec<u8> {
     vec![n; (FRAME_HEAD + bytes).next_multiple_of(FRAME_ALIGN)]
 }
@@ -39,7 +39,7 @@ fn change(path: &Path, f: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[test]
-fn after_a_failure_nothing_is_written_and_nothing_counts_as_durable_until_the_next_segment_begins() {
+fn after_a_failed_write_the_log_needs_a_new_segment() {
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
     journal.rotate().unwrap();
@@ -62,9 +62,9 @@ fn after_a_failure_nothing_is_written_and_nothing_counts_as_durable_until_the_ne
 /// A log, and which pages a power cut leaves of what was not synced.
 #[derive(Debug, Clone)]
 struct PowerCut {
-    /// bytes of each frame, and whether it is synced
+    /// The size of each frame, and whether it is synced.
     frames: Vec<(usize, bool)>,
-    /// by page behind the last sync, as often as there are pages
+    /// Whether each page after the last sync survives. The pattern repeats.
     kept: Vec<bool>,
 }
 
@@ -91,14 +91,14 @@ fn fill_log(journal: &mut Journal, frames: &[(usize, bool)]) -> (usize, u64) {
     durable
 }
 
-/// Takes pages out of the last segment that were not durable.
+/// Zeroes unsynced pages of the last segment.
 fn cut(dir: &Path, journal: &Journal, durable: u64, kept: &[bool]) {
     let (base, _) = journal.current.as_ref().unwrap();
     let first = (HEADER + durable - base) as usize;
     change(&segment(dir, *base), |bytes| {
         let pages = bytes.chunks_mut(PAGE).enumerate();
         for ((n, page), is_kept) in pages.skip(first / PAGE).zip(kept.iter().cycle()) {
-            // Of the page in which it begins the front was on the disk before.
+            // The start of the first affected page was already durable.
             let front = first.saturating_sub(n * PAGE);
             if !is_kept && front < page.len() {
                 page[front..].fill(0);
@@ -111,7 +111,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_power_cut_that_leaves_any_pages_of_what_was_not_synced_is_no_damage(case in power_cut()) {
+    fn losing_any_unsynced_pages_is_not_damage(case in power_cut()) {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
         journal.rotate().unwrap();
@@ -120,7 +120,7 @@ proptest! {
         let (found, mut journal) = replayed(dir.path()).unwrap();
         prop_assert!(found.len() >= durable, "{durable} were synced, and there are {found:?}");
         prop_assert!(found.iter().enumerate().all(|(n, frame)| n == usize::from(*frame)), "{found:?}");
-        // It goes on behind that, and what came after the cut is not taken for what was in front of it.
+        // Appending continues at the cut, and no frame from beyond the cut reappears.
         write(&mut journal, 255, PAGE);
         journal.sync().unwrap();
         let (again, _) = replayed(dir.path()).unwrap();
@@ -128,7 +128,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_in_what_is_said_to_be_durable_is_damage(
+    fn a_flipped_bit_in_a_durable_frame_is_damage(
         sizes in prop::collection::vec(1..3 * PAGE, 1..30),
         place in any::<prop::sample::Index>(),
         bit in 0..8u8,
@@ -148,7 +148,7 @@ proptest! {
 }
 
 #[test]
-fn what_a_client_has_made_to_look_like_a_commit_proves_nothing() {
+fn a_frame_forged_in_a_payload_is_ignored() {
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
     journal.rotate().unwrap();
@@ -156,7 +156,7 @@ fn what_a_client_has_made_to_look_like_a_commit_proves_nothing() {
     journal.sync().unwrap();
     let torn = journal.end();
     write(&mut journal, 2, 100);
-    // Heads of another store, each at its place, which say that all in front of them is durable.
+    // Forge frame heads with another store's id and correct offsets, which claim that all earlier frames are durable.
     let mut forged = frame(3, 20 << 10);
     let end = journal.end() as usize;
     for at in (2 * FRAME_ALIGN..forged.len() - FRAME).step_by(2 * FRAME_ALIGN) {
@@ -175,7 +175,7 @@ fn what_a_client_has_made_to_look_like_a_commit_proves_nothing() {
 }
 
 #[test]
-fn what_an_fsync_failed_for_may_be_missing_in_front_of_a_segment_until_a_checkpoint_has_taken_its_place() {
+fn a_gap_from_a_failed_fsync_is_tolerated_until_the_next_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
     journal.rotate().unwrap();
@@ -194,7 +194,7 @@ fn what_an_fsync_failed_for_may_be_missing_in_front_of_a_segment_until_a_checkpo
     assert_eq!((found, again.end()), (vec![1], durable));
     assert!(!segment(dir.path(), cut).exists());
 
-    // A checkpoint from there on, and what is behind it is durable again.
+    // After a checkpoint at the new segment, its frames count as durable again.
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
     journal.rotate().unwrap();
@@ -226,13 +226,13 @@ fn a_log_of_another_version_is_named_and_left_alone() {
     let outcome = replayed(dir.path()).map(|(found, _)| found);
     assert!(matches!(outcome, Err(ReplayError::Version(_))), "{outcome:?}");
     assert_eq!(fs::read(&path).unwrap(), before);
-    // A number that was not written by any version is damage.
+    // A changed version number with a wrong checksum is damage.
     change(&path, |bytes| bytes[8] ^= 4);
     assert!(matches!(replayed(dir.path()), Err(ReplayError::Corrupt(_))));
 }
 
 #[test]
-fn what_may_not_be_durable_is_written_again_when_the_log_is_read() {
+fn the_replay_rewrites_frames_that_may_not_be_durable() {
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::new(dir.path(), STORE, SEGMENT);
     journal.rotate().unwrap();

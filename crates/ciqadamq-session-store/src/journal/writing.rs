@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 
 use super::{FRAME, HEADER, Journal, Segment, Segments, checksum, sync_dir};
 
-/// Bytes of room that [`Journal::append`] wants in front of what is written.
+/// The room that [`Journal::append`] needs at the start of a frame.
 pub(crate) const FRAME_HEAD: usize = FRAME;
 /// Spare files kept for the next segments.
 const SPARES_MAX: usize = 2;
 
 impl Segments {
-    /// Where the first one begins.
+    /// The offset of the first segment.
     pub(crate) fn start(&self) -> Option<u64> {
         self.all.read().keys().next().copied()
     }
@@ -72,7 +72,7 @@ impl Journal {
         }
     }
 
-    /// Whether the last frame of the current segment is durable, and nothing behind it says so.
+    /// Whether the log's last frame is durable, but no later frame records that.
     pub(crate) fn has_unproven_end(&self) -> bool {
         let begun = self.current.as_ref().is_some_and(|(base, _)| *base < self.end);
         begun && self.durable == self.end
@@ -84,7 +84,8 @@ impl Journal {
         used > HEADER && used + more as u64 > self.segment_bytes
     }
 
-    /// Fails after a write or an fsync has, until the next segment begins: what comes behind cannot rely on what stands there.
+    /// Fails from a failed write or fsync until the next segment starts, because later frames could not rely on this
+    /// one.
     pub(crate) fn check(&self) -> io::Result<()> {
         if self.soiled { Err(io::Error::other("the log's last write has failed")) } else { Ok(()) }
     }
@@ -97,7 +98,7 @@ impl Journal {
         match result {
             Ok(()) if self.has_gap => {}
             Ok(()) => self.durable = self.end,
-            // Nobody knows what is on the disk.
+            // The state of the disk is now unknown.
             Err(_) => self.soiled = true,
         }
         result
@@ -112,7 +113,7 @@ impl Journal {
         if !self.soiled && self.current.as_ref().is_some_and(|(current, _)| *current == base) {
             return Ok(base);
         }
-        // One at `base` of which nothing counts is there until the new one takes its place, and its name: sled may rely on it.
+        // A failed segment at `base` stays until the rename replaces it, because sled's metadata may refer to its name.
         let path = self.dir.join(format!("{base:016x}.log"));
         #[cfg(test)]
         crate::trial::step(&path)?;
@@ -124,7 +125,7 @@ impl Journal {
         let len = u32::try_from(file.metadata()?.len()).unwrap_or_default();
         file.seek(SeekFrom::Start(0))?;
         file.write_all(&self.header(base, self.durable, len))?;
-        // A frame's length of zero ends the log: what the file held before does not have to be looked at.
+        // A frame length of zero ends the log, so the file's old content is never replayed.
         file.write_all(&[0; FRAME])?;
         file.sync_data()?;
         fs::rename(&spare, &path)?;
@@ -138,10 +139,10 @@ impl Journal {
         Ok(base)
     }
 
-    /// Lets go of all segments in front of `from`, in the place of which there is a checkpoint: as spares, or for good. Never of
-    /// the current one.
+    /// Releases the segments before a checkpoint at `from`, as spares or by deleting them. The current segment is never
+    /// released.
     pub(crate) fn forget_before(&mut self, from: u64) -> io::Result<()> {
-        // A gap is in front of the segment that it made begin; and since then no other checkpoint was made to its end.
+        // Any gap lies before this checkpoint's segment, so the checkpoint has closed it.
         self.has_gap = false;
         self.durable = self.durable.max(from);
         let obsolete: Vec<_> = {
@@ -178,7 +179,7 @@ impl Journal {
         let path = self.dir.join("making");
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
         match fill(&mut file, self.segment_bytes) {
-            // What is left of the disk is for the frames themselves: the file grows with each.
+            // There is no room to preallocate, so let the file grow with each frame.
             Err(error) if is_no_room(&error) => {
                 file.set_len(0)?;
                 file.sync_all()?;
@@ -191,7 +192,7 @@ impl Journal {
     }
 }
 
-/// Writes so many zeros.
+/// Writes `bytes` zeros and syncs them.
 fn fill(file: &mut File, bytes: u64) -> io::Result<()> {
     let zeros = vec![0; 1 << 20];
     let mut left = bytes;
@@ -203,7 +204,7 @@ fn fill(file: &mut File, bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Whether there is no room for what was to be written.
+/// Whether the error means that the disk or the quota is full.
 pub(crate) fn is_no_room(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)

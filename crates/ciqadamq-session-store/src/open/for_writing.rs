@@ -18,7 +18,7 @@ use crate::{Durability, Millis, OpenError, StoreConfig};
 pub(crate) fn open(config: StoreConfig) -> Result<Inner, OpenError> {
     let mut state = State { next_session: 1, next_message: 1, ..State::default() };
     let (disk, last, frame_at, log_bytes) = if config.durability == Durability::Memory {
-        // Other nodes know messages by their numbers: those of the process before must not come again.
+        // Other nodes identify messages by number, so do not reuse those of the previous process.
         state.next_message = (now().unsigned_abs() << 10).max(1);
         state.in_memory = Some(HashMap::new());
         (None, now(), 0, 0)
@@ -45,7 +45,7 @@ pub(crate) fn open(config: StoreConfig) -> Result<Inner, OpenError> {
         enough: 0,
     };
     cut_offs(&mut core.state, last).into_iter().for_each(|command| core.push(command));
-    // By its files, not by what is in them: each start begins another one.
+    // Use the size of the files and not of their frames, because each start adds a segment.
     let checkpoint_wanted = AtomicBool::new(log_bytes >= config.checkpoint_bytes);
     Ok(Inner {
         config,
@@ -71,7 +71,7 @@ fn open_disk(config: &StoreConfig, state: &mut State) -> Result<(Disk, Millis), 
 
 fn begin_log(base: &Base, meta: Meta, journal: &mut Journal) -> Result<(), Failure> {
     if !meta.has_log {
-        // Before anything is promised: from here on a log that is not there is one that was lost.
+        // Create the log before any write is acknowledged. From now on, a missing log counts as damage.
         if journal.segments().start().is_none() {
             journal.rotate()?;
         }

@@ -1,4 +1,4 @@
-//! Starts that were cut short.
+//! Interrupted starts.
 
 use super::for_writing::open;
 use super::*;
@@ -22,7 +22,7 @@ fn begin(config: &StoreConfig, steps: usize) {
 }
 
 #[test]
-fn a_first_start_that_was_cut_short_is_no_damage_but_a_log_that_is_lost_after_it_is() {
+fn an_interrupted_first_start_is_not_damage_but_a_lost_log_is() {
     for steps in 0..=4 {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sessions");

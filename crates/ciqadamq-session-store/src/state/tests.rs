@@ -1,10 +1,10 @@
-//! How much it is said to be.
+//! The estimate of the state's size.
 
 use super::*;
 use crate::SessionRecord;
 
 #[test]
-fn what_sessions_hold_counts_as_long_as_they_hold_it() {
+fn the_size_follows_records_and_subscriptions() {
     let mut state = State::default();
     let record =
         |will: usize| SessionRecord { client_id: "c".into(), connection: vec![1; will], ..SessionRecord::default() };
@@ -13,7 +13,7 @@ fn what_sessions_hold_counts_as_long_as_they_hold_it() {
         state.apply(Command::Session { no: 1, record: record(5000) }, 0);
         state.apply(Command::Session { no: 1, record: record(2000) }, 0);
         let without = state.size();
-        // Twice the same one, and one that goes.
+        // Subscribe to one filter twice, and to another that is then removed.
         for options in [&[0; 50][..], &[0; 100]] {
             state.apply(Command::Subscribe { no: 1, filter: &filter, options }, 0);
         }

@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    /// Makes a topic's Retained Message again what it was.
+    /// Restores a topic's previous Retained Message.
     pub(crate) fn put_back(&mut self, topic: &str, before: Option<Stored>) {
         let after = self.retained.remove(topic);
         self.bytes -= after.map_or(0, |stored| u64::from(stored.len));
@@ -54,12 +54,12 @@ impl State {
         self.touched.insert(Key::Retained(topic.to_owned()));
     }
 
-    /// Bytes of sled that all of it takes, about.
+    /// The approximate size of the whole state in sled, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.bytes + self.owed * 32 + self.session_bytes
     }
 
-    /// Bytes of sled that what differs from it takes, rather too many.
+    /// An upper estimate of the bytes that the next checkpoint writes.
     pub(crate) fn size_of_touched(&self) -> u64 {
         let size = |key: &Key| match key {
             Key::Session(no) => self.sessions.get(no).map_or(0, SessionState::size),
@@ -72,13 +72,13 @@ impl State {
         self.touched.iter().map(|key| 64 + size(key)).sum()
     }
 
-    /// The full number of a message of which the low half is known; right for the last four thousand million.
+    /// Expands the low 32 bits of a message number. The result is correct for the last 2^32 messages.
     pub(crate) fn message_of(&self, ticket: u32) -> MessageId {
         let newest = self.next_message.saturating_sub(1);
         newest.saturating_sub(u64::from((newest as u32).wrapping_sub(ticket)))
     }
 
-    /// Gives the memory back that a great many messages have taken, once they are gone.
+    /// Frees the memory of the message table after it has mostly emptied.
     pub(crate) fn shrink(&mut self) {
         const LARGE: usize = 1 << 16;
         if self.messages.capacity() > LARGE && self.messages.len() < self.messages.capacity() / 8 {
@@ -94,7 +94,7 @@ impl SessionState {
         (1..=rounds).filter_map(move |round| self.queue.get(self.position(seq - round * PACKET_IDS)?))
     }
 
-    /// Bytes of [`encode`](Self::encode), rather too many.
+    /// An upper estimate of the size of [`encode`](Self::encode).
     pub(crate) fn size(&self) -> u64 {
         self.size_of_facts() + (self.queue.len() * 32 + self.inbound.len() * 18) as u64
     }

@@ -1,4 +1,4 @@
-//! Damage: found, reported, set aside, never emptied in silence.
+//! Damage is detected, reported and set aside. A store is never emptied silently.
 
 use std::fs;
 
@@ -32,7 +32,7 @@ fn a_flipped_bit_in_the_log_is_found_wherever_it_is() {
             let path = damaged.join("log").join(segment.file_name().unwrap());
             let mut bytes = fs::read(&path).unwrap();
             if n + 1 == all_segments.len() && at > 5000 {
-                // In the last one it may lie behind the end.
+                // In the last segment, this byte may lie beyond the end of the log.
                 continue;
             }
             bytes[at] ^= 4;
@@ -59,7 +59,7 @@ fn a_flipped_bit_in_the_last_commit_of_a_store_that_was_closed_is_found() {
 }
 
 #[test]
-fn a_file_of_the_log_that_is_cut_short_is_found_though_the_rest_could_be_all_there_ever_was() {
+fn a_truncated_segment_is_found() {
     let dir = tempfile::tempdir().unwrap();
     let sound = dir.path().join("sound");
     filled(&sound);
@@ -93,7 +93,7 @@ fn a_missing_segment_and_a_missing_sled_are_found() {
 }
 
 #[test]
-fn a_log_that_is_not_there_any_more_is_found() {
+fn a_missing_log_is_found() {
     let dir = tempfile::tempdir().unwrap();
     for was_folded in [false, true] {
         let path = dir.path().join(format!("sessions{was_folded}"));
@@ -115,7 +115,7 @@ fn a_log_that_is_not_there_any_more_is_found() {
 }
 
 #[test]
-fn segments_that_a_checkpoint_could_not_let_go_of_any_more_are_no_damage() {
+fn segments_left_by_an_interrupted_checkpoint_are_not_damage() {
     let dir = tempfile::tempdir().unwrap();
     let (path, before) = (dir.path().join("sessions"), dir.path().join("before"));
     filled(&path);

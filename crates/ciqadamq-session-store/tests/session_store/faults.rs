@@ -1,5 +1,4 @@
-//! A disk that has little room, or does not take writes: messages are refused, the rest goes on, and all is well again once there
-//! is room.
+//! On a nearly full or failing disk, messages are refused and other changes continue. The store recovers with the disk.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use ciqadamq_session_store::{Inbound, Reached, Refusal, Stage, Store, StoreConfi
 use crate::support::SmallDisk;
 use crate::support::{LATER, all, config, copy, open, record, to};
 
-/// A store that finds no room on any disk.
+/// A configuration whose reserve exceeds any disk.
 fn without_room(path: &Path) -> StoreConfig {
     StoreConfig { reserve_bytes: u64::MAX, ..config(path) }
 }
@@ -38,7 +37,7 @@ fn without_room_messages_are_refused_and_nothing_of_them_is_kept() {
 }
 
 #[test]
-fn what_brings_no_message_is_on_disk_though_there_is_no_room_for_messages() {
+fn other_changes_are_written_while_messages_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     let inbound = |packet_id| Inbound { packet_id, hash: 1, reached: Reached::Here(0) };
@@ -68,7 +67,7 @@ fn what_brings_no_message_is_on_disk_though_there_is_no_room_for_messages() {
     store.flush().unwrap();
     assert!(matches!(store.status().fault, Some(Refusal::DiskFull(_))) && store.fault().is_none());
 
-    // What `kill -9` leaves.
+    // A copy of the open store simulates `kill -9`.
     let killed = dir.path().join("killed");
     copy(&path, &killed);
     let found = all(&open(&killed));
@@ -78,7 +77,7 @@ fn what_brings_no_message_is_on_disk_though_there_is_no_room_for_messages() {
     assert_eq!(session.queue.iter().map(|(_, _, stage)| *stage).collect::<Vec<_>>(), [Stage::Received, Stage::Sent]);
     assert_eq!(session.inbound, [Inbound { reached: Reached::Here(number), ..inbound(2) }]);
     assert_eq!((found.sessions.len(), found.retained.len()), (1, 0));
-    // Folding the log goes on, too.
+    // Checkpoints still work too.
     store.checkpoint().unwrap();
     assert_eq!(all(&store), found);
     drop(store);
@@ -86,7 +85,7 @@ fn what_brings_no_message_is_on_disk_though_there_is_no_room_for_messages() {
 }
 
 #[test]
-fn what_stands_beside_a_message_in_a_commit_is_written_without_it() {
+fn a_commit_is_written_without_its_refused_message() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     let store = Store::open(without_room(&path)).unwrap();
@@ -94,7 +93,7 @@ fn what_stands_beside_a_message_in_a_commit_is_written_without_it() {
     let no = store.begin(record("c"));
     store.change(no, |record| record.expiry_secs = 77);
     drop(store.publish(b"refused", LATER, &[to(no, 2)], None));
-    // Whoever waits for such a commit hears of the message.
+    // The flush may report the refused message, so ignore its result.
     drop(store.flush());
     let killed = dir.path().join("killed");
     copy(&path, &killed);
@@ -113,7 +112,7 @@ fn once_there_is_room_messages_are_taken_again() {
     let store = Store::open(without_room(&path)).unwrap();
     let no = store.begin(record("c"));
     until("it is found full", || store.refusal().is_some());
-    // Where there is no directory, nobody can say how much room there is: then it is not too little.
+    // Without the directory the free space is unknown, which counts as enough.
     std::fs::rename(&path, &away).unwrap();
     until("there is room, although nothing is written", || store.refusal().is_none());
     store.publish(b"kept", LATER, &[to(no, 1)], None).unwrap().1.wait().unwrap();
@@ -135,7 +134,7 @@ fn the_reserve_is_used_to_its_end_and_what_came_after_that_is_written_later() {
     let free = || fs2::available_space(&disk.0).unwrap();
     std::fs::write(&ballast, vec![0; (free() - (9 << 20)) as usize]).unwrap();
     let mut written = 0;
-    // One value again and again: it is the log that grows.
+    // Rewrite one value repeatedly, so that only the log grows.
     let fault = loop {
         assert!(written < 10_000, "nothing fills the disk");
         match store.subscribe(no, "filter", &[1; 20_000]).wait() {
@@ -144,7 +143,8 @@ fn the_reserve_is_used_to_its_end_and_what_came_after_that_is_written_later() {
         }
     };
     assert!(matches!(fault, Refusal::DiskFull(_)), "{fault:?}");
-    // What was left of the first segment, and nine MiB; the last of them hold no whole segment.
+    // The writes filled the rest of the first segment and 9 MiB, although the last of that was too small for a whole
+    // segment.
     assert!(written > 650 && free() < 50 << 10, "{written} subscriptions, {} bytes are left", free());
     assert!(store.publish(b"refused", LATER, &[to(no, 1)], None).is_err());
     store.subscribe(no, "in memory", b"o").wait().unwrap();
@@ -158,7 +158,7 @@ fn the_reserve_is_used_to_its_end_and_what_came_after_that_is_written_later() {
 }
 
 #[test]
-fn what_changed_without_a_disk_is_written_when_it_is_back() {
+fn changes_during_a_fault_are_written_when_the_disk_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let store = open(dir.path());
@@ -167,7 +167,7 @@ fn what_changed_without_a_disk_is_written_when_it_is_back() {
     store.publish(b"before", LATER, &[to(no, 1)], None).unwrap().1.wait().unwrap();
     store.checkpoint().unwrap();
     store.publish(b"after", LATER, &[to(no, 1)], None).unwrap().1.wait().unwrap();
-    // No segment can begin where there is no directory.
+    // Without the directory, creating a segment fails.
     let away = dir.path().join("log-away");
     std::fs::rename(&log, &away).unwrap();
     let big = vec![1; 100 << 10];
@@ -176,7 +176,7 @@ fn what_changed_without_a_disk_is_written_when_it_is_back() {
     });
     assert!(matches!(store.refusal(), Some(Refusal::Broken(_))), "{:?}", store.refusal());
     store.subscribe(no, "meanwhile", b"o").wait().unwrap();
-    // What would come back if the process ended before the disk works again is not said to be gone.
+    // A removal fails, because a crash before the disk recovers would undo it.
     assert!(store.unsubscribe(no, "meanwhile").wait().is_err() && store.clear("t").wait().is_err());
     assert!(store.retained().is_empty());
     assert_eq!(store.fault(), store.refusal());
@@ -199,7 +199,7 @@ fn what_changed_without_a_disk_is_written_when_it_is_back() {
 }
 
 #[test]
-fn what_changed_without_a_disk_is_written_at_the_end_if_it_is_back() {
+fn closing_writes_the_changes_of_a_fault_if_the_disk_has_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let (log, away) = (dir.path().join("log"), dir.path().join("away"));
     let store = open(dir.path());
@@ -210,7 +210,7 @@ fn what_changed_without_a_disk_is_written_at_the_end_if_it_is_back() {
     until("a segment is full", || {
         store.publish(&big, LATER, &[to(no, 1)], None).and_then(|(_, commit)| commit.wait()).is_err()
     });
-    // Before it is tried again, a second later.
+    // Close the store before the writer's next retry, which is due in a second.
     drop(store.subscribe(no, "meanwhile", b"o"));
     std::fs::rename(&away, &log).unwrap();
     let before = all(&store);
@@ -220,7 +220,7 @@ fn what_changed_without_a_disk_is_written_at_the_end_if_it_is_back() {
 }
 
 #[test]
-fn who_waits_for_everything_hears_that_a_commit_without_a_waiter_has_failed() {
+fn a_flush_reports_the_failure_of_a_commit_without_a_waiter() {
     let dir = tempfile::tempdir().unwrap();
     let (log, away) = (dir.path().join("log"), dir.path().join("away"));
     for gathered_ms in [0, 4, 5, 6, 20] {
@@ -238,7 +238,7 @@ fn who_waits_for_everything_hears_that_a_commit_without_a_waiter_has_failed() {
 }
 
 #[test]
-fn what_begins_while_it_recovers_is_there_after_a_kill() {
+fn a_session_begun_during_recovery_survives_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let (path, away, killed) = (dir.path().join("store"), dir.path().join("away"), dir.path().join("killed"));
     let log = path.join("log");
@@ -269,7 +269,7 @@ fn what_begins_while_it_recovers_is_there_after_a_kill() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_checkpoint_that_might_fill_the_disk_is_put_off_until_there_is_less_to_write() {
-    // Whether the disk is short of space or not.
+    // Test with a disk that is short of space, and with one that is not.
     for reserve_bytes in [16 << 20, 1 << 20] {
         is_put_off(reserve_bytes);
     }

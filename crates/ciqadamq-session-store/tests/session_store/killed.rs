@@ -1,5 +1,5 @@
-//! A process that is killed at a random moment while it publishes, delivers, and folds its log: what it had acknowledged is
-//! there, in order.
+//! A process is killed at a random moment during publishes, deliveries and checkpoints. Its acknowledged messages must
+//! survive in order.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -46,7 +46,7 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
         child.wait().unwrap();
         let lines = reader.join().unwrap();
         assert!(started.is_ok(), "round {round}: the process reported nothing");
-        // What was acknowledged, less what was delivered to its end: both were printed after they were done.
+        // Expect the acknowledged messages minus the completed deliveries. The child prints each after it is done.
         let mut last: BTreeMap<u64, u64> = BTreeMap::new();
         let mut done: BTreeMap<u64, u64> = BTreeMap::new();
         for line in &lines {
@@ -83,7 +83,7 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
 fn process_that_is_killed() {
     let Some(path) = std::env::var_os(DIRECTORY).map(PathBuf::from) else { return };
     let store = Store::open(StoreConfig { checkpoint_bytes: 256 << 10, ..config(&path) }).unwrap();
-    // Numbers go on where the newest message in the queues ends.
+    // Continue numbering after the newest queued message.
     let mut next = vec![1u64; CLIENTS as usize];
     let mut waiting = vec![std::collections::VecDeque::new(); CLIENTS as usize];
     for client in 0..CLIENTS {
@@ -94,7 +94,7 @@ fn process_that_is_killed() {
             next[client as usize] = n + 1;
             waiting[client as usize].push_back((owed.message as u32, n));
         }
-        // Numbers that were delivered to their end do not come back.
+        // Do not reuse the numbers of completed deliveries.
         let floor = store.session(no).unwrap().record.created_at as u64;
         next[client as usize] = next[client as usize].max(floor + 1);
     }

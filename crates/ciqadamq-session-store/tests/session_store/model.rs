@@ -1,7 +1,6 @@
 //! Random commands against a model, with crashes at random points of the log.
 //!
-//! After a crash the store must be what the model was after some number of commands: at least those that were
-//! acknowledged, in their order, none by half.
+//! After a crash, the store must equal the model after some prefix of the commands that includes all acknowledged ones.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,13 +29,13 @@ enum Op {
     Released(u8),
     Retain(u8, u16),
     Clear(u8),
-    /// all so far is acknowledged
+    /// Waits until all earlier commands are acknowledged.
     Wait,
     Checkpoint,
     Reopen,
-    /// everything behind the last acknowledgement is cut at this share of it, and has this byte behind
+    /// Cuts the unacknowledged part of the log at this fraction, and fills the rest with this byte.
     Crash(u8, u8),
-    /// of what is not durable these blocks are left
+    /// Keeps only these blocks of the unsynced part of the log.
     PowerCut(u64),
 }
 
@@ -68,11 +67,11 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// The model: what must be there, and the number by which the store is asked.
+/// The expected contents, and the message numbers that the store's calls need.
 #[derive(Clone, Default)]
 struct Model {
     all: All,
-    /// by client: message numbers, beside `queue`
+    /// Each client's message numbers, parallel to its `queue`.
     numbers: BTreeMap<String, Vec<u32>>,
     published: u32,
 }
@@ -86,7 +85,7 @@ impl Model {
         self.all.sessions.get(client)?.queue.iter().position(|(_, _, stage)| stages.contains(stage))
     }
 
-    /// Does `op` to both. The store is asked in the way in which the engine will.
+    /// Applies `op` to the model and to the store, with the calls that the plugin makes.
     fn apply(&mut self, store: &Store, op: &Op) {
         let no = |client: &str| store.find(client);
         match op {
@@ -189,7 +188,7 @@ impl Model {
 fn run(ops: &[Op], durability: Durability) {
     let dir = tempfile::tempdir().unwrap();
     let mut path = dir.path().join("store0");
-    // An hour: nothing is durable before it has to be.
+    // A long interval, so that nothing is synced earlier than required.
     let flush_every = Duration::from_secs(3600);
     let open = |path: &Path| Store::open(StoreConfig { durability, flush_every, ..config(path) }).unwrap();
     let mut store = Some(open(&path));
@@ -255,13 +254,13 @@ fn run(ops: &[Op], durability: Durability) {
     let store = store.unwrap();
     store.flush().unwrap();
     assert_eq!(all(&store), since.last().unwrap().all);
-    // A copy of the files of a running store is what `kill -9` leaves.
+    // A copy of the open store simulates `kill -9`.
     let copied = dir.path().join("copied");
     copy(&path, &copied);
     assert_eq!(all(&open(&copied)), since.last().unwrap().all);
 }
 
-/// The model that a store is found to be after a crash.
+/// Finds the model that the store equals after a crash.
 fn found(store: &Store, since: &[Model]) -> Model {
     let found = all(store);
     let Some(model) = since.iter().rev().find(|model| model.all == found) else {
@@ -274,12 +273,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn after_any_crash_the_store_is_what_it_was_after_all_acknowledged_commands(ops in prop::collection::vec(op(), 1..60)) {
+    fn a_crash_loses_no_acknowledged_command(ops in prop::collection::vec(op(), 1..60)) {
         run(&ops, Durability::Fsync);
     }
 
     #[test]
-    fn after_a_power_cut_the_store_is_what_it_was_after_all_durable_commands(ops in prop::collection::vec(op(), 1..60)) {
+    fn a_power_cut_loses_no_durable_command(ops in prop::collection::vec(op(), 1..60)) {
         run(&ops, Durability::Interval);
     }
 }

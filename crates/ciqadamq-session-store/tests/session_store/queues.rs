@@ -30,13 +30,13 @@ fn a_queue_comes_back_in_its_order_with_its_identifiers() {
     assert!(store.message(session.queue[0].message).is_none(), "after PUBREC only the identifier is owed");
     let ids: Vec<_> = session.queue.iter().take(9).map(|o| o.packet_id()).collect();
     assert_eq!(ids, sent[1..], "the same identifiers as before");
-    // And what was not sent gets one that nothing has.
+    // An unsent message gets an unused identifier.
     let next = store.deliver(no, tickets[10]).unwrap();
     assert!(!sent.contains(&next));
 }
 
 #[test]
-fn what_a_client_may_have_been_sent_when_the_process_was_killed_is_known() {
+fn messages_that_may_have_been_sent_before_a_kill_are_marked() {
     let dir = tempfile::tempdir().unwrap();
     let path = |n: u8| dir.path().join(n.to_string());
     let store = open(&path(0));
@@ -54,7 +54,7 @@ fn what_a_client_may_have_been_sent_when_the_process_was_killed_is_known() {
         store.session(store.find(client_id).unwrap()).unwrap().queue.iter().map(|owed| owed.perhaps_sent).collect()
     };
     for n in 1..4 {
-        // Once more, from what sled has; and after another message, which nobody can have been sent.
+        // Repeat after a checkpoint, and after another message that cannot have been sent.
         let store = open(&path(n));
         assert_eq!(perhaps_sent(&store, "online")[..5], [false, false, true, true, false], "start {n}");
         assert!(!perhaps_sent(&store, "online")[5..].contains(&true), "start {n}");
@@ -87,7 +87,7 @@ fn one_message_for_a_thousand_sessions_is_kept_once() {
 }
 
 #[test]
-fn an_old_message_that_is_still_owed_keeps_its_identifier_to_itself() {
+fn the_identifier_of_an_unacknowledged_message_is_not_reused() {
     let store = Store::open(StoreConfig { durability: Durability::Memory, ..config("unused".as_ref()) }).unwrap();
     let no = store.begin(record("c"));
     let (first, _) = store.publish(b"old", LATER, &[to(no, 1)], None).unwrap();
@@ -125,7 +125,7 @@ fn an_identifier_that_is_never_given_out_acknowledges_nothing() {
 }
 
 #[test]
-fn everything_so_far_is_synced_though_it_was_written_before_anybody_waited() {
+fn so_far_syncs_writes_that_had_no_waiter() {
     let dir = tempfile::tempdir().unwrap();
     let hour = std::time::Duration::from_secs(3_600);
     let store = Store::open(StoreConfig { flush_every: hour, ..config(dir.path()) }).unwrap();
@@ -135,7 +135,7 @@ fn everything_so_far_is_synced_though_it_was_written_before_anybody_waited() {
         assert!(began.elapsed().as_secs() < 10, "it is not written");
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
-    // A commit syncs what is in front of it; without one there is nothing to be waited for.
+    // The first wait needs a commit to sync the earlier write. Later waits have nothing to sync.
     store.so_far().wait().unwrap();
     assert_eq!(store.status().commits, 2);
     store.so_far().wait().unwrap();
@@ -148,7 +148,7 @@ fn everything_so_far_is_synced_though_it_was_written_before_anybody_waited() {
 }
 
 #[test]
-fn a_message_without_a_place_in_a_queue_is_counted() {
+fn a_message_for_a_full_queue_is_counted() {
     let store = Store::open(StoreConfig { durability: Durability::Memory, ..config("unused".as_ref()) }).unwrap();
     let (full, other, ended) =
         (store.begin(record("full")), store.begin(record("other")), store.begin(record("ended")));
@@ -160,14 +160,14 @@ fn a_message_without_a_place_in_a_queue_is_counted() {
     assert_eq!(store.status().unkept, 0);
     store.publish(b"x", LATER, &to_all, None).unwrap().1.wait().unwrap();
     assert_eq!((store.status().unkept, store.owed(full), store.owed(other)), (1, PACKET_IDS as usize, 1));
-    // What is kept for nobody is not said to be stored.
+    // A message that no queue takes does not count as stored.
     drop(store.publish(b"x", LATER, &to_all[..1], None).unwrap());
     drop(store.publish(b"x", LATER, &[], None).unwrap());
     assert_eq!(store.status().stored, PACKET_IDS + 1);
 }
 
 #[test]
-fn what_expired_is_let_go_of_but_not_what_was_sent() {
+fn the_sweep_drops_expired_messages_unless_they_were_sent() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let no = store.begin(record("c"));
@@ -185,7 +185,7 @@ fn what_expired_is_let_go_of_but_not_what_was_sent() {
 }
 
 #[test]
-fn at_a_limit_one_more_message_is_refused_and_room_lets_it_in() {
+fn a_full_store_refuses_messages_until_there_is_room() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(StoreConfig { max_messages: 3, max_bytes: 100, ..config(dir.path()) }).unwrap();
     let no = store.begin(record("c"));
@@ -197,13 +197,13 @@ fn at_a_limit_one_more_message_is_refused_and_room_lets_it_in() {
     assert_eq!(store.publish(&[0; 90], LATER, &[to(no, 1)], None).err(), Some(Refusal::Full("max_bytes")));
     assert!(store.publish(&[0; 80], LATER, &[to(no, 1)], None).is_ok());
     assert_eq!(store.status().refused, 2);
-    // What nobody is owed takes no room.
+    // A message without recipients takes no room.
     let inbound = Inbound { packet_id: 1, hash: 1, reached: Reached::Here(0) };
     assert!(store.publish(&[0; 200], LATER, &[], Some((no, inbound))).is_ok());
 }
 
 #[test]
-fn a_session_that_begins_anew_inherits_nothing() {
+fn a_new_session_inherits_nothing_from_the_old_one() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let no = store.begin(record("c"));
@@ -253,7 +253,7 @@ fn many_publishers_share_a_commit() {
 }
 
 #[test]
-fn space_comes_back() {
+fn disk_space_is_freed_after_messages_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(StoreConfig { segment_bytes: 1 << 20, ..config(dir.path()) }).unwrap();
     let no = store.begin(record("c"));
@@ -265,12 +265,12 @@ fn space_comes_back() {
     let full = store.status().disk_bytes;
     assert!(full > 100 << 20, "{full}");
     ids.iter().for_each(|id| store.drop_queued(no, *id as u32));
-    // The first one tells sled; the second finds it full of garbage.
+    // The first checkpoint deletes the messages from sled. The second finds sled mostly garbage and rewrites it.
     store.checkpoint().unwrap();
     store.checkpoint().unwrap();
     let empty = store.status().disk_bytes;
     assert!(empty < 10 << 20, "{empty} bytes for nothing");
-    // The same by itself, when all of it has expired.
+    // Space is also freed automatically when the messages expire.
     for _ in 0..120 {
         drop(store.publish(&vec![3; 1 << 20], 1_000, &[to(no, 1)], None).unwrap());
     }

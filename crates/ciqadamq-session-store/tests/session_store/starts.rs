@@ -26,14 +26,14 @@ fn many_starts_with_a_few_messages_each_leave_few_segments() {
         drop(store);
         most = most.max(log_files(dir.path()));
     }
-    // Four make a checkpoint. Another two may begin meanwhile, and two are kept for later.
+    // Four segments trigger a checkpoint, two more may start during it, and two are kept as spares.
     assert!(most <= 8, "{most} files");
     assert_eq!(all(&open(dir.path())).sessions["c"].queue.len(), 60);
 }
 
-/// Its last sign of life may be older than the crash: by as much its age, and that of a Will's delay, would be too great.
+/// The last heartbeat precedes the crash. Counting from it would end the session and its Will delay too early.
 #[test]
-fn a_session_that_was_online_at_a_crash_is_offline_since_the_sign_of_life_that_did_not_come() {
+fn an_online_session_counts_as_offline_from_the_first_missed_heartbeat() {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -1,4 +1,4 @@
-//! What several tests need.
+//! Helpers that several tests share.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use ciqadamq_session_store::{Durability, Inbound, Recipient, SessionNo, SessionR
 /// Bytes in front of the first frame of a segment.
 pub const HEADER: usize = 48;
 
-/// Never.
+/// An expiry time that is never reached.
 pub const LATER: i64 = i64::MAX;
 
 /// Small segments, so that a test sees many.
@@ -36,16 +36,16 @@ pub fn to(session: SessionNo, qos: u8) -> Recipient {
     Recipient { session, qos, retain: false, subscription_ids: None }
 }
 
-/// One session as it can be compared.
+/// A session in a comparable form.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seen {
     pub subscriptions: BTreeMap<String, Vec<u8>>,
-    /// payload (`None` once only its end is owed), QoS, stage
+    /// The payload (`None` after PUBREC), the QoS and the stage of each entry.
     pub queue: Vec<(Option<Vec<u8>>, u8, Stage)>,
     pub inbound: Vec<Inbound>,
 }
 
-/// Everything in a store as it can be compared.
+/// A store's contents in a comparable form.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct All {
     pub sessions: BTreeMap<String, Seen>,
@@ -76,18 +76,18 @@ pub fn all(store: &Store) -> All {
     all
 }
 
-/// What a crash leaves: the files as they are, except that the log was written only up to `upto`, and holds `rest` behind.
+/// Copies a store as a crash would leave it: the log ends at `upto`, and `rest` supplies the bytes after that.
 pub fn crash(from: &Path, to: &Path, upto: u64, rest: impl Fn(usize) -> u8) {
     copy(from, to);
     let log = to.join("log");
-    // It may speak of one that did not exist yet.
+    // That file may name a segment that did not exist at `upto`.
     fs::remove_file(log.join("newest")).ok();
     for path in files(&log) {
         let name = path.file_name().unwrap().to_str().unwrap();
         let Some(base) = name.strip_suffix(".log").map(|n| u64::from_str_radix(n, 16).unwrap()) else { continue };
         let mut bytes = fs::read(&path).unwrap();
         if base > upto {
-            // It did not exist yet. One at `upto` may have: a checkpoint relies on it.
+            // This segment did not exist yet. Keep one that starts at `upto`, because a checkpoint may refer to it.
             fs::remove_file(&path).unwrap();
             continue;
         }
@@ -99,9 +99,9 @@ pub fn crash(from: &Path, to: &Path, upto: u64, rest: impl Fn(usize) -> u8) {
     }
 }
 
-/// What a power cut leaves: of what was not `durable` in the log, any blocks, as `keeps` says.
+/// Copies a store as a power cut would leave it: `keeps` chooses which blocks after `durable` survive.
 pub fn power_cut(from: &Path, to: &Path, durable: u64, mut keeps: impl FnMut() -> bool) {
-    // Smaller than those of a disk, so that a few commands fill many.
+    // Smaller than a disk's blocks, so that a few commands span many.
     const BLOCK: usize = 64;
     copy(from, to);
     for path in files(&to.join("log")) {
@@ -110,7 +110,7 @@ pub fn power_cut(from: &Path, to: &Path, durable: u64, mut keeps: impl FnMut() -
         let mut bytes = fs::read(&path).unwrap();
         let first = HEADER + durable.saturating_sub(base) as usize;
         for (n, block) in bytes.chunks_mut(BLOCK).enumerate() {
-            // The front of the block in which it begins was on the disk before.
+            // The start of the first affected block was already durable.
             let front = first.saturating_sub(n * BLOCK).min(block.len());
             if front < block.len() && !keeps() {
                 block[front..].fill(0);
@@ -138,7 +138,7 @@ pub fn files(dir: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// A disk of its own, mounted where a directory is. Gone with its owner.
+/// A small tmpfs that is mounted on a directory, and unmounted on drop.
 #[cfg(target_os = "linux")]
 pub struct SmallDisk(pub PathBuf);
 
@@ -155,7 +155,7 @@ impl SmallDisk {
 #[cfg(target_os = "linux")]
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a store may still be open.
+        // Unmount lazily, because a store may still be open.
         std::process::Command::new("umount").arg("-l").arg(&self.0).status().ok();
     }
 }
