@@ -1,4 +1,4 @@
-//! What this part of the cluster is told, and the settings of `rmqtt-cluster-raft` that follow from it.
+//! The routing cluster's configuration, and the settings that it gives `rmqtt-cluster-raft`.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use ciqadamq_core::NodeId;
 
-/// The routing cluster as configured: the same on every node, but for `node`.
+/// The configuration of the routing cluster. It is the same on every node, except for `node`.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// this node
+    /// This node's id.
     pub node: NodeId,
-    /// all nodes, this one included, sorted
+    /// The ids of all nodes, including this one, sorted.
     pub nodes: Vec<NodeId>,
-    /// Who starts a cluster that does not exist yet, if it can; else the smallest of those that can.
+    /// The node that starts a new cluster. If it is unavailable, the available node with the lowest id does.
     pub starter: NodeId,
     /// Pause between two tries to find the cluster.
     pub join_retry: Duration,
-    /// Tries before giving up; 0 = for ever.
+    /// The number of tries before giving up; 0 means no limit.
     pub join_max_retries: u32,
     /// Has no effect: the session log keeps the sessions of a node that is down.
     pub keep_dead: Duration,
     /// Has no effect: a publisher does not wait for a clean subscriber's node.
     pub publishers_wait: bool,
-    /// raft's own
+    /// The settings of the plugin's raft.
     pub raft: RaftSettings,
 }
 
@@ -34,33 +34,33 @@ pub struct RaftSettings {
     pub node_grpc_addrs: Vec<String>,
     /// `id@host:port` of each node's raft
     pub raft_peer_addrs: Vec<String>,
-    /// where raft listens
+    /// The address on which the raft listens.
     pub laddr: SocketAddr,
-    /// threads of raft
+    /// The number of raft threads.
     pub worker_threads: usize,
-    /// ticks without a leader before an election
+    /// Ticks without a leader before an election.
     pub election_tick: u32,
-    /// ticks between heartbeats
+    /// Ticks between heartbeats.
     pub heartbeat_tick: u32,
-    /// a leader without a quorum steps down
+    /// Whether a leader without a quorum steps down.
     pub check_quorum: bool,
-    /// ask before an election
+    /// Whether a candidate holds a pre-vote before an election.
     pub pre_vote: bool,
-    /// raft's clock: one tick
+    /// The length of one tick.
     pub tick: Duration,
-    /// proposals in one entry of the log
+    /// The most proposals in one log entry.
     pub proposal_batch_size: u32,
-    /// how long an entry waits for more
+    /// How long an entry waits for more proposals.
     pub proposal_batch_timeout: Duration,
-    /// for an answer of another node's raft
+    /// The timeout of a call to another node's raft.
     pub grpc_timeout: Duration,
-    /// for an answer of another node's broker
+    /// The timeout of a call to another node's broker.
     pub node_grpc_timeout: Duration,
-    /// how long a client id stays locked by a CONNECT that came to nothing
+    /// How long an unfinished CONNECT keeps its client id locked.
     pub try_lock_timeout: Duration,
-    /// between two snapshots
+    /// The interval between snapshots.
     pub snapshot_interval: Duration,
-    /// further settings in the plugin's own words, each a line of TOML
+    /// Further settings of the plugin, each as a line of TOML.
     pub more: Vec<String>,
 }
 
@@ -69,8 +69,8 @@ const MAX_SIZE_PER_MSG: &str = "raft.max_size_per_msg";
 impl RaftSettings {
     /// The plugin's settings as TOML.
     ///
-    /// `leader_id` is always this node: the plugin then takes the lead if it finds no leader, and joins if it does. Which
-    /// of the two is decided before the plugin starts, see [`crate::formation`].
+    /// `leader_id` is always this node, so the plugin joins a leader if it finds one and leads otherwise.
+    /// [`crate::formation`] starts the plugin only when that choice is safe.
     pub fn to_toml(&self, node: NodeId) -> String {
         let list = |addrs: &[String]| {
             let quoted: Vec<String> =
@@ -87,7 +87,7 @@ impl RaftSettings {
         line("worker_threads", &self.worker_threads);
         line("node_grpc_addrs", &list(&self.node_grpc_addrs));
         line("raft_peer_addrs", &list(&self.raft_peer_addrs));
-        // The plugin's own way out is to end the process, whatever else it is doing; the watch here does it in order.
+        // The plugin would exit the process abruptly. Our supervision shuts down cleanly instead.
         line("health.exit_on_node_unavailable", &false);
         let ms = |duration: Duration| format!("\"{}ms\"", duration.as_millis());
         line("node_grpc_client_timeout", &ms(self.node_grpc_timeout));
@@ -101,8 +101,8 @@ impl RaftSettings {
         line("raft.heartbeat_tick", &self.heartbeat_tick);
         line("raft.check_quorum", &self.check_quorum);
         line("raft.pre_vote", &self.pre_vote);
-        // Bytes of the log that go in one message. By default each entry is a message of its own, and messages to one node may overtake each
-        // other: it refuses what it cannot append yet, and is sent all of it again.
+        // Batch log entries into one message. By default each entry is sent separately, and messages can overtake each
+        // other. The follower then refuses the early ones, and the leader resends them all.
         if !self.more.iter().any(|more| more.trim_start().starts_with(MAX_SIZE_PER_MSG)) {
             line(MAX_SIZE_PER_MSG, &(1024 * 1024));
         }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_the_operator_has_given_is_not_given_twice() {
+    fn an_operators_setting_replaces_our_default() {
         let mut config = super::test_config(7);
         let given = |config: &super::ClusterConfig| {
             let text = config.raft.to_toml(config.node);

@@ -1,4 +1,4 @@
-//! Which nodes are alive, by asking them: a process that is stopped has an open port and gives no answer.
+//! Probes the other nodes to find out which are alive. An open port is no proof, because a paused process keeps it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,20 +11,21 @@ use tracing::{info, warn};
 
 use crate::wire::{Answer, Ask, NodeState, Phase, call};
 
-/// Time between two questions to a node.
+/// The interval between probes of a node.
 const EVERY: Duration = Duration::from_millis(250);
-/// Time a node has for an answer.
+/// The timeout of a probe.
 const ANSWER: Duration = Duration::from_millis(500);
-/// A node that gave no answer for so long, though asked so often, is dead. Half a second would do on a quiet machine.
+/// A node counts as dead after this much silence and `DEAD_MISSES` missed probes. The margin is for busy machines.
 const DEAD_AFTER: Duration = Duration::from_millis(1500);
 const DEAD_MISSES: u32 = 3;
-/// A node that is no member, and has been none for so long, counts as dead. It says so for a moment where the members find each other.
+/// A node counts as dead after it has reported for this long that it is not a member. Nodes also report that briefly
+/// while the cluster forms.
 const OUT_AFTER: Duration = Duration::from_secs(3);
 /// How long messages are still queued for a silent node. It keeps its clients until the session log marks it down, which
 /// takes 3 s and possibly an election.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// How many nodes are more than half.
+/// The smallest majority of these members.
 pub fn majority(members: &[NodeId]) -> usize {
     members.len() / 2 + 1
 }
@@ -32,7 +33,7 @@ pub fn majority(members: &[NodeId]) -> usize {
 /// What is known of another node.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// What it said last. `None`: it never answered.
+    /// Its last reported state, or `None` if it has never responded.
     pub state: Option<NodeState>,
     /// Since when it is dead.
     pub dead_since: Option<Instant>,
@@ -41,7 +42,7 @@ pub struct View {
     /// Set while the node is a target: its boot, and when it last reported that it serves.
     serving: Option<(u64, Instant)>,
     answered: Instant,
-    /// Since when it says that it is no member.
+    /// Since when it has reported that it is not a member.
     out_since: Option<Instant>,
     misses: u32,
 }
@@ -59,7 +60,7 @@ impl View {
         }
     }
 
-    /// What it said, unless it is dead.
+    /// Its last reported state, unless it is dead.
     pub fn alive(&self) -> Option<&NodeState> {
         self.state.as_ref().filter(|_| self.dead_since.is_none())
     }
@@ -77,7 +78,7 @@ impl View {
         }
     }
 
-    /// Whether it says for long enough that it is no member.
+    /// Whether it has reported for [`OUT_AFTER`] that it is not a member.
     fn is_out(&mut self, now: Instant) -> bool {
         now.duration_since(*self.out_since.get_or_insert(now)) >= OUT_AFTER
     }
@@ -129,10 +130,10 @@ impl View {
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
     None,
-    /// It is no member.
+    /// The node is not a member.
     Out,
     Died {
-        /// what became of the last question
+        /// The error of the last probe.
         reason: String,
         silent: Duration,
     },
@@ -273,7 +274,7 @@ impl Liveness {
 
 #[cfg(test)]
 impl View {
-    /// A node that said this.
+    /// The view of a live node that has reported this state.
     pub(crate) fn said(state: NodeState) -> Self {
         Self { state: Some(state), has_called: true, ..Self::new() }
     }
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_dead_after_several_misses_over_some_time_and_not_before() {
+    fn a_node_is_dead_only_after_enough_misses_and_enough_time() {
         let mut view = View::new();
         let start = Instant::now();
         assert_eq!(view.note(state(1), start), Change::Back);
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_silent_from_the_first_question_on_that_it_does_not_answer() {
+    fn a_node_is_silent_from_its_first_missed_probe() {
         let mut view = View::new();
         view.note(state(1), Instant::now());
         assert!(!view.is_silent());
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_no_member_is_dead_until_it_is_one() {
+    fn a_non_member_counts_as_dead_until_it_is_added() {
         let out = |out| state(1).map(|state| NodeState { out, ..state });
         let mut view = View::new();
         let start = Instant::now();
@@ -357,11 +358,11 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_this_process_kills_nobody() {
+    fn a_pause_of_this_process_marks_no_node_as_dead() {
         let mut view = View::new();
         let start = Instant::now();
         view.note(state(1), start);
-        // The question that was out when this process was stopped has timed out when it goes on.
+        // A probe that was in flight when this process was paused times out when it resumes.
         assert_eq!(view.note(miss(), start + Duration::from_secs(30)), Change::None);
         assert_eq!(view.note(state(1), start + Duration::from_secs(31)), Change::None);
     }

@@ -26,20 +26,20 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The interval while the routing cluster does not work, so that the node is ready soon after an election.
 const RECHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// What the cluster works with; set when the parts are there.
+/// The other parts of the broker that the cluster uses.
 pub struct ClusterDeps {
-    /// the other nodes
+    /// Calls the other nodes.
     pub peers: Arc<dyn Peers>,
-    /// where readiness is declared
+    /// Receives the readiness conditions.
     pub health: Arc<Health>,
-    /// the sessions of this node
+    /// The sessions of this node.
     pub sessions: Arc<dyn SessionControl>,
-    /// the raft of the users, whose members are those that may take part
+    /// The raft of the users. Only its members may join the routing cluster.
     pub users: Arc<dyn ClusterPart>,
-    /// the users themselves
+    /// The user directory.
     pub directory: Arc<dyn UserDirectory>,
-    /// What nodes show each other: the one that is in force, then one before that is still taken. None while it is not
-    /// known. Asked at each connection, for it may change.
+    /// Returns the nodes' current credential, and then the previous one if it is still accepted. The list is empty
+    /// until the credential is known. It is called for each connection, because credentials rotate.
     pub credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
 }
 

@@ -8,7 +8,7 @@ use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 use crate::liveness::View;
 use crate::watch::Verdict;
 
-/// What is counted.
+/// The cluster's Prometheus metrics.
 pub struct ClusterMetrics {
     pub(crate) forwarded: IntCounter,
     pub(crate) dropped: IntCounter,

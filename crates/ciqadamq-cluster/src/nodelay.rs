@@ -1,8 +1,8 @@
-//! What the routing plugin's nodes tell each other leaves at once.
+//! Sets `TCP_NODELAY` on the routing plugin's sockets.
 //!
-//! The plugin accepts the calls of other nodes on sockets without `TCP_NODELAY`, and has no setting for it: an answer that
-//! follows another one closely waits until the caller's kernel acknowledges that one, which may take 40 ms. Every change
-//! of a route waits for such answers. An accepted socket has what its listener has, so it is enough to find that.
+//! The plugin does not set it on accepted connections, and has no setting for it. A response that closely follows
+//! another can then wait 40 ms for a delayed ACK, which slows every route change. Accepted sockets inherit the option,
+//! so it is enough to set it on the listener.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-/// How long the plugin's thread may take until it listens.
+/// How long to wait for the plugin's thread to start listening.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Looks for the listener on `addr`'s port in this process, and lets all that is accepted there send at once.
+/// Finds this process's listener on `addr`'s port, and sets `TCP_NODELAY` on it and its connections.
 ///
-/// Returns when that is so; nothing depends on it but how long answers take.
+/// A failure only makes responses slower.
 pub(crate) async fn send_at_once(addr: SocketAddr) {
     let until = Instant::now() + WITHIN;
     while !imp::set(addr.port()) {
@@ -25,7 +25,7 @@ pub(crate) async fn send_at_once(addr: SocketAddr) {
         }
         sleep(Duration::from_millis(20)).await;
     }
-    // What was in the listener's queue at that moment has been accepted by now.
+    // Repeat for the connections that were in the listener's backlog, which have been accepted by now.
     sleep(Duration::from_secs(1)).await;
     imp::set(addr.port());
 }
@@ -35,7 +35,7 @@ mod imp {
     use ciqadamq_sockets::{is_listener, local, own};
     use rustix::net::sockopt;
 
-    /// Sets it on all TCP sockets with this port on this side; whether a listener was among them.
+    /// Sets the option on all TCP sockets with this local port. Returns whether one of them was a listener.
     pub(super) fn set(port: u16) -> bool {
         let mut listens = false;
         for socket in own(|fd| local(fd).is_some_and(|addr| addr.port() == port)) {
@@ -60,7 +60,7 @@ mod tests {
     use super::send_at_once;
 
     #[tokio::test]
-    async fn what_a_listener_accepts_sends_at_once() {
+    async fn earlier_and_later_connections_get_tcp_nodelay() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let _before = TcpStream::connect(addr).await.unwrap();

@@ -37,7 +37,7 @@ impl ClusterPart for RoutesPart {
         RaftView {
             role: raft.as_ref().map_or(RaftRole::Out, RoutesRaft::role),
             leader: (own.leader != 0).then_some(own.leader),
-            // rmqtt-raft tells neither terms nor indexes.
+            // rmqtt-raft does not report terms or indexes.
             term: None,
             last_log_index: None,
             committed_index: None,

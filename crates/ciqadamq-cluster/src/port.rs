@@ -23,17 +23,17 @@ use crate::member::Member;
 use crate::routes::{LocalFilters, feed};
 use crate::wire::VERSION_MISMATCH;
 
-/// How HTTP/2 begins.
+/// The first bytes of an HTTP/2 connection.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n";
 /// The first byte of a TLS handshake.
 const TLS: u8 = 0x16;
-/// Connections at once: each node has a handful.
+/// The maximum number of open connections. Each node needs only a few.
 pub(crate) const CONNECTIONS: usize = 1024;
 /// Connections that wait to be accepted.
 pub(crate) const BACKLOG: u32 = 1024;
 /// How long the engine may take to listen.
 const ENGINE: Duration = Duration::from_secs(5);
-/// When no connection can be accepted, such as for too many open files.
+/// The pause after `accept` fails, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Refused connections that are logged per minute.
 const REFUSALS_LOGGED: u32 = 5;
@@ -65,7 +65,7 @@ pub(crate) fn refusals() -> LogBudget {
     LogBudget::new(REFUSALS_LOGGED, Duration::from_secs(60))
 }
 
-/// A listener there. `key` is the setting that has the address.
+/// Opens a listener. `key` names the address's setting in an error.
 pub(crate) fn bind(key: &str, addr: SocketAddr) -> anyhow::Result<TcpListener> {
     let listen = || {
         let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -79,7 +79,8 @@ pub(crate) fn bind(key: &str, addr: SocketAddr) -> anyhow::Result<TcpListener> {
     listen().with_context(|| format!("{key}: {addr} cannot be opened"))
 }
 
-/// The engine takes the port for granted as given, so a free one must be known before.
+/// Starts rmqtt's gRPC server on loopback. rmqtt does not report a port that the system chose, so this finds a free one
+/// first.
 async fn start_engine(scx: &ServerContext) -> anyhow::Result<SocketAddr> {
     let addr = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|probe| probe.local_addr())?;
     scx.node.start_grpc_server(scx.clone(), addr, true, false);

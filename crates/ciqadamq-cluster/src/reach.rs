@@ -1,8 +1,9 @@
-//! Whether the nodes that live take each other's messages, too.
+//! Detects live nodes that cannot exchange messages.
 //!
-//! They ask each other over the API's port whether they live ([`crate::liveness`]); messages go over another one. Where only that is closed, by
-//! a packet filter say, all live and nothing arrives. So each says of itself whose messages do not get away, and all see the same groups of
-//! nodes that exchange messages. Who is not in the largest one is not ready: clients are better off elsewhere.
+//! [`crate::liveness`] probes the API's port, but messages use another one. If a firewall blocks only that port, all
+//! nodes look alive and no message arrives. Each node therefore reports the nodes that it cannot send to, so that all
+//! compute the same connected groups. A node outside the largest group is not ready, which sends its clients to the
+//! others.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,15 +17,16 @@ use crate::link::{Links, SILENT};
 use crate::liveness::View;
 use crate::member::Member;
 
-/// The condition of readiness that tells it.
+/// The name of the readiness condition.
 const CONDITION: &str = "messages";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Whom each node that serves does not reach, as it says itself.
+/// For each serving node, the nodes that it reports as unreachable.
 type Unreached = BTreeMap<NodeId, Vec<NodeId>>;
 
 impl Member {
-    /// Looks again and again, for ever; and shows who lives, also before this node is part of the cluster.
+    /// Updates the readiness condition for as long as the process runs. It also updates the nodes' metrics, even before
+    /// this node has joined.
     pub(crate) async fn watch_reach(self: Arc<Self>, links: Arc<Links>) {
         let mut before = Condition::Met;
         loop {
@@ -59,7 +61,7 @@ fn unreached(views: &BTreeMap<NodeId, View>, links: &Links) -> Vec<NodeId> {
     serving.map(|state| state.node).filter(|node| links.silent_for(*node) >= SILENT).collect()
 }
 
-/// What this says of node `me`.
+/// The readiness condition of node `me`.
 fn judge(me: NodeId, all: &Unreached) -> Condition {
     let own = all.get(&me).map(Vec::as_slice).unwrap_or_default();
     let to: Vec<NodeId> = own.iter().copied().filter(|node| all.contains_key(node)).collect();
@@ -82,7 +84,8 @@ fn judge(me: NodeId, all: &Unreached) -> Condition {
     if largest_group(all).contains(&me) { Condition::Degraded(why) } else { Condition::Unmet(why) }
 }
 
-/// The most nodes that exchange messages, if need be by way of others; of groups of the same size the one with the smallest node.
+/// The largest group of nodes that are connected, directly or through others. In a tie, the group with the lowest node
+/// id wins.
 fn largest_group(all: &Unreached) -> BTreeSet<NodeId> {
     let exchange = |a: NodeId, b: NodeId| {
         let reaches = |from: NodeId, to: NodeId| all.get(&from).is_some_and(|unreached| !unreached.contains(&to));
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_the_others_do_not_reach_is_not_ready_and_they_are() {
+    fn only_the_unreachable_node_is_not_ready() {
         let closed = all([(1, &[3]), (2, &[3]), (3, &[])]);
         assert_eq!(ready(&closed), [1, 2]);
         assert!(matches!(judge(1, &closed), Condition::Degraded(why) if why.contains("[3]")));
@@ -121,12 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn some_node_is_ready_whatever_is_closed() {
+    fn at_least_one_node_stays_ready_in_any_partition() {
         assert_eq!(ready(&all([(1, &[2, 3]), (2, &[1, 3]), (3, &[1, 2])])), [1]);
         assert_eq!(ready(&all([(2, &[3]), (3, &[])])), [2]);
-        // Each has one with whom it exchanges messages.
+        // Node 2 connects the other two.
         assert_eq!(ready(&all([(1, &[3]), (2, &[]), (3, &[1])])), [1, 2, 3]);
-        // Of a node that is gone nothing is said.
+        // Reports about a node that is gone are ignored.
         assert_eq!(judge(1, &all([(1, &[3]), (2, &[])])), Condition::Met);
     }
 }

@@ -14,7 +14,7 @@ use crate::wire::{Answer, Ask, call};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks at and ends the sessions of all nodes that live.
+/// Lists and ends the sessions of all live nodes.
 #[deprecated(note = "the broker lists sessions from the session log; use this only on a stock rmqtt server")]
 pub struct AllSessions(pub Arc<Cluster>);
 
@@ -51,7 +51,7 @@ impl SessionControl for AllSessions {
     }
 
     async fn end(&self, client_id: &str) -> bool {
-        // On all of them: a session that is just moving is found on one side or the other.
+        // Ask every node, because a moving session may be on either of two.
         let here = self.0.member.deps.sessions.end(client_id).await;
         let there = self.all(&Ask::End { client_id: client_id.to_owned() }).await;
         here || there.iter().any(|(_, answer)| matches!(answer, Answer::Ended(true)))

@@ -1,11 +1,12 @@
-//! Who votes in the raft of the routes; and that a node which is no member any more does not.
+//! Removes former members from the voters of the routing raft.
 //!
-//! `rmqtt-cluster-raft` takes in every node that starts it, and lets none go. Whoever is no member of the user directory does not start
-//! it (see [`crate::formation`]). One that was taken out of the directory is taken out of this raft, too, running or not: else it would
-//! count for ever as a voter that does not answer. The node that leads the users' raft does it, for there is one, and it knows the
-//! members.
+//! `rmqtt-cluster-raft` adds every node that starts it, and never removes one. Only members of the user directory start
+//! it (see [`crate::formation`]). A node that was removed from the directory must also leave this raft, or it would
+//! count as an unresponsive voter forever. The leader of the users' raft removes it, because that node is unique and
+//! knows the members.
 //!
-//! The plugin has no call for that, and its raft has: the one by which a node that joins removes what it was before.
+//! The plugin has no call for a removal, so this module uses the raft's gRPC call with which a joining node removes its
+//! earlier self.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,49 +27,50 @@ use tracing::{info, warn};
 
 use crate::member::Member;
 
-/// The plugin in the plugin manager.
+/// The plugin's name in the plugin manager.
 const PLUGIN: &str = "rmqtt-cluster-raft";
-/// Between two looks.
+/// The interval between checks.
 const EVERY: Duration = Duration::from_millis(500);
-/// Time for an answer of the plugin or of a raft.
+/// The timeout of a call to the plugin or to a raft.
 const ANSWER: Duration = Duration::from_secs(2);
-/// Looks at which a voter must have been no member: one that was taken in this moment may be seen here first.
+/// The consecutive checks that must find a voter to be a non-member. A node that was just added may appear in this raft
+/// first.
 const LOOKS: u32 = 6;
 
-/// The raft of the routes, as the plugin tells.
+/// The status of the routing raft, as the plugin reports it.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct RoutesRaft {
     id: NodeId,
     pub(crate) leader_id: NodeId,
     role: u8,
-    /// the other voters, and perhaps this one
+    /// The other voters, and possibly this node.
     peers: BTreeMap<NodeId, Option<Voter>>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
 struct Voter {
-    /// where its raft listens
+    /// The address of its raft.
     addr: String,
 }
 
-/// What the plugin tells of itself.
+/// The plugin's attributes in the plugin manager.
 #[derive(Deserialize)]
 struct Attributes {
     raft_status: Option<RoutesRaft>,
 }
 
 impl RoutesRaft {
-    /// What this node is in it.
+    /// This node's role.
     pub(crate) fn role(&self) -> RaftRole {
         match self.role {
             3 => RaftRole::Leader,
-            // 4 asks whether it would be elected.
+            // 4 is a pre-candidate.
             2 | 4 => RaftRole::Candidate,
             _ => RaftRole::Follower,
         }
     }
 
-    /// Who votes, sorted.
+    /// The voters, sorted.
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         let others = self.peers.keys().copied().chain([self.id]);
         others.collect::<BTreeSet<_>>().into_iter().collect()
@@ -76,7 +78,8 @@ impl RoutesRaft {
 }
 
 impl Member {
-    /// Looks at the voters until this node detaches, and takes out those that are no members, where that is this node's business.
+    /// Checks the voters until this node detaches. While it leads the users' raft, it removes the voters that are not
+    /// members.
     pub(crate) async fn keep_voters(self: Arc<Self>, latest: Arc<Mutex<Option<RoutesRaft>>>) {
         let mut strangers: BTreeMap<NodeId, u32> = BTreeMap::new();
         // The voters of a raft that this node has left do not matter.
@@ -104,10 +107,11 @@ impl Member {
         }
     }
 
-    /// What the plugin tells of its raft; nothing before it runs.
+    /// The plugin's raft status, or `None` before it runs.
     async fn look_at_raft(&self) -> Option<RoutesRaft> {
         let (scx, runtime) = (self.scx.clone(), Handle::current());
-        // The plugin manager lends a plugin out under a lock of its own, which must not be held over an await on these threads.
+        // The plugin manager returns a plugin under a blocking lock, which must not be held across an await on the
+        // runtime's threads.
         let asked = tokio::task::spawn_blocking(move || {
             runtime.block_on(async {
                 let entry = scx.plugins.get(PLUGIN).filter(|entry| entry.active())?;
@@ -115,11 +119,11 @@ impl Member {
                 serde_json::from_slice::<Attributes>(&info.attrs).ok()?.raft_status
             })
         });
-        // A plugin that panicked has told nothing.
+        // Treat a panic in the plugin as no status.
         asked.await.ok().flatten()
     }
 
-    /// Voters that are no members of the user directory, if this node leads that and so has to know.
+    /// The voters that are not members of the user directory. Empty unless this node leads the users' raft.
     fn strangers(&self, raft: &RoutesRaft) -> Vec<NodeId> {
         let users = self.deps.users.raft();
         if users.role != RaftRole::Leader {
@@ -129,9 +133,9 @@ impl Member {
         raft.voters().into_iter().filter(|node| !is_member(node)).collect()
     }
 
-    /// Asks the leader of the routes to take a node out, which may be that leader. What came of it is seen at the next look.
+    /// Asks the routing leader to remove a node, which may be that leader itself. The next check shows the result.
     async fn take_out(&self, raft: &RoutesRaft, node: NodeId) -> anyhow::Result<()> {
-        // Whoever leads without a quorum knows the members of another day.
+        // Confirm with a quorum first, because a leader that has lost its quorum may have an outdated membership.
         self.deps.directory.up_to_date().await?;
         anyhow::ensure!(self.strangers(raft).contains(&node), "the node has since been added, or the leader changed");
         let leader = raft.leader_id;
@@ -163,8 +167,8 @@ impl Member {
 /// `ConfChangeType::RemoveNode`
 const REMOVE_NODE: i32 = 1;
 
-/// What rmqtt-raft calls `eraftpb.ConfChange`, without the fields that it gives a meaning of their own when they are left out: the number
-/// is the leader's to choose, and no context is a node that ends its part in order.
+/// rmqtt-raft's `eraftpb.ConfChange`, without two fields. Omitting the id lets the leader choose it, and omitting the
+/// context marks an orderly departure.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ConfChange {
     #[prost(int32, tag = "2")]
@@ -173,14 +177,14 @@ struct ConfChange {
     node_id: u64,
 }
 
-/// And `raftservice.ConfChange`.
+/// rmqtt-raft's `raftservice.ConfChange`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Bytes {
     #[prost(bytes = "vec", tag = "1")]
     inner: Vec<u8>,
 }
 
-/// And `raftservice.RaftResponse`, which is not looked into.
+/// rmqtt-raft's `raftservice.RaftResponse`, whose contents are ignored.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RaftResponse {}
 
@@ -191,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_plugin_tells_is_understood() {
+    fn the_plugins_raft_status_is_parsed() {
         let told = r#"{"raft_status": {"id": 1, "leader_id": 2, "uncommitteds": 0, "role": 1, "propose_rate": 0.5,
             "peers": {"2": {"addr": "127.0.0.2:6003", "available": true}, "3": null}}, "client_states": 0}"#;
         let raft = serde_json::from_str::<Attributes>(told).unwrap().raft_status.unwrap();

@@ -1,9 +1,10 @@
 //! Whether the routing cluster works here, and when this node's raft cannot recover.
 //!
-//! `rmqtt-cluster-raft` cannot be restarted inside a process, and a voter that lost its memory cannot come back into a
-//! cluster without a leader. So a node that is left over when a quorum is gone **for good** gives its raft up: it detaches
-//! (see [`crate::fallback`]) or restarts. Then the nodes form anew, see [`crate::formation`]. What says "for good" is that another node waits:
-//! its process is a new one and remembers nothing. A quorum that is only out of reach is waited for.
+//! `rmqtt-cluster-raft` cannot be restarted inside a process, and a restarted voter cannot rejoin a cluster that has no
+//! leader. When a quorum is **permanently** lost, each remaining node therefore gives up its raft: it detaches (see
+//! [`crate::fallback`]) or restarts. The nodes then form a new one (see [`crate::formation`]). A waiting node shows
+//! that the loss is permanent, because it has restarted and lost its raft state. A quorum that is only unreachable is
+//! waited for.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,31 +14,31 @@ use ciqadamq_core::NodeId;
 use crate::liveness::{View, majority};
 use crate::wire::Phase;
 
-/// How long a trouble must last before the process is restarted. An election takes less than a second, up to five
-/// on a machine that stalls.
+/// How long a problem must last before this node gives up its raft. An election takes under a second, or up to five on
+/// a stalling machine.
 const LASTING: Duration = Duration::from_secs(5);
-/// The same where another cluster has a leader: nothing is gained by waiting, but a glance may be a mistake.
+/// The same if another cluster has a leader. Waiting cannot help then, but a single observation may be wrong.
 const CUT_OFF_LASTING: Duration = Duration::from_secs(8);
 /// The same when so many members have restarted that no election can succeed.
 const HOPELESS_LASTING: Duration = Duration::from_secs(1);
 
-/// What the cluster is like, as seen from here.
+/// The state of the routing cluster, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// There is a leader, and a majority follows it.
     Works {
-        /// who
+        /// The leader's id.
         leader: NodeId,
     },
     /// It does not work, and the node serves from direct announcements. Only [`crate::fallback`] gives this verdict.
     Degraded(String),
-    /// It does not work, and may again by itself.
+    /// It does not work, but may recover by itself.
     Waits(String),
-    /// Only a new process helps.
+    /// It can recover only if this process restarts.
     Restart(String),
 }
 
-/// Watches over time.
+/// Tracks how long the current problem has lasted.
 #[derive(Debug, Default)]
 pub struct Watch {
     trouble: Option<(Trouble, Instant)>,
@@ -45,16 +46,17 @@ pub struct Watch {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Trouble {
-    /// no leader, while another node waits for one
+    /// This node has no leader, and another node is waiting to join.
     QuorumLost,
-    /// no leader here, while others have one
+    /// This node has no leader, but the given node leads others.
     CutOff(NodeId),
-    /// others follow another leader, and this side is the smaller one
+    /// The given node leads a larger cluster than this node's.
     Split(NodeId),
 }
 
 impl Watch {
-    /// Looks once. `members` are all that may take part, `leader` is who leads as far as this node's raft knows, 0 for nobody.
+    /// Checks the cluster once. `members` are those of the user directory. `leader` is the leader that this node's raft
+    /// knows, or 0.
     pub fn look(
         &mut self,
         members: &[NodeId],
@@ -101,10 +103,10 @@ fn trouble(
     views: &BTreeMap<NodeId, View>,
 ) -> Result<(), (Option<Trouble>, String)> {
     let alive: Vec<_> = views.values().filter_map(View::alive).collect();
-    // Who was taken out has a voice no longer, even if it goes on for a moment.
+    // Ignore removed nodes, which may keep running for a moment.
     let running = || alive.iter().filter(|state| state.phase == Phase::Running && members.contains(&state.node));
     let follow = |whom: NodeId| running().filter(|state| state.leader == whom).count();
-    // One that leads and says so.
+    // Another node that reports itself as the leader.
     let other = running()
         .map(|state| state.node)
         .find(|node| *node != leader && { running().any(|state| state.node == *node && state.leader == *node) });
@@ -124,7 +126,7 @@ fn trouble(
     let here = 1 + follow(leader);
     if let Some(other) = other {
         let there = follow(other);
-        // Of two halves of the same size the one with the smaller leader stays.
+        // In a tie, the cluster whose leader has the lower id survives.
         if here < there || (here == there && leader > other) {
             let why = format!(
                 "two clusters: {there} nodes follow node {other}, and {here}, including this one, follow node \
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_out_of_reach_is_waited_for_and_one_that_is_gone_is_not() {
+    fn an_unreachable_quorum_is_awaited_but_a_lost_one_causes_a_restart() {
         let (_, later) = lasting(0, &[]);
         assert!(matches!(later, Verdict::Waits(_)));
         let (first, later) = lasting(0, &[(2, Phase::Waiting, 0)]);
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clusters_the_smaller_one_gives_way() {
+    fn the_smaller_of_two_clusters_restarts() {
         let two_against_one = [(2, Phase::Running, 2), (3, Phase::Running, 2)];
         assert!(matches!(lasting(1, &two_against_one).1, Verdict::Restart(_)));
         let one_against_two = [(2, Phase::Running, 1), (3, Phase::Running, 3)];

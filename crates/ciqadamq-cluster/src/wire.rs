@@ -128,7 +128,7 @@ impl NodeState {
     }
 }
 
-/// How far a node is.
+/// A node's stage in joining the routing cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// It looks for a cluster and holds no part of one.

@@ -1,11 +1,11 @@
-//! Both sides of a connection show that they know the nodes' credential, without saying it.
+//! Both ends of a connection prove that they know the nodes' credential, without sending it.
 //!
-//! The caller sends what the connection is for, its node, its process and a random number; the called one a random number; then
-//! each sends an HMAC-SHA256 of both numbers, of who calls whom and of what for, keyed with the credential. Nothing of it can be used
-//! on another connection. With TLS, all this happens inside it.
+//! The caller sends the connection's purpose, its node id, its boot and a nonce, and the receiver sends its own nonce.
+//! Each then sends an HMAC-SHA256 of both nonces, both node ids and the purpose, keyed with the credential. A proof is
+//! therefore useless on any other connection. With TLS, the handshake runs inside it.
 //!
-//! Nodes hear of a rotated credential at different times. The caller shows the one that is in force for it; the called one
-//! takes the one before too, for a while, and answers with the one that it was shown.
+//! Nodes learn of a rotated credential at different times. For a while the receiver therefore also accepts the previous
+//! one, and responds with whichever the caller used.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) const GREETING: Duration = Duration::from_secs(5);
 
 type Nonce = [u8; 32];
 
-/// The two sides.
+/// The nodes at the two ends of a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Ends {
     pub caller: NodeId,
@@ -86,7 +86,7 @@ pub(crate) async fn call(
     Ok(())
 }
 
-/// Who called, before anything is proven.
+/// The caller's claimed identity, before it is verified.
 pub(crate) struct Caller {
     pub node: NodeId,
     pub boot: u64,
@@ -101,7 +101,7 @@ pub(crate) async fn hello(socket: &mut dyn Duplex) -> anyhow::Result<Caller> {
     Ok(Caller { node, boot, caller_nonce })
 }
 
-/// The called one's side. Any of the `credentials` will do.
+/// The receiver's side. It accepts any of the `credentials`.
 pub(crate) async fn answer(
     socket: &mut dyn Duplex,
     magic: &Magic,
@@ -133,12 +133,12 @@ mod tests {
 
     use super::*;
 
-    /// What a caller with this credential gets from one that takes those, and what that one says.
+    /// Runs a handshake in which the caller uses `shown` and the receiver accepts `taken`. Returns both results.
     async fn meet(shown: &str, taken: &[&str]) -> (anyhow::Result<()>, anyhow::Result<()>) {
         meet_for(FRAMES, shown, taken).await
     }
 
-    /// The same for a caller who wants that kind of connection.
+    /// Like `meet`, for a caller that requests this kind of connection.
     async fn meet_for(magic: &Magic, shown: &str, taken: &[&str]) -> (anyhow::Result<()>, anyhow::Result<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_sides_know_the_credential_or_nothing_is_said() {
+    async fn the_handshake_needs_the_same_credential_on_both_sides() {
         let (calling, called) = meet("right", &["right"]).await;
         calling.unwrap();
         called.unwrap();
@@ -176,13 +176,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_credential_before_a_rotation_is_taken_as_long_as_it_works() {
+    async fn the_previous_credential_is_accepted_while_it_is_listed() {
         meet("old", &["new", "old"]).await.0.unwrap();
         assert!(meet("old", &["new"]).await.0.is_err());
     }
 
     #[tokio::test]
-    async fn while_the_credential_is_not_known_nobody_gets_through() {
+    async fn every_caller_is_refused_until_the_credential_is_known() {
         for shown in ["", "not-known-yet", "right"] {
             let (calling, called) = meet(shown, &[]).await;
             assert!(calling.is_err() && called.is_err(), "{shown}");

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 use super::local::LocalFilters;
-use super::table::{Route, RouteId, Table};
+use super::table::{RouteId, StoredRoute, Table};
 use crate::liveness::View;
 use crate::member::Member;
 use crate::wire::NodeState;
@@ -65,7 +65,7 @@ impl Reconciler {
     }
 
     /// Returns the filters that need a route, and the routes to remove.
-    fn scan(&mut self) -> (Vec<Arc<str>>, Vec<Route>) {
+    fn scan(&mut self) -> (Vec<Arc<str>>, Vec<StoredRoute>) {
         let mut missing: HashMap<_, _> = self.filters.wanted().into_iter().collect();
         let before = std::mem::take(&mut self.routed);
         let (is_abandoned, mut abandoned) = (abandoned_nodes(&self.member), BTreeMap::new());
@@ -101,7 +101,7 @@ impl Reconciler {
         Ok(())
     }
 
-    async fn remove(&self, routes: &[Route]) -> anyhow::Result<()> {
+    async fn remove(&self, routes: &[StoredRoute]) -> anyhow::Result<()> {
         let mut count = 0;
         for batch in routes.chunks(BATCH) {
             ensure!(self.member.has_leader(), "no leader");

@@ -27,7 +27,7 @@ impl RouteId {
 }
 
 /// A route in the local replica.
-pub(crate) struct Route {
+pub(crate) struct StoredRoute {
     pub filter: TopicFilter,
     pub id: RouteId,
     stored: Id,
@@ -61,12 +61,12 @@ impl Table {
     }
 
     /// Scans the whole table.
-    pub fn select(&self, mut wanted: impl FnMut(RouteId) -> bool) -> Vec<Route> {
+    pub fn select(&self, mut wanted: impl FnMut(RouteId) -> bool) -> Vec<StoredRoute> {
         let mut routes = Vec::new();
         for entry in self.router.relations() {
             for (stored, _) in entry.values() {
                 if let Some(id) = RouteId::parse(stored).filter(|id| wanted(*id)) {
-                    routes.push(Route { filter: entry.key().clone(), id, stored: stored.clone() });
+                    routes.push(StoredRoute { filter: entry.key().clone(), id, stored: stored.clone() });
                 }
             }
         }
@@ -90,7 +90,7 @@ impl Table {
     }
 
     /// Returns at once. The plugin proposes the removal in the background, and retries for a minute.
-    pub async fn remove(&self, route: &Route) -> anyhow::Result<()> {
+    pub async fn remove(&self, route: &StoredRoute) -> anyhow::Result<()> {
         self.router.remove(&route.filter, route.stored.clone()).await.map(drop)
     }
 }
