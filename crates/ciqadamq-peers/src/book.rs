@@ -1,4 +1,4 @@
-//! Who is where, and whether the way there works.
+//! The address book: each node's URL, connections and reachability.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use crate::pool::Pool;
 
-/// Calls to one node at once, in each lane. A further one waits, within its own timeout.
+/// The most concurrent calls to one node in each lane. A further call waits, within its own timeout.
 const VITAL_AT_ONCE: usize = 32;
 const COMMON_AT_ONCE: usize = 64;
 
@@ -24,7 +24,7 @@ struct Entry {
     state: State,
 }
 
-/// What a call to one node needs. Replacing it closes its connections, once the calls that hold it have ended.
+/// The URL, connections and lanes for one node. Replacing it closes its connections once their calls have ended.
 pub(crate) struct Way {
     pub(crate) url: String,
     pub(crate) pool: Pool,
@@ -60,7 +60,7 @@ impl Book {
         self.0.read().get(&node).map(|entry| entry.way.clone())
     }
 
-    /// The following calls use none of the present standing connections.
+    /// Makes later calls open new connections.
     pub(crate) fn reconnect(&self) {
         for entry in self.0.write().values_mut() {
             entry.way = entry.way.renewed(&entry.way.url);
@@ -86,9 +86,9 @@ impl Book {
         }
     }
 
-    /// The node answered.
+    /// Marks a node as reachable.
     pub(crate) fn answered(&self, node: NodeId) {
-        // Nearly always nothing changes, and a read lock will do.
+        // The state rarely changes, so check it under the read lock first.
         if matches!(self.0.read().get(&node).map(|entry| &entry.state), None | Some(State::Reachable)) {
             return;
         }
@@ -100,7 +100,7 @@ impl Book {
         }
     }
 
-    /// The node did not answer.
+    /// Marks a node as unreachable.
     pub(crate) fn failed(&self, node: NodeId, reason: &str) {
         let mut book = self.0.write();
         let Some(entry) = book.get_mut(&node) else { return };
@@ -123,7 +123,7 @@ impl Entry {
 }
 
 impl Way {
-    /// The places for calls in a lane.
+    /// The semaphore that limits a lane's calls.
     pub(crate) fn slots(&self, lane: Lane) -> &Semaphore {
         match lane {
             Lane::Vital => &self.lanes.vital,
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_configured_is_not_overwritten_and_what_was_learned_is() {
+    fn a_learned_address_can_be_replaced_but_a_configured_one_cannot() {
         let book = Book::configured([(2, "http://a:1".to_owned())]);
         book.learn(2, "http://b:1");
         book.learn(3, "http://c:1");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_what_its_last_call_said() {
+    fn reachability_follows_the_last_call() {
         let book = Book::configured([(2, "http://a:1".to_owned())]);
         assert_eq!(book.reachability(2), Reachability::Unknown);
         book.failed(2, "refused");

@@ -1,4 +1,4 @@
-//! The way of a call: an idle standing connection, a new one, or an HTTP request.
+//! Sends a call over an idle standing connection, a new one, or as an HTTP request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,30 +17,31 @@ use crate::frame::{self, Framed, OFFER_HEADER, PROTOCOL, UPGRADE_SERVICE};
 use crate::pool::IDLE;
 use crate::standing::{Exchange, exchange, too_large};
 
-/// Time to open a connection. On a local network a node that takes longer is as good as gone.
+/// The timeout for opening a connection. On a local network, a slower node is effectively down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Text of an error that is read.
+/// The most bytes to read from an error response.
 const ERROR_BYTES_MAX: usize = 4096;
 
-/// What is needed to call the other nodes.
+/// The settings for calling the other nodes.
 pub struct PeersConfig {
-    /// this node
+    /// This node's id.
     pub this: NodeId,
-    /// base URL of each other node's API; this node's own is left out
+    /// The base URL of each node's API. An entry for this node is ignored.
     pub addresses: Vec<(NodeId, String)>,
-    /// the nodes' credential, asked for at each HTTP request, and behind it the one before, as long as nodes take that; without one there is no call
+    /// Returns the nodes' current credential, and then the previous one while it is still accepted. It is called for
+    /// each HTTP request. Calls fail while it returns none.
     pub credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
-    /// PEM certificates of authorities that certify the nodes, besides the public ones
+    /// PEM certificates of the authorities that sign the nodes' certificates, in addition to the public ones.
     pub authorities: Option<Vec<u8>>,
 }
 
-/// Why there is no client.
+/// Why the client could not be created.
 #[derive(Debug, Error)]
 pub enum PeersError {
-    /// the PEM text is none
+    /// The PEM text is invalid.
     #[error("cluster.peer_ca: {0}")]
     Authorities(String),
-    /// reqwest says no
+    /// reqwest rejected the settings.
     #[error("the HTTP client for other nodes cannot be set up: {0}")]
     Client(String),
 }
@@ -64,12 +65,12 @@ pub struct HttpPeers {
     book: Book,
     client: RwLock<Client>,
     credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
-    /// Another node does not take the credential before any more, so the one in force is shown first.
+    /// Set after a node has refused the previous credential, so that the current one is tried first.
     shows_newest: AtomicBool,
 }
 
 impl HttpPeers {
-    /// Calls nobody yet.
+    /// Creates the client without connecting.
     pub fn new(config: PeersConfig) -> Result<Self, PeersError> {
         let client = RwLock::new(client(config.authorities.as_deref())?);
         let book = Book::configured(config.addresses.into_iter().filter(|(node, _)| *node != config.this));
@@ -90,7 +91,8 @@ impl HttpPeers {
         Ok(())
     }
 
-    /// What a call shows, in this order. While two are taken another node may not have heard of the new one yet, and so the one before comes first.
+    /// The `Authorization` headers to try, in order. During a rotation the previous credential comes first, because
+    /// another node may not know the new one yet.
     fn authorizations(&self) -> Result<Vec<HeaderValue>, PeerError> {
         let mut credentials = (self.credentials)();
         if credentials.is_empty() {
@@ -195,7 +197,7 @@ impl HttpPeers {
             if response.status() != StatusCode::UNAUTHORIZED {
                 return Ok(response);
             }
-            // One refusal is no guessing; one with every call would be.
+            // Try the other credential first from now on. A refusal on every call would be throttled as guessing.
             self.shows_newest.fetch_xor(true, Ordering::Relaxed);
         }
         request.header(AUTHORIZATION, last).send().await.map_err(|e| classify(&e))
@@ -244,7 +246,7 @@ fn authorization(credential: &Secret) -> Result<HeaderValue, PeerError> {
     Ok(header)
 }
 
-/// What another node has said.
+/// Converts an HTTP response into the call's result.
 async fn answer(response: Response) -> Result<Vec<u8>, PeerError> {
     let status = response.status();
     if status == StatusCode::OK {
@@ -258,7 +260,7 @@ async fn answer(response: Response) -> Result<Vec<u8>, PeerError> {
             format!("it rejected this node's credential ({status}); api.repl_token must be the same on all nodes"),
         ),
         StatusCode::SERVICE_UNAVAILABLE => PeerError::Unavailable(said),
-        // The node's own time limit, or a proxy in between: it may have been at work.
+        // This comes from the node's own timeout or from a proxy, so the call may have run.
         status if status.is_server_error() => PeerError::NoAnswer(said),
         _ => PeerError::Refused(said),
     })
@@ -298,7 +300,7 @@ impl Peers for HttpPeers {
             Ok(Ok(slot)) => slot,
             _ => return Err(PeerError::Unavailable("too many calls to this node are in progress".into())),
         };
-        // Fails without a word about the way there.
+        // A missing credential says nothing about the node's reachability, so return without recording it.
         let start = self.start(&way, service, &body, deadline)?;
         let outcome = timeout_at(deadline, self.deliver(&way, start, service, body)).await;
         drop(slot);
@@ -324,10 +326,10 @@ impl std::fmt::Debug for HttpPeers {
     }
 }
 
-/// Reads a body to its end, or to `max` bytes and then it is too long.
+/// Reads a whole body, and fails if it exceeds `max` bytes.
 async fn read(mut response: Response, max: usize) -> Result<Vec<u8>, PeerError> {
     let mut bytes = Vec::with_capacity(response.content_length().map_or(0, |length| (length as usize).min(max)));
-    // The call was taken: whatever goes wrong from here on, it may have been done.
+    // The node has accepted the call, so it may have run despite any later error.
     while let Some(chunk) = response.chunk().await.map_err(|e| PeerError::NoAnswer(with_causes(&e)))? {
         if bytes.len() + chunk.len() > max {
             return Err(too_large(max));
@@ -337,7 +339,7 @@ async fn read(mut response: Response, max: usize) -> Result<Vec<u8>, PeerError> 
     Ok(bytes)
 }
 
-// The URL holds no secret.
+// The error's text may include the URL, which holds no secret.
 fn classify(error: &reqwest::Error) -> PeerError {
     if error.is_connect() || error.is_builder() {
         return PeerError::Unreachable(with_causes(error));

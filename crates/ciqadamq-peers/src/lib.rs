@@ -1,14 +1,14 @@
 //! Calls to the other nodes of a cluster, over their REST APIs.
 //!
-//! **The model.** A node is a number and a base URL. A call is bytes to a named service there and bytes back, within one
-//! timeout. Its failure says whether something may have been done: that decides what a caller may try again. What the
-//! last call said of the way to a node is remembered for everybody.
+//! **The model.** A node has an id and a base URL. A call sends bytes to a named service on it and returns bytes,
+//! within one timeout. An error says whether the call may have run, so that the caller knows whether a retry is safe.
+//! The outcome of the last call to each node is recorded as its reachability.
 //!
 //! **Transport.** A call is an HTTP request until the node offers an upgrade. Then it is a frame on a standing connection,
 //! which carries one call at a time and needs no task on the calling side. [`serve_calls`] is the other end.
 //!
-//! **Bounds.** 64 calls to one node at once, and 32 more for what is vital, which so never waits for the others; 8 MiB an
-//! answer; every wait is within the caller's timeout.
+//! **Limits.** Each node gets up to 64 concurrent calls, and 32 more in a vital lane that never waits for the others. A
+//! response has at most 8 MiB. The caller's timeout covers every wait.
 
 mod book;
 mod client;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::frame::Framed;
 
-/// Idle connections are given up before the other side gives them up (10 s), so that no call meets a closing one.
+/// An idle connection is closed before the server's 10 s timeout, so that no call uses one that is closing.
 pub(crate) const IDLE: Duration = Duration::from_secs(8);
 /// How long a node's offers are ignored after a failed upgrade.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(10);

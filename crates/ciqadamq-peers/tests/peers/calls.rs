@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A node that answers each connection's first request with these bytes, after it got it; none: it hangs.
+/// A node that responds to the first request of each connection with `answer`, or hangs if that is `None`.
 async fn node(answer: Option<&'static str>) -> (SocketAddr, tokio::sync::mpsc::UnboundedReceiver<String>) {
     node_that(move |_| answer).await
 }
@@ -70,11 +70,11 @@ async fn a_call_carries_the_credential_and_brings_the_answer() {
 }
 
 #[tokio::test]
-async fn a_refusal_says_that_nothing_was_done_and_that_the_node_is_there() {
+async fn a_refused_call_did_nothing_and_the_node_counts_as_reachable() {
     let (addr, _requests) =
         node(Some("HTTP/1.1 503 X\r\ncontent-length: 20\r\n\r\n{\"error\":\"not today\"}".trim_end())).await;
     let peers = peers(addr);
-    // One byte short of its length: the text is lost, the status counts.
+    // The body is one byte short, so its text is lost, but the status still counts.
     assert!(call(&peers).await.unwrap_err().nothing_was_done());
     assert_eq!(peers.reachability(2), Reachability::Reachable);
 
@@ -84,7 +84,7 @@ async fn a_refusal_says_that_nothing_was_done_and_that_the_node_is_there() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_there_is_told_from_one_that_does_not_answer() {
+async fn a_refused_connection_is_distinguished_from_a_timeout() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let gone = peers(free);
     assert!(matches!(call(&gone).await.unwrap_err(), PeerError::Unreachable(_)));
@@ -98,7 +98,7 @@ async fn a_node_that_is_not_there_is_told_from_one_that_does_not_answer() {
     assert!(matches!(hangs.call(9, "echo", Lane::Common, vec![], PATIENCE).await, Err(PeerError::NoAddress(9))));
 }
 
-/// It is rotated on one node after the other.
+/// The nodes learn of a rotated credential at different times.
 #[tokio::test]
 async fn a_node_is_called_with_the_credential_that_it_knows() {
     const YES: &str = "HTTP/1.1 200 OK\r\ncontent-length: 3\r\nconnection: close\r\n\r\nyes";
@@ -121,7 +121,7 @@ async fn a_node_is_called_with_the_credential_that_it_knows() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_know_what_to_show_calls_nobody() {
+async fn a_node_without_a_credential_makes_no_call() {
     let (addr, mut requests) = node(Some("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")).await;
     let addresses = vec![(2, format!("http://{addr}"))];
     let peers =
@@ -134,7 +134,7 @@ async fn a_node_that_does_not_know_what_to_show_calls_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_vital_does_not_wait_for_calls_that_hang() {
+async fn a_vital_call_does_not_wait_for_hanging_calls() {
     let (addr, mut requests) = node(None).await;
     let peers = Arc::new(peers(addr));
     let calls: Vec<_> = (0..200)
@@ -163,7 +163,7 @@ async fn a_node_learned_at_run_time_can_be_called() {
 }
 
 #[tokio::test]
-async fn rubbish_for_authorities_is_refused() {
+async fn invalid_authorities_are_refused() {
     let credentials = Arc::new(|| vec![Secret::new("t")]);
     for pem in ["", "rubbish", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
         let config =
