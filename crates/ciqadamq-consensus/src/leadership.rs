@@ -31,7 +31,7 @@ pub const TICK: Duration = Duration::from_millis(100);
 /// Time during which this process was running. Suspicion uses it, so that a paused node does not blame the others.
 pub type Uptime = Duration;
 
-/// How patient the members of a group are with each other.
+/// The intervals and timeouts of a group.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// The time between two probes of one node.

@@ -1,4 +1,4 @@
-//! The replicated log's numbers for Prometheus, read when somebody asks.
+//! Exports a replicated log's state to Prometheus. It is read at each scrape.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl Collector for RaftGauges {
         if let Some(bytes) = &self.bytes {
             bytes.set(self.part.log_bytes().unwrap_or(0) as i64);
         }
-        // Members come and go, and who is not the leader knows of no lag.
+        // Drop the old series: the members change, and only the leader knows their lag.
         self.reachable.reset();
         self.lag.reset();
         for peer in &view.peers {

@@ -1,7 +1,7 @@
 //! openraft's types as they are stored and sent.
 //!
-//! They have shapes of their own here, for two reasons: what is on disks and between nodes does not change with a version
-//! of openraft, and openraft's `serde` feature would ask more of `serde` than everybody else here does.
+//! They are copies of openraft's types for two reasons. The stored and sent formats must not change with openraft's
+//! version, and openraft's `serde` feature needs more of `serde` than any other crate here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ impl From<Ballot> for Vote<NodeId> {
     }
 }
 
-/// Who votes (two sets while that changes), and who all members are.
+/// The voters, in two sets during a change, and all members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     voters: Vec<BTreeSet<NodeId>>,
@@ -72,7 +72,7 @@ impl From<Members> for Membership<NodeId, Member> {
     }
 }
 
-/// The members, and the entry that made them so.
+/// The members, and the entry that set them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersAt {
     at: Option<Position>,
@@ -128,7 +128,7 @@ impl<C: Group> From<Entry<C::D>> for openraft::Entry<C> {
     }
 }
 
-/// Entries for a follower; none: a heartbeat.
+/// Entries for a follower. Without entries, it is a heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Append<D> {
     vote: Ballot,
@@ -160,7 +160,7 @@ impl<C: Group> From<Append<C::D>> for AppendEntriesRequest<C> {
     }
 }
 
-/// What a follower did with them.
+/// A follower's response to an [`Append`].
 #[derive(Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "mirrors `AppendEntriesResponse`")]
 pub enum Appended {
@@ -211,7 +211,7 @@ impl From<AskVote> for VoteRequest<NodeId> {
     }
 }
 
-/// Gives it, or not.
+/// The response to an [`AskVote`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GiveVote {
     vote: Ballot,
@@ -268,12 +268,12 @@ impl<C: Group> From<Piece> for InstallSnapshotRequest<C> {
     }
 }
 
-/// What became of a piece.
+/// The response to a [`Piece`].
 #[derive(Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "mirrors the result of `Raft::install_snapshot`")]
 pub enum Taken {
     Yes(Ballot),
-    /// another piece was expected: id and offset of that one, and of the one that came
+    /// The receiver expected another piece. Each field has a snapshot id and an offset.
     Mismatch {
         expected: (String, u64),
         got: (String, u64),

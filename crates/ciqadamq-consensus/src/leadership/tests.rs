@@ -108,7 +108,7 @@ fn the_longest_log_campaigns_first_and_a_node_that_cannot_serve_last() {
 }
 
 #[test]
-fn a_pause_of_this_process_is_no_silence_of_the_others() {
+fn a_pause_of_this_process_does_not_count_as_silence_of_the_others() {
     let mut rig = Rig::leader();
     rig.leadership.advance(Duration::from_secs(60));
     assert!(rig.observe().status.is_leading);

@@ -39,7 +39,7 @@ pub struct RecordedCall {
     body: Vec<u8>,
 }
 
-/// One process's way to the others.
+/// One process's access to the network.
 struct Endpoint {
     network: Arc<Network>,
     node: NodeId,

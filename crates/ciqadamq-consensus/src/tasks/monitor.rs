@@ -22,7 +22,7 @@ pub struct Monitor<'a, H: Host> {
 }
 
 impl<'a, H: Host> Monitor<'a, H> {
-    /// Probes nobody yet.
+    /// Creates a monitor. The first [`Self::review`] starts the probes.
     pub fn new(host: &'a H) -> Self {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
