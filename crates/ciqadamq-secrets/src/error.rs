@@ -1,4 +1,4 @@
-//! Why a secret could not be read. Nothing that a server said is repeated here: it may be the secret.
+//! Why a secret could not be read. Errors never quote a server's response, which may contain the secret.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,19 +20,19 @@ pub(crate) const NOT_PLAIN_HTTP: &str = "from its API, because the port expects 
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReadError {
-    /// no connection, or it broke
+    /// The connection failed or broke.
     #[error("cannot be reached: {0}")]
     Unreachable(String),
-    /// no whole answer in time
+    /// The response was not complete in time.
     #[error("did not respond within {} s", .0.as_secs_f32())]
     Timeout(Duration),
-    /// 503
+    /// Status 503.
     #[error("is sealed or not in service (503)")]
     Sealed,
-    /// 403
+    /// Status 403.
     #[error("denied access (403)")]
     Forbidden,
-    /// the credential for the source itself is not accepted
+    /// The source refused this node's own credential.
     #[error("refused the login: {0}")]
     Login(&'static str),
     /// No request was sent, because the vault refused the same one recently.
@@ -48,37 +48,37 @@ pub enum ReadError {
     /// hyperion-vault's 429.
     #[error("has locked out this address after repeated refusals (429)")]
     LockedOut,
-    /// 429
+    /// Status 429.
     #[error("is rate-limiting this node (429)")]
     RateLimited {
-        /// as long as it asks us to stay away
+        /// The wait that the server requested.
         retry_after: Option<Duration>,
     },
-    /// any other status
+    /// Any other status.
     #[error("responded with status {0}")]
     Status(u16),
-    /// 3xx to another host
+    /// A redirect to another host.
     #[error("redirects to another host")]
     Redirect,
-    /// nothing is mounted at the configured path
+    /// Nothing is mounted at the configured path.
     #[error("has no KV engine at the configured mount")]
     NoMount,
-    /// more than a secret can need
+    /// The response is larger than any secret needs.
     #[error("sent a response of more than {0} bytes")]
     TooLarge(usize),
-    /// not what the API says
+    /// The response does not match the source's API.
     #[error("sent a response that is not {0}")]
     Nonsense(&'static str),
-    /// a value, but no usable one
+    /// The source returned an unusable value.
     #[error("returned an invalid value: {0}")]
     Value(#[from] BadValue),
-    /// a file of ours
+    /// A local file cannot be read.
     #[error("cannot be used: {0}")]
     File(String),
 }
 
 impl ReadError {
-    /// A word for metrics: few, and fixed.
+    /// A label for metrics, from a small fixed set.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Unreachable(_) => "unreachable",

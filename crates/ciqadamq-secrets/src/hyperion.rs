@@ -139,10 +139,10 @@ impl Source for Hyperion {
     }
 }
 
-/// `{"name", "version", "value", ...}`; whatever else is in it is for others.
+/// Parses `{"name", "version", "value", ...}` and ignores other fields.
 fn read_answer(name: SecretName, body: &[u8]) -> Result<Found, ReadError> {
     let mut fields: Fields = parse(body, "hyperion-vault's JSON object")?;
-    // An answer about another secret must not become this one.
+    // Refuse a response that is about another secret.
     if let Some(told) = fields.remove("name")
         && !told.is_text(name.as_str())
     {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn value_and_version_are_taken_and_the_rest_is_left() {
+    fn value_and_version_are_read_and_other_fields_ignored() {
         let body =
             r#"{"name":"ciqada/api-token","version":3,"value":"token-0123456789\n","created_at":null,"x":{"y":[1]}}"#;
         let Ok(Found::Value { secret, version }) = read(body) else { panic!() };
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_an_error_that_repeats_nothing_of_it() {
+    fn an_invalid_response_is_an_error_that_does_not_quote_it() {
         for body in [
             "{}",
             r#"{"value":null}"#,

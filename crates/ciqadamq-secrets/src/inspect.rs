@@ -1,4 +1,4 @@
-//! What an operator asks before a start: where would each secret come from, and could it be used?
+//! Reports, without starting a node, where each secret would come from and whether it is usable.
 
 use std::time::Duration;
 
@@ -10,32 +10,32 @@ use crate::metrics::Metrics;
 use crate::secrets::Setup;
 use crate::start::{Origin, Resolved, resolve};
 
-/// The answer for one secret. Holds no value.
+/// The result for one secret, without its value.
 #[derive(Debug)]
 pub struct Finding {
-    /// which
+    /// The secret's name.
     pub name: SecretName,
-    /// where it was looked for: a source, or the configuration
+    /// Where it was looked up: a source, or the configuration.
     pub place: String,
-    /// what was found
+    /// The result.
     pub state: State,
 }
 
 /// What was found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum State {
-    /// a usable value in the source
+    /// The source has a usable value.
     Usable {
-        /// its version, if the source counts them
+        /// Its version, if the source has versions.
         version: Option<String>,
     },
-    /// the configured value is in force
+    /// The configured value applies.
     Configured,
-    /// the source failed; a start would go on with the configured value
+    /// The source failed, and a node would start with the configured value.
     Substitute(ReadError),
-    /// there is none
+    /// The secret does not exist.
     Absent,
-    /// the source failed, and nothing is configured
+    /// The source failed, and no value is configured.
     Failed(ReadError),
 }
 
@@ -78,7 +78,7 @@ async fn read_all(setup: &Setup) -> Result<Vec<Finding>, prometheus::Error> {
     let metrics = Metrics::register(&Registry::new())?;
     let find = async |name| {
         let configured = setup.configured.get(name).cloned();
-        // No time for a second try.
+        // A budget of zero allows only one attempt.
         let state = match resolve(setup.source.as_ref(), name, configured, Duration::ZERO, &metrics).await {
             Resolved::Value(_, Origin::Source { version }) => State::Usable { version },
             Resolved::Value(_, Origin::Configured) => State::Configured,

@@ -1,4 +1,4 @@
-//! Values out of JSON answers: strings are wiped when dropped, other types are only named.
+//! Parses values from JSON responses. Strings are wiped when dropped; of most other values only the type is kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +35,7 @@ impl Field {
         matches!(self, Self::Text(own) if own.expose() == text.as_bytes())
     }
 
-    /// A version, as a number or a string; for people, so it is cut and cleaned.
+    /// A version, given as a number or a string. It is shown to operators, so a long or unusual string is dropped.
     pub(crate) fn into_version(self) -> Option<String> {
         match self {
             Self::Text(text) => {
@@ -51,7 +51,7 @@ impl Field {
 
 /// Parses an answer; `what` says what it should have been.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8], what: &'static str) -> Result<T, ReadError> {
-    // The parser's own message quotes the text.
+    // Discard the parser's message, because it quotes the text.
     serde_json::from_slice(body).map_err(|_| ReadError::Nonsense(what))
 }
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_is_no_version_is_left_out() {
+    fn an_invalid_version_is_ignored() {
         let version = |json: &str| parse::<Field>(json.as_bytes(), "x").unwrap().into_version();
         assert_eq!(version("\"2026-11-30\""), Some("2026-11-30".into()));
         assert_eq!(version("\"a b\\n\""), None);

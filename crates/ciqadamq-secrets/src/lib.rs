@@ -1,19 +1,20 @@
-//! The secrets of a node, by name and version, and word of their changes.
+//! Reads a node's secrets, and follows their changes.
 //!
-//! A node needs three: `ciqada/api-token`, `ciqada/pepper` and `ciqada/repl-token`. They come from one [`Source`]: a
-//! hyperion-vault ([`Hyperion`]), a HashiCorp Vault or an OpenBao (feature `vault`), files ([`Files`]); or from the configuration
-//! alone. What a source answers is judged in one place ([`value`]), whatever the source.
+//! A node needs three: `ciqada/api-token`, `ciqada/pepper` and `ciqada/repl-token`. They come from the configuration,
+//! or from one [`Source`]: a hyperion-vault ([`Hyperion`]), a HashiCorp Vault or OpenBao (feature `vault`), or
+//! [`Files`]. [`value`] validates the values of every source.
 //!
-//! **At start** each secret is read, and read again with growing pauses while that fails and the time lasts. Then the configured
-//! value takes its place; if there is none, a node does not start without a management token, keeps `/internal/` closed
-//! without a replication token, and hashes every password without a pepper.
+//! **At start-up** each secret is read, with retries and growing pauses up to a time limit. If that fails, the
+//! configured value is used. A node cannot start without a management token. Without a replication token it keeps
+//! `/internal/` closed, and without a pepper it hashes the password of each login.
 //!
-//! **While the node runs** the two tokens are read every now and then, and when somebody presents one that is not known
-//! ([`ciqadamq_core::SecretRefresh`]). What cannot be read changes nothing: the last good value stays in force, the trouble is
-//! logged once, counted, and shown in `/ready`. The pepper is read once.
+//! **While the node runs** the two tokens are polled, and also read when a client presents an unknown one
+//! ([`ciqadamq_core::SecretRefresh`]). After a failed read the last good value stays valid. The failure is logged once,
+//! counted, and shown in `/ready`. The pepper is read only once.
 //!
-//! **What is deliberately absent.** No cache on disk. No writing to a vault. No proxy from the environment, no redirect to
-//! another server, no switch that leaves a certificate unverified. No text of a server in a log or an error: it may be the secret.
+//! **Deliberately absent:** a cache on disk, writes to a vault, proxies from the environment, redirects to other
+//! servers, and a switch that disables certificate checks. Logs and errors never quote a server's response, which may
+//! contain the secret.
 
 mod error;
 mod files;

@@ -1,4 +1,4 @@
-//! What is counted about reading secrets. Labels are few and fixed.
+//! The metrics of reading secrets. Their labels have few, fixed values.
 
 use ciqadamq_core::SecretName;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};

@@ -25,14 +25,14 @@ const LOG_OUT_WAIT: Duration = Duration::from_secs(2);
 /// Secrets that may change while a node runs. The pepper may not: it is read once.
 const WATCHED: [SecretName; 2] = [SecretName::ApiToken, SecretName::ReplToken];
 
-/// What the configuration itself has: in force without a source, and instead of one that does not answer at start.
+/// The values from the configuration. They apply if there is no source, or if it fails at start-up.
 #[derive(Debug, Clone, Default)]
 pub struct Configured {
-    /// management token
+    /// The management token.
     pub api_token: Option<Secret>,
-    /// key of the fast verifier
+    /// The key of the fast verifiers.
     pub pepper: Option<Secret>,
-    /// token of `/internal/*`
+    /// The token of `/internal/*`.
     pub repl_token: Option<Secret>,
 }
 
@@ -50,23 +50,23 @@ impl Configured {
 /// Where secrets come from.
 #[derive(Clone)]
 pub struct Setup {
-    /// asked first; `None` = the configuration alone
+    /// The source, which is asked first. With `None`, only the configuration applies.
     pub source: Option<Arc<dyn Source>>,
-    /// what the configuration has
+    /// The values from the configuration.
     pub configured: Configured,
-    /// how long a source that fails is tried again at start
+    /// How long to retry a failing source at start-up.
     pub start_timeout: Duration,
-    /// how long a token counts after another has come into force
+    /// How long the previous token stays valid after a rotation.
     pub overlap: Duration,
 }
 
-/// The secrets in force. Shared by whoever needs one.
+/// The current secrets, shared by all parts of the broker.
 ///
-/// In a cluster each node reads for itself. A node that hears of a rotation late still has a token that the others take for
-/// the overlap, and hears of it at the latest when one presents the new token to it.
+/// Each node of a cluster reads them itself. If a node learns of a rotation late, the others accept its old token
+/// during the overlap. It rereads the token at the latest when one of them presents the new one.
 pub struct Secrets {
     source: Option<Arc<dyn Source>>,
-    /// in force for as long as the node runs
+    /// The values that do not change while the node runs.
     fixed: Configured,
     slots: Vec<Arc<Slot>>,
     troubles: Arc<Mutex<BTreeMap<SecretName, String>>>,
@@ -76,7 +76,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// What this node has other nodes know it by.
+    /// The token with which this node authenticates to other nodes.
     fn peer_token(&self) -> Option<Secret> {
         match self.current(SecretName::ReplToken) {
             None if self.is_known(SecretName::ReplToken) => self.current(SecretName::ApiToken),
@@ -84,10 +84,10 @@ impl Secrets {
         }
     }
 
-    /// Reads all secrets; retries for `start_timeout`, all at once.
+    /// Reads all secrets concurrently, and retries for up to `start_timeout`.
     ///
-    /// Fails without a management token. Without a word from the source about the replication token, and none in the
-    /// configuration, `/internal/*` stays closed until the source answers. Without a pepper logins cost an argon2 each.
+    /// Fails without a management token. If the replication token can be neither read nor found in the configuration,
+    /// `/internal/*` stays closed until the source responds. Without a pepper, each login costs an Argon2 hash.
     pub async fn load(setup: Setup, health: Arc<Health>, registry: &Registry) -> Result<Self, StartError> {
         let Setup { source, configured, start_timeout, overlap } = setup;
         let metrics = Metrics::register(registry)?;
@@ -143,13 +143,13 @@ impl Secrets {
         self.fixed.pepper.clone()
     }
 
-    /// Whether it is known if there is such a secret.
+    /// Whether the secret's value or its absence is known. It is unknown until a failed source responds.
     pub fn is_known(&self, name: SecretName) -> bool {
         self.slot(name).is_none_or(|slot| slot.is_known())
     }
 
-    /// Calls `observer` with every value that comes into force from now on; with `None` when a source that could not be asked
-    /// before says that there is no such secret. It is called before anybody who waits for that value goes on, and must not block.
+    /// Calls `observer` with every new value from now on, or with `None` when a source that had failed reports that the
+    /// secret does not exist. It runs before any task that waits for that value continues, and must not block.
     pub fn observe(&self, observer: impl Fn(SecretName, Option<&Secret>) + Clone + Send + Sync + 'static) {
         for slot in &self.slots {
             slot.observe(Box::new(observer.clone()));
@@ -203,7 +203,7 @@ impl SecretSource for Secrets {
         let before = match self.current(SecretName::ReplToken) {
             None => before(SecretName::ApiToken),
             Some(_) => match before(SecretName::ReplToken) {
-                // Until then it was the management token.
+                // Before a replication token existed, the nodes used the management token.
                 Some(Before::Absent) => self.current(SecretName::ApiToken).map(Before::Value),
                 before => before,
             },
@@ -221,7 +221,7 @@ impl SecretRefresh for Secrets {
     async fn look_again(&self, name: SecretName, known: &(dyn Fn() -> bool + Send + Sync)) -> LookedAgain {
         match self.slot(name) {
             Some(slot) => slot.look_again(known).await,
-            // What the configuration says holds until the next start.
+            // A configured value cannot change before the next start.
             None => LookedAgain::Asked,
         }
     }
@@ -277,7 +277,7 @@ fn refusal(source: &dyn Source, api_token: Resolved, tried: Duration) -> StartEr
     }
 }
 
-/// Keeps the list of troubles, and shows it in `/ready`.
+/// Returns a callback that records each secret's problem and shows them in `/ready`.
 fn announce(
     troubles: Arc<Mutex<BTreeMap<SecretName, String>>>,
     health: Arc<Health>,

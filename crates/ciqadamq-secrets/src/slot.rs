@@ -1,11 +1,12 @@
-//! One secret at run time: its value in force, and the one task that asks its source for another.
+//! Holds one secret's current value, and runs the task that rereads it from the source.
 //!
-//! **Who is answered by which question.** Questions are numbered. A caller that was shown an unknown value needs an answer to
-//! a question that was put *after* it came: one that was under way may have been answered before the rotation. So it
-//! remembers the number of the last question put, and waits until a later one is answered.
+//! **Waiting for a read.** A caller that was shown an unknown value needs a read that starts *after* its request,
+//! because a read in progress may predate the rotation. Reads are therefore numbered. The caller notes the number of
+//! the last one that has started, and waits until a later one has finished.
 //!
-//! **Bounds.** One question at a time, one in `Pace::at_least` that callers ask for, besides the clock's own;
-//! [`WAITING_MAX`] callers wait, each at most for that long and an answer's deadline. A source that asked us to stay away is not asked, and nobody waits for it.
+//! **Limits.** One read runs at a time. Besides the polls, callers can cause one read per `Pace::at_least`. At most
+//! [`WAITING_MAX`] callers wait, each for that interval plus a read's timeout. While a source is rate-limiting this
+//! node, it is not read and callers do not wait for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,32 +22,32 @@ use crate::error::ReadError;
 use crate::metrics::Metrics;
 use crate::source::{Found, Source};
 
-/// Callers that may wait for an answer; a further one is told that everybody is busy.
+/// The most callers that may wait for a read. Further ones get `Busy`.
 const WAITING_MAX: usize = 256;
-/// No source takes longer: each bounds itself, and this is for one that does not.
+/// A backstop for a source that does not enforce its own timeout.
 const READ_MAX: Duration = Duration::from_secs(60);
 /// The first retry after a failure, if the source is polled less often. Each further failure doubles it.
 const RETRY: Duration = Duration::from_secs(30);
-/// After 429 without a word about how long.
+/// The pause after a 429 without `Retry-After`.
 pub(crate) const STAY_AWAY: Duration = Duration::from_secs(60);
 
-/// Told of every value that comes into force; `None`: the source says for sure that there is no such secret.
+/// Called with each new value, or with `None` when the source confirms that the secret does not exist.
 pub(crate) type Observer = Box<dyn Fn(SecretName, Option<&Secret>) + Send + Sync>;
-/// Told when the trouble with a secret begins and ends.
+/// Called when reading a secret starts or stops failing.
 pub(crate) type Trouble = Arc<dyn Fn(SecretName, Option<String>) + Send + Sync>;
 
-/// The value in force.
+/// The current value.
 enum Held {
     Value {
         secret: Secret,
-        /// it is the source's own, not a substitute
+        /// The value came from the source, and not from the configuration.
         from_source: bool,
     },
     Absent,
     Unknown,
 }
 
-/// What was in force before.
+/// The value before the last change.
 #[derive(Clone)]
 pub(crate) enum Before {
     Value(Secret),
@@ -57,24 +58,24 @@ pub(crate) struct Slot {
     name: SecretName,
     source: Arc<dyn Source>,
     held: RwLock<Held>,
-    /// what was in force until the last change, and how long that counts
+    /// The previous value, and the end of its overlap.
     before: RwLock<Option<(Before, Instant)>>,
     overlap: Duration,
     observers: RwLock<Vec<Observer>>,
-    /// questions put so far
+    /// The number of reads that have started.
     put: AtomicU64,
-    /// the last question that was answered, or given up
+    /// The number of the last read that has finished or timed out.
     answered: watch::Sender<u64>,
     wanted: Notify,
     waiting: Semaphore,
     away_until: Mutex<Option<Instant>>,
-    /// an episode of failures is going on
+    /// The last read failed.
     failing: Mutex<bool>,
     metrics: Metrics,
     trouble: Trouble,
 }
 
-/// What a slot begins with.
+/// A slot's initial value.
 pub(crate) enum First {
     Source(Secret),
     Substitute(Secret),
@@ -130,7 +131,7 @@ impl Slot {
         }
     }
 
-    /// What was in force until a moment ago: the overlap of its rotation lasts.
+    /// The previous value, while the overlap of its rotation lasts.
     pub(crate) fn before(&self) -> Option<Before> {
         let before = self.before.read();
         before.as_ref().filter(|(_, until)| Instant::now() < *until).map(|(before, _)| before.clone())
@@ -170,16 +171,16 @@ impl Slot {
         tokio::time::timeout(patience, wait).await.unwrap_or(LookedAgain::NoAnswer)
     }
 
-    /// Asks the source whenever somebody wants it, and every now and then. Ends only when it is aborted.
+    /// Reads the source on request and periodically, until the task is aborted.
     pub(crate) async fn run(self: Arc<Self>) {
         let pace = self.source.pace();
         let mut last = Instant::now();
-        // The value at start is fresh, but somebody may hold a fresher one already.
+        // Allow a requested read at once, because a client may already have a newer value than the initial one.
         let mut earliest = last;
         let mut failures = 0;
         loop {
             failures = if *self.failing.lock() { failures + 1 } else { 0 };
-            // Spread: nodes that were started together need not ask together.
+            // Add jitter, so that nodes that started together do not poll together.
             let poll = poll_interval(pace.poll, failures).mul_f64(rand::random_range(0.9..1.0));
             let wanted = tokio::select! {
                 () = self.wanted.notified() => true,
@@ -190,7 +191,7 @@ impl Slot {
             // is served by the next periodic read, if that is due first.
             let not_before = if wanted { earliest.min(last + poll) } else { last };
             tokio::time::sleep_until(away.map_or(not_before, |until| until.max(not_before))).await;
-            // Whoever knocked meanwhile is answered by this question too.
+            // This read also serves the requests that arrived meanwhile.
             tokio::select! {
                 biased;
                 () = self.wanted.notified() => {}
@@ -207,7 +208,7 @@ impl Slot {
         }
     }
 
-    /// Puts what the source said into force, or keeps what is.
+    /// Applies the result of a read. After a failure, the current value stays.
     fn take(&self, outcome: Result<Found, ReadError>) {
         let name = self.name;
         match outcome {
@@ -276,7 +277,7 @@ impl Slot {
         }
     }
 
-    /// Said once in an episode.
+    /// Records a failure. Only the first of a series is logged.
     fn failed(&self, why: &str, kind: &str, remedy: &str) {
         let name = self.name;
         let before = std::mem::replace(&mut *self.failing.lock(), true);
@@ -298,14 +299,14 @@ impl Slot {
         (self.trouble)(name, None);
     }
 
-    /// The start went without the source: the episode began there.
+    /// Records that the source already failed at start-up.
     pub(crate) fn failed_at_start(&self, error: &ReadError) {
         *self.failing.lock() = true;
         self.metrics.stale(self.name, true);
         (self.trouble)(self.name, Some(self.trouble_text(error.kind())));
     }
 
-    /// Strangers read this: the kinds of source and failure, no address and no path.
+    /// This text is public, so it names only the kinds of source and failure, and no address or path.
     fn trouble_text(&self, kind: &str) -> String {
         format!("{}: {kind}", self.source.kind())
     }

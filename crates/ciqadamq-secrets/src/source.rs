@@ -1,4 +1,4 @@
-//! What a source of secrets is.
+//! The trait that every source of secrets implements.
 
 use std::time::Duration;
 
@@ -7,26 +7,26 @@ use ciqadamq_core::{Secret, SecretName};
 
 use crate::error::ReadError;
 
-/// What a source has under a name.
+/// The result of reading a secret.
 #[derive(Debug, Clone)]
 pub enum Found {
-    /// a value that passed [`crate::value::check`]
+    /// A value that has passed [`crate::value::check`].
     Value {
-        /// the value
+        /// The value.
         secret: Secret,
-        /// which one, if the source counts them
+        /// Its version, if the source has versions.
         version: Option<String>,
     },
-    /// nothing, and the source is sure of it
+    /// The source confirms that the secret does not exist.
     Absent,
 }
 
 /// How often a source may be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// at least so long from one question to the next about one secret
+    /// The shortest interval between requested reads of one secret.
     pub at_least: Duration,
-    /// asked without a reason after so long
+    /// The polling interval.
     pub poll: Duration,
 }
 
@@ -36,16 +36,16 @@ pub trait Source: Send + Sync {
     /// Reads a secret.
     async fn read(&self, name: SecretName) -> Result<Found, ReadError>;
 
-    /// What to call it in front of an operator: kind and address, no secret. `api-token` at it, for one secret.
+    /// Describes a secret's location for an operator: the kind of source, its address and the secret's name there.
     fn describe(&self, name: SecretName) -> String;
 
-    /// The kind alone, for answers that strangers see.
+    /// The kind of source, for unauthenticated responses.
     fn kind(&self) -> &'static str;
 
     /// How often it may be asked.
     fn pace(&self) -> Pace;
 
-    /// Keeps its own credential alive. Returns when it wants to be called again; `None` = never.
+    /// Renews its own credential. Returns the time until the next call, or `None` if none is needed.
     async fn upkeep(&self) -> Option<Duration> {
         None
     }

@@ -1,4 +1,4 @@
-//! The first reading of each secret: tried again for a while, then the value that the configuration has, then no start.
+//! Reads each secret at start-up. It retries for a while, and then falls back to the configured value.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,63 +16,63 @@ use crate::source::{Found, Source};
 const PAUSE: Duration = Duration::from_millis(250);
 /// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// After 429 without a word about how long: whoever asks again at once stays locked out.
+/// The pause after a 429 without `Retry-After`. An immediate retry would be refused again.
 const PAUSE_RATE_LIMITED: Duration = Duration::from_secs(5);
 
-/// Where the value in force comes from.
+/// The origin of a secret's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// the source, and its version if it counts them
+    /// The source.
     Source {
-        /// version
+        /// The value's version, if the source has versions.
         version: Option<String>,
     },
-    /// environment or configuration file: there is no other source, or it has no such secret
+    /// The environment or the configuration file, because there is no source or it lacks the secret.
     Configured,
-    /// environment or configuration file, because the source did not answer, and why
+    /// The environment or the configuration file, because the source failed with this error.
     Substitute(ReadError),
 }
 
-/// What a node starts with under one name.
+/// A secret's state at start-up.
 #[derive(Debug, Clone)]
 pub enum Resolved {
-    /// a value
+    /// A value and its origin.
     Value(Secret, Origin),
-    /// there is none, for sure
+    /// The secret does not exist.
     Absent,
-    /// the source did not answer and nothing else has a value
+    /// The source failed, and no value is configured.
     Unknown(ReadError),
 }
 
 /// Why a node cannot start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// the source did not answer, and nothing else has a value
+    /// The source failed, and no value is configured.
     #[error("secret `{name}`: {source_name} {error}, tried for {tried_secs} s; {}, or set {} to start without it", .error.remedy(), .name.variable())]
     NoAnswer {
-        /// which
+        /// The secret's name.
         name: SecretName,
-        /// from where
+        /// The source's description.
         source_name: String,
-        /// why
+        /// The last error.
         error: ReadError,
-        /// how long
+        /// How long the source was retried, in seconds.
         tried_secs: u64,
     },
-    /// the source has no such secret, nor has anything else
+    /// Neither the source nor the configuration has the secret.
     #[error("secret `{name}`: {source_name} has no such secret; store a random value there (openssl rand -hex 32), or set {}", .name.variable())]
     NoValue {
-        /// which
+        /// The secret's name.
         name: SecretName,
-        /// from where
+        /// The source's description.
         source_name: String,
     },
-    /// metrics of that name are there already
+    /// The metrics are already registered.
     #[error("the metrics of secrets cannot be registered")]
     Metrics(#[from] prometheus::Error),
 }
 
-/// Reads a secret, again and again while it fails and `budget` lasts.
+/// Reads a secret, and retries for up to `budget`.
 async fn insist(
     source: &dyn Source,
     name: SecretName,
@@ -83,7 +83,7 @@ async fn insist(
     let mut pause = PAUSE;
     let mut said = false;
     loop {
-        // The last try may be cut short: the error of the one before says more than "too late".
+        // The budget does not interrupt a read, because the source's own error says more than a timeout.
         let error = match source.read(name).await {
             Ok(found) => {
                 metrics.read(name, if matches!(found, Found::Absent) { "absent" } else { "ok" });
@@ -95,7 +95,7 @@ async fn insist(
         let wait = match &error {
             ReadError::RateLimited { retry_after } => retry_after.unwrap_or(PAUSE_RATE_LIMITED).max(pause),
             ReadError::LockedOut => PAUSE_RATE_LIMITED,
-            // Up to half as long again: three nodes that start together do not knock together.
+            // Add up to 50 % of jitter, so that nodes that start together do not retry together.
             _ => pause.mul_f64(rand::random_range(1.0..1.5)),
         };
         if Instant::now() + wait >= deadline {
@@ -111,7 +111,7 @@ async fn insist(
     }
 }
 
-/// What the node starts with: the source's word, else the configured value.
+/// Reads a secret from the source, and falls back to the configured value.
 pub(crate) async fn resolve(
     source: Option<&Arc<dyn Source>>,
     name: SecretName,

@@ -1,4 +1,4 @@
-//! A source that can be told what to say.
+//! The tokens that other nodes may use, with a source that the tests control.
 
 use super::*;
 use crate::error::ReadError;
@@ -34,13 +34,13 @@ async fn secrets(source: &Arc<Told>, overlap: Duration) -> Secrets {
     secrets
 }
 
-/// What other nodes may prove that they know.
+/// The tokens that this node accepts from other nodes.
 fn taken(secrets: &Secrets) -> Vec<String> {
     secrets.peer_tokens().iter().map(|token| String::from_utf8(token.expose().to_vec()).unwrap()).collect()
 }
 
 #[tokio::test]
-async fn other_nodes_may_know_the_token_in_force_and_for_the_overlap_the_one_before() {
+async fn the_previous_peer_token_is_accepted_during_the_overlap() {
     let source = Arc::new(Told::default());
     source.0.lock().insert(SecretName::ApiToken, "management");
     let secrets = secrets(&source, Duration::from_secs(3600)).await;
@@ -51,7 +51,7 @@ async fn other_nodes_may_know_the_token_in_force_and_for_the_overlap_the_one_bef
     assert_eq!(taken(&secrets), ["management"]);
     rotate(SecretName::ApiToken, "management2").await;
     assert_eq!(taken(&secrets), ["management2", "management"]);
-    // The first replication token takes its place.
+    // The first replication token replaces the management token.
     rotate(SecretName::ReplToken, "replication").await;
     assert_eq!(taken(&secrets), ["replication", "management2"]);
     rotate(SecretName::ReplToken, "replication2").await;
@@ -59,7 +59,7 @@ async fn other_nodes_may_know_the_token_in_force_and_for_the_overlap_the_one_bef
 }
 
 #[tokio::test]
-async fn without_an_overlap_the_token_before_counts_for_nothing() {
+async fn without_an_overlap_the_previous_token_is_refused() {
     let source = Arc::new(Told::default());
     source.0.lock().extend([(SecretName::ApiToken, "management"), (SecretName::ReplToken, "replication")]);
     let secrets = secrets(&source, Duration::ZERO).await;

@@ -1,5 +1,5 @@
-//! A source that can be told what to say. Its pace is ten times that of a vault; what is measured are lower bounds, which hold on
-//! a busy machine too.
+//! Tests with a fake source that is ten times as fast as a vault. They assert only minimum times, which also hold on a
+//! busy machine.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -14,7 +14,7 @@ const AT_LEAST: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_secs(3);
 const OVERLAP: Duration = Duration::from_secs(1);
 
-/// Says what it is told to, after a while, and counts.
+/// Returns a set response after a set delay, and counts the reads.
 struct Fake {
     says: Mutex<Result<Found, ReadError>>,
     takes: Mutex<Duration>,
@@ -29,7 +29,7 @@ impl Source for Fake {
         self.asked.fetch_add(1, Ordering::SeqCst);
         let at_once = self.at_once.fetch_add(1, Ordering::SeqCst) + 1;
         self.most_at_once.fetch_max(at_once, Ordering::SeqCst);
-        // What it answers was so when it was asked.
+        // The response reflects the state at the start of the read.
         let answer = self.says.lock().clone();
         let takes = *self.takes.lock();
         tokio::time::sleep(takes).await;
@@ -110,7 +110,7 @@ impl Rig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_value_is_known_at_the_first_question() {
+async fn a_new_value_is_found_by_the_first_read() {
     let rig = Rig::one();
     rig.says(value("two"));
     assert_eq!(rig.presents("two").await, (true, LookedAgain::Asked));
@@ -118,12 +118,12 @@ async fn a_new_value_is_known_at_the_first_question() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotation_during_a_question_is_found_by_the_next_one() {
+async fn a_rotation_during_a_read_is_found_by_the_next_one() {
     let rig = Rig::one();
     *rig.fake.takes.lock() = Duration::from_millis(200);
     let slot = rig.slot.clone();
     let wrong = tokio::spawn(async move { slot.look_again(&|| false).await });
-    // The question is under way and will bring the old value.
+    // Wait for the read to start. It will return the old value.
     while rig.asked() == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -134,7 +134,7 @@ async fn a_rotation_during_a_question_is_found_by_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn however_many_wrong_tokens_come_the_source_is_asked_once_in_a_while() {
+async fn reads_caused_by_wrong_tokens_are_rate_limited() {
     let rig = Rig::one();
     let mut tasks = Vec::new();
     for _ in 0..4 {
@@ -165,7 +165,7 @@ async fn the_right_token_among_wrong_ones_is_never_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_many_who_wait_are_told_so() {
+async fn waiters_over_the_limit_are_refused_as_busy() {
     let rig = Rig::one();
     *rig.fake.takes.lock() = Duration::from_secs(2);
     let crowd: Vec<_> = (0..WAITING_MAX)
@@ -184,7 +184,7 @@ async fn too_many_who_wait_are_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotation_that_nobody_presents_is_found_by_the_clock() {
+async fn polling_finds_a_rotation_that_no_client_presents() {
     let rig = Rig::one();
     rig.says(value("two"));
     rig.until("the new value is known", || rig.holds("two")).await;
@@ -192,7 +192,7 @@ async fn a_rotation_that_nobody_presents_is_found_by_the_clock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_in_force_before_counts_for_the_overlap() {
+async fn the_previous_value_stays_valid_during_the_overlap() {
     let rig = Rig::one();
     assert!(rig.slot.before().is_none());
     rig.says(value("two"));
@@ -203,7 +203,7 @@ async fn what_was_in_force_before_counts_for_the_overlap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_read_changes_nothing_and_is_told_until_it_can() {
+async fn a_failed_read_keeps_the_value_and_is_reported_until_one_succeeds() {
     let rig = Rig::one();
     for error in [
         ReadError::Unreachable("x".into()),
@@ -229,7 +229,7 @@ async fn what_cannot_be_read_changes_nothing_and_is_told_until_it_can() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_asks_us_to_stay_away_is_left_alone_and_nobody_waits_for_it() {
+async fn a_rate_limiting_source_is_neither_read_nor_waited_for() {
     let rig = Rig::one();
     rig.says(Err(ReadError::RateLimited { retry_after: Some(Duration::from_secs(4)) }));
     assert_eq!(rig.presents("two").await.1, LookedAgain::NoAnswer);
@@ -243,7 +243,7 @@ async fn a_source_that_asks_us_to_stay_away_is_left_alone_and_nobody_waits_for_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn observers_hear_of_a_value_before_those_who_wait_for_it_go_on() {
+async fn observers_get_a_value_before_its_waiters_continue() {
     let rig = Rig::new(First::Unknown);
     assert!(!rig.slot.is_known());
     let heard: Arc<Mutex<Vec<Option<Vec<u8>>>>> = Arc::default();

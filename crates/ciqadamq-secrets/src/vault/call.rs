@@ -1,4 +1,4 @@
-//! One request to a vault: an endpoint of `vaultrs`, sent within our bounds.
+//! Sends a `vaultrs` endpoint to the vault through our own HTTP client and its limits.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
-/// Vault's guard against requests that somebody else made a browser or a server send.
+/// The header with which Vault guards against request forgery.
 const REQUEST: HeaderName = HeaderName::from_static("x-vault-request");
 
 /// The vault's API.
@@ -55,7 +55,7 @@ impl Api {
         let answer = outcome.lock().take();
         match (answer, sent) {
             (Some(answer), _) => answer,
-            // The request could not even be made. The error has no answer in it that it could show.
+            // The request could not be built, so there is no response to report.
             (None, _) => {
                 Err(ReadError::Unreachable("the request cannot be made; check the address and the paths".into()))
             }
@@ -63,7 +63,7 @@ impl Api {
     }
 }
 
-/// Completes a request: our address and path, and who we are.
+/// Sets a request's URL, token and namespace.
 struct Headers<'a> {
     base: &'a str,
     token: Option<HeaderValue>,
@@ -95,7 +95,7 @@ impl MiddleWare for Headers<'_> {
     }
 }
 
-/// Sends it. The outcome goes past `rustify`, which logs every error it sees and copies every answer.
+/// Sends the request. The result bypasses `rustify`, which logs every error and copies every response.
 struct Sender<'a> {
     base: &'a str,
     http: &'a Http,

@@ -1,4 +1,4 @@
-//! Where in a vault the secrets are, and how a node proves who it is.
+//! The location of the secrets in a vault, and the node's login.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,23 +12,23 @@ use crate::files::read_bounded;
 pub struct VaultConfig {
     /// `http://HOST:PORT` or `https://HOST:PORT`
     pub address: String,
-    /// a namespace, if there are any
+    /// The namespace, if the vault uses them.
     pub namespace: Option<String>,
-    /// path of the KV engine
+    /// The path of the KV engine.
     pub mount: String,
-    /// path of a secret in it; `{name}` stands for `api-token`, `pepper` or `repl-token`
+    /// A secret's path in that engine. `{name}` stands for `api-token`, `pepper` or `repl-token`.
     pub path: String,
-    /// field with the value; `{name}` as above
+    /// The field that holds the value. It may also contain `{name}`.
     pub field: String,
-    /// which KV engine
+    /// The version of the KV engine.
     pub kv_version: KvVersion,
-    /// how the node logs in
+    /// How the node logs in.
     pub login: Login,
-    /// for one secret, login included
+    /// The timeout for reading one secret, including the login.
     pub timeout: Duration,
-    /// how often it is asked without a reason
+    /// The polling interval.
     pub poll: Duration,
-    /// certificates of the authority that the vault's comes from, PEM
+    /// A PEM file with the authority that signs the vault's certificate.
     pub ca_file: Option<PathBuf>,
 }
 
@@ -45,9 +45,9 @@ impl VaultConfig {
 /// Version of the KV engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KvVersion {
-    /// one value a secret
+    /// Stores one value for each secret.
     V1,
-    /// counts versions
+    /// Keeps numbered versions of each secret.
     V2,
 }
 
@@ -63,9 +63,9 @@ impl KvVersion {
 /// A credential for the vault, given or in a file. A file is read anew each time it is needed.
 #[derive(Debug, Clone)]
 pub enum Credential {
-    /// the value
+    /// The value itself.
     Value(Secret),
-    /// a file with it
+    /// A file that contains it.
     File(PathBuf),
 }
 
@@ -91,27 +91,27 @@ impl Credential {
     }
 }
 
-/// How the node proves who it is.
+/// How the node authenticates to the vault.
 #[derive(Debug, Clone)]
 pub enum Login {
-    /// a token
+    /// A token that the operator supplies.
     Token(Credential),
-    /// AppRole
+    /// An AppRole login.
     AppRole {
-        /// path of the auth method
+        /// The path of the auth method.
         mount: String,
-        /// role id
+        /// The role id.
         role_id: Credential,
-        /// secret id; `None` for roles that ask for none
+        /// The secret id, or `None` if the role needs none.
         secret_id: Option<Credential>,
     },
-    /// the service account of the pod
+    /// The pod's Kubernetes service account.
     Kubernetes {
-        /// path of the auth method
+        /// The path of the auth method.
         mount: String,
-        /// role
+        /// The role's name.
         role: String,
-        /// file with the service account's token
+        /// The file with the service account's token.
         jwt_file: PathBuf,
     },
 }

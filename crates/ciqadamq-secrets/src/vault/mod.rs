@@ -1,8 +1,8 @@
 //! HashiCorp Vault and OpenBao: a KV engine, version 1 or 2, read with a token or a role.
 //!
-//! The requests are `vaultrs`' endpoints. They are sent by a client of ours ([`call`]) instead of the one that comes with
-//! it, which reads answers of any length, follows redirects anywhere and puts answers into its errors. What is waited for
-//! and what is wiped is decided here.
+//! The requests are `vaultrs` endpoints, but our own client ([`call`]) sends them. The `vaultrs` client reads responses
+//! of any length, follows redirects to any host and quotes responses in its errors. Ours also controls the timeouts and
+//! wipes its buffers.
 
 mod call;
 mod config;
@@ -29,7 +29,7 @@ use call::Api;
 pub use config::{Credential, KvVersion, Login, VaultConfig};
 use session::Session;
 
-/// What the answers should have been.
+/// Names the expected response in errors.
 const KV: &str = "a KV secret";
 
 /// A Vault or an OpenBao.
@@ -55,7 +55,7 @@ impl Vault {
         self
     }
 
-    /// Reads with a token; once more with another one if that is refused and another can be had.
+    /// Reads a secret. If the token is refused and another is available, it retries once.
     async fn read_in_time(&self, name: SecretName) -> Result<Found, ReadError> {
         let token = self.session.token(&self.api).await?;
         match self.read_with(name, &token).await {
@@ -101,7 +101,7 @@ impl Vault {
 #[async_trait]
 impl Source for Vault {
     async fn read(&self, name: SecretName) -> Result<Found, ReadError> {
-        // Login, read and a second try together.
+        // The timeout covers the login, the read and the retry.
         let timeout = self.config.timeout;
         tokio::time::timeout(timeout, self.read_in_time(name)).await.unwrap_or(Err(ReadError::Timeout(timeout)))
     }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_an_error_that_repeats_nothing_of_it() {
+    fn an_invalid_response_is_an_error_that_does_not_quote_it() {
         for body in [
             "",
             "{}",

@@ -1,4 +1,4 @@
-//! The node's own token for the vault: got, kept alive, replaced.
+//! Obtains, renews and replaces the node's own token for the vault.
 
 use std::time::{Duration, Instant};
 
@@ -18,19 +18,19 @@ use crate::json::{Field, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
 use crate::slot::STAY_AWAY;
 
-/// What the answers should have been.
+/// Names the expected response in errors.
 const AUTH: &str = "valid token information";
-/// A vault that refuses is not logged in to more often than this: every login leaves a lease in it.
+/// The shortest interval between logins after a refusal, because every login leaves a lease in the vault.
 const LOGIN_AT_LEAST: Duration = Duration::from_secs(60);
 /// Five invalid logins lock an AppRole for all nodes, and only 15 minutes without one reset the count.
 /// An hour leaves such a gap even if three nodes retry at different times.
 const INVALID_LOGIN_PAUSE: Duration = Duration::from_secs(3600);
-/// The token is looked after at most and at least this often. However long it lives: by the next time it may have been revoked
-/// and another one taken, which nobody has looked after yet.
+/// The shortest and the longest interval between checks of the token. The maximum applies even to a long-lived token,
+/// which may be revoked and replaced by one that needs renewing.
 const UPKEEP: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// After an upkeep that failed; also the least after one that was too many for the vault.
+/// The pause after a failed check, and the shortest pause after a 429.
 const UPKEEP_AGAIN: Duration = Duration::from_secs(5);
-/// Longer leases than this are none that anybody sees the end of; the clock's range ends somewhere.
+/// Leases are capped at this length, so that adding one to an `Instant` cannot overflow.
 const LEASE_SECS_MAX: u64 = 10 * 366 * 24 * 3600;
 
 const RENEWAL_FORBIDDEN: &str = "the vault refuses to renew the token, which may expire; check that it is valid, and \
@@ -41,10 +41,10 @@ const NOT_RENEWABLE: &str = "the vault token will expire and cannot be renewed; 
 struct Lease {
     token: Secret,
     since: Instant,
-    /// how long it lives from `since`; `None` = for ever, or not known
+    /// Its lifetime from `since`. `None` means unlimited or unknown.
     lifetime: Option<Duration>,
     renewable: bool,
-    /// whether the vault was asked about it
+    /// Whether the vault has reported its lifetime.
     known: bool,
 }
 
@@ -53,7 +53,7 @@ impl Lease {
         self.lifetime.is_some_and(|lifetime| self.since.elapsed() >= lifetime)
     }
 
-    /// When something has to be done about it: at two thirds of its life.
+    /// The time until renewal, which is due at two thirds of the lifetime.
     fn due_in(&self) -> Option<Duration> {
         Some((self.lifetime? * 2 / 3).saturating_sub(self.since.elapsed()))
     }
@@ -62,7 +62,7 @@ impl Lease {
 pub(super) struct Session {
     login: Login,
     pub(super) refusal: LastRefusal,
-    /// Held over the login's request: everybody who comes meanwhile needs that very token.
+    /// Held during a login, because all concurrent readers need its token.
     lease: Mutex<Option<Lease>>,
     renewal_problem: parking_lot::Mutex<Option<&'static str>>,
 }
@@ -87,11 +87,11 @@ impl Session {
         Ok(lease.insert(new).token.clone())
     }
 
-    /// A token was refused: whether another can be had, and the refused one is dropped.
+    /// Handles a refused token. If another one is available, this drops the refused one and returns `true`.
     pub(super) async fn give_up(&self, token: &Secret) -> bool {
         let mut lease = self.lease.lock().await;
         match &*lease {
-            // Somebody else has a new one already.
+            // Another task has already replaced it.
             Some(current) if current.token.expose() != token.expose() => true,
             Some(current) => {
                 let another = match &self.login {
@@ -108,7 +108,7 @@ impl Session {
         }
     }
 
-    /// Renews the token, or gets another, when it is time; when to come again.
+    /// Renews or replaces the token if that is due. Returns the time until the next check.
     pub(super) async fn upkeep(&self, api: &Api) -> Option<Duration> {
         let mut place = self.lease.lock().await;
         let outcome = self.look_after(api, &mut place).await;
@@ -116,7 +116,7 @@ impl Session {
             Ok(next) => next.map(|next| next.clamp(UPKEEP.0, UPKEEP.1)),
             Err(ReadError::RateLimited { retry_after }) => Some(retry_after.unwrap_or(STAY_AWAY).max(UPKEEP_AGAIN)),
             Err(error) => {
-                // Reads fail for the same reason, and say so.
+                // Reads fail for the same reason and report it, so this is only a debug message.
                 debug!(%error, "cannot check or renew the vault token");
                 Some(UPKEEP_AGAIN)
             }
@@ -176,7 +176,7 @@ impl Session {
         }))
     }
 
-    /// Renews; near the end of what renewal can give, a role logs in anew.
+    /// Renews the token. When renewal nears the token's maximum lifetime, this logs in again instead.
     async fn prolong(&self, api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
         let before = lease.lifetime.unwrap_or_default();
         if lease.renewable {
@@ -188,7 +188,7 @@ impl Session {
         match &self.login {
             Login::Token(Credential::Value(_)) => {
                 self.set_renewal_problem(Some(NOT_RENEWABLE), lease);
-                // Said once; when it is over, reads fail.
+                // Stop renewing, so that the problem is reported only once. Reads fail when the token expires.
                 lease.lifetime = None;
                 Ok(())
             }
@@ -323,12 +323,12 @@ fn auth(answer: &Answer) -> Result<Auth, ReadError> {
     parse::<Envelope>(&answer.body, AUTH)?.auth.ok_or(ReadError::Nonsense(AUTH))
 }
 
-/// 0 is for ever.
+/// A lease of 0 seconds never expires.
 fn secs(secs: u64) -> Option<Duration> {
     (secs > 0).then(|| Duration::from_secs(secs.min(LEASE_SECS_MAX)))
 }
 
-/// Files are read off the network threads.
+/// Reads a credential on a blocking thread, because it may be in a file.
 async fn get(credential: Credential) -> Result<Secret, String> {
     let reading = tokio::task::spawn_blocking(move || credential.get());
     reading.await.unwrap_or_else(|_| Err("the read was interrupted".into()))

@@ -1,4 +1,4 @@
-//! A vault that answers with what it was given, in that order.
+//! Tests with a fake vault that returns a list of responses in order.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::vault::config::{KvVersion, VaultConfig};
 
-/// Paths that were asked for, and the API that asks.
+/// The requested paths, and a client of the fake vault.
 struct Rig {
     asked: Arc<Shared<Vec<String>>>,
     api: Api,
@@ -86,7 +86,7 @@ async fn a_token_that_may_not_renew_itself_is_reported_until_it_may() {
 }
 
 #[tokio::test]
-async fn a_vault_that_is_asked_too_often_is_left_alone_for_as_long_as_it_says() {
+async fn upkeep_honours_retry_after() {
     let answers = vec![
         (429, "Retry-After: 17\r\n", ""),
         (429, "Retry-After: 0\r\n", ""),
