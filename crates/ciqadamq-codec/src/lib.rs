@@ -19,13 +19,13 @@ pub use self::events::event_message;
 
 /// Version of the encodings here.
 const VERSION: u8 = 1;
-/// Origins remembered while many messages are read.
+/// The most origins that a [`Decoder`] caches.
 const ORIGINS_MAX: usize = 10_000;
 
 #[derive(Serialize)]
 struct Written<'a> {
     version: u8,
-    // A value of its own inside, so that one of many messages is decoded once.
+    // The origin is encoded separately, so that the decoder can cache it across messages.
     from: serde_bytes_like::Bytes<'a>,
     created: Option<i64>,
     packet: &'a Packet,
@@ -269,7 +269,7 @@ mod tests {
     use rmqtt::types::ClientId;
 
     #[test]
-    fn a_message_comes_back_as_it_was() {
+    fn a_message_survives_encoding_and_decoding() {
         let packet = Packet {
             dup: false,
             retain: true,
