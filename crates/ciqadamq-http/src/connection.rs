@@ -29,8 +29,8 @@ use crate::slots::Slot;
 use crate::takeover::Takeover;
 use crate::wire::Wire;
 
-/// Longest request head, and the read buffer of a connection. The buffer alone bounds a head only at twice as much: a head
-/// that is complete with the next read passes.
+/// The limit of a request head, and the size of a connection's read buffer. The buffer alone would allow twice this,
+/// because a head that the next read completes is accepted.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The two ends of a connection.

@@ -21,7 +21,7 @@ use crate::config::ListenerConfig;
 use crate::connection::{self, Accepted, Peer};
 use crate::slots::Slots;
 
-/// Pause after `accept` failed for want of a resource.
+/// The pause after `accept` fails for lack of a resource.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A bound address. Clients wait until [`Listener::serve`] runs.

@@ -13,18 +13,18 @@ use tokio::time::Sleep;
 
 use crate::slots::Slot;
 
-/// After a body was refused: how long and how much of the rest is read and thrown away, so that the client gets to see
-/// the answer. Closed at once, a client that is still sending gets a reset instead.
+/// After a body was refused, the rest is read and discarded up to these limits. Closing at once would reset a client
+/// that is still sending, and it would never see the response.
 const LINGER: Duration = Duration::from_secs(5);
 const LINGER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A connection's bytes, with a limit on how long the client may take none of ours.
+/// A socket whose writes fail if the client stops reading for too long.
 pub(crate) struct Wire {
     tcp: TcpStream,
     /// Request bytes that were read while looking for a PROXY header.
     read_ahead: Vec<u8>,
     write_timeout: Duration,
-    /// runs while a write waits for the client
+    /// Runs while a write waits for the client.
     stalled: Option<Pin<Box<Sleep>>>,
     linger: Arc<AtomicBool>,
     lingering: Option<(Pin<Box<Sleep>>, usize)>,
@@ -41,7 +41,7 @@ impl Wire {
         self.linger.clone()
     }
 
-    /// Passes a write's outcome on; turns one that waits for too long into an error.
+    /// Passes a write's result on, or fails the write if it has been pending for too long.
     fn watch<T>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if outcome.is_ready() {
             self.stalled = None;
@@ -108,12 +108,12 @@ impl AsyncWrite for Wire {
                 }
                 Poll::Ready(Ok(())) if !buf.filled().is_empty() && buf.filled().len() < *left => {
                     *left -= buf.filled().len();
-                    // A quick sender must not keep this thread.
+                    // Check the deadline here too, so that a fast sender cannot keep this loop running.
                     if patience.as_mut().poll(cx).is_ready() {
                         return Poll::Ready(Ok(()));
                     }
                 }
-                // Its end, an error, or enough.
+                // The stream has ended or failed, or the byte limit is reached.
                 Poll::Ready(_) => return Poll::Ready(Ok(())),
             }
         }
