@@ -1,11 +1,10 @@
-//! How often something may be logged.
+//! Rate-limits log lines.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Lets so many lines through in an interval and counts the rest, so that a flood of refusals fills counters instead
-/// of disks.
+/// Allows a number of lines per interval and counts the rest, so that a flood of refusals cannot fill the disk.
 #[derive(Debug)]
 pub struct LogBudget {
     lines: u32,
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_left_out_is_counted_in_the_next_line() {
+    fn the_next_line_reports_the_suppressed_count() {
         let budget = LogBudget::new(2, Duration::from_millis(30));
         assert_eq!((budget.spend(), budget.spend()), (Some(0), Some(0)));
         assert_eq!((budget.spend(), budget.spend()), (None, None));

@@ -1,9 +1,9 @@
-//! Errors for people to read.
+//! Formats an error with its causes.
 
 use std::error::Error;
 
-/// An error with its causes in one line, each after a colon. Many libraries say by themselves only that something failed; one
-/// that repeats its cause is not made to say it twice.
+/// Formats an error and its causes as one line, separated by colons. Many libraries give the real reason only in a
+/// cause. A cause that an error already quotes is not repeated.
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,4 +1,4 @@
-//! The cluster as one node sees it, for operators: each replicated part describes its raft, and takes members in or out.
+//! The operator's view of the cluster. Each replicated part describes its raft, and adds and removes members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use thiserror::Error;
 
 use crate::{DirectoryError, NodeId};
 
-/// What a node is in a raft.
+/// A node's role in a raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRole {
-    /// it orders the changes
+    /// It orders the changes.
     Leader,
-    /// it follows, and votes
+    /// It follows the leader, and votes.
     Follower,
-    /// it asks for votes
+    /// It asks for votes.
     Candidate,
-    /// it follows without a vote
+    /// It follows the leader without a vote.
     Learner,
-    /// it does not take part: not a member yet, or broken
+    /// It does not take part, because it is not a member or has failed.
     Out,
 }
 
@@ -37,43 +37,43 @@ impl RaftRole {
     }
 }
 
-/// One raft as this node sees it. What a part cannot know is `None`.
+/// One raft as this node sees it. A field is `None` if the part cannot know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftView {
-    /// what this node is in it
+    /// This node's role.
     pub role: RaftRole,
-    /// who leads
+    /// The leader.
     pub leader: Option<NodeId>,
-    /// the term
+    /// The current term.
     pub term: Option<u64>,
-    /// index of the last entry in this node's log
+    /// The index of the last entry in this node's log.
     pub last_log_index: Option<u64>,
-    /// last entry known to be on a quorum
+    /// The last entry that is known to be on a quorum.
     pub committed_index: Option<u64>,
-    /// last entry that took effect here
+    /// The last entry that this node has applied.
     pub applied_index: Option<u64>,
-    /// who votes, sorted
+    /// The voters, sorted.
     pub voters: Vec<NodeId>,
-    /// who follows without a vote, sorted
+    /// The learners, sorted.
     pub learners: Vec<NodeId>,
-    /// why it does not work here, if it does not
+    /// Why the raft does not work on this node, if it does not.
     pub problem: Option<String>,
-    /// the other members
+    /// The other members.
     pub peers: Vec<RaftPeer>,
 }
 
 /// Another member of a raft as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftPeer {
-    /// which
+    /// Its id.
     pub node: NodeId,
-    /// where, if the part knows
+    /// Its URL, if the part knows it.
     pub url: Option<String>,
-    /// whether the last call was answered; `None` if there was none
+    /// Whether it responded to the last call; `None` before the first.
     pub reachable: Option<bool>,
-    /// last entry known to be in its log; only the leader knows
+    /// The last entry that is known to be in its log. Only the leader knows it.
     pub matched_index: Option<u64>,
-    /// entries it is behind this node; only the leader knows
+    /// How many entries it is behind this node. Only the leader knows it.
     pub lag: Option<u64>,
 }
 
@@ -94,10 +94,10 @@ impl ClusterVersion {
     }
 }
 
-/// Why the members were not changed, or perhaps were.
+/// Why a membership change failed or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MembersError {
-    /// It must not be done; the text says why and what to do.
+    /// The change is not allowed. The text gives the reason and the remedy.
     #[error("{0}")]
     Refused(String),
     /// It cannot be done now, or was not finished in time.
@@ -134,11 +134,11 @@ pub trait ClusterPart: Send + Sync {
         self.raft().problem.map(unknown).map_or(Ok(false), Err)
     }
 
-    /// Takes a node in and gives it a vote, once it has caught up. `url` is its API, where the configuration has it too:
-    /// the nodes' credential goes nowhere else. Any member takes the call.
+    /// Adds a node, and makes it a voter once it has caught up. Any member accepts the call. `url` must be the node's
+    /// configured API address, because the nodes' credential is sent nowhere else.
     async fn add_member(&self, node: NodeId, url: &str) -> Result<(), MembersError>;
 
-    /// Takes a node out.
+    /// Removes a node.
     async fn remove_member(&self, node: NodeId) -> Result<(), MembersError>;
 }
 
@@ -147,12 +147,12 @@ pub trait ClusterPart: Send + Sync {
 pub struct ClusterParts(RwLock<BTreeMap<&'static str, Arc<dyn ClusterPart>>>);
 
 impl ClusterParts {
-    /// None yet.
+    /// An empty registry.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Enters a part.
+    /// Registers a part.
     pub fn enter(&self, name: &'static str, part: Arc<dyn ClusterPart>) {
         self.0.write().insert(name, part);
     }

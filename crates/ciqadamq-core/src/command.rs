@@ -1,7 +1,7 @@
 //! The commands that change users, and what each does to a record.
 //!
-//! [`decide`] is the whole state machine: a pure function of the record before, the command and its revision. Whoever
-//! drives it (one writer today, a replicated log next) gets the same answer on every node.
+//! [`decide`] is the whole state machine. It is a pure function of the previous record, the command and its revision,
+//! so every node gets the same result.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -10,58 +10,58 @@ use crate::credentials::{Credentials, EncodedProfile};
 use crate::kept::note_after;
 use crate::{PasswordHash, Profile, Revision, User, UserId, Username};
 
-/// A change of one user. Passwords are hashed before they get here: a command is replicated and logged on disk.
+/// A change of one user. It holds only hashed passwords, because commands are replicated and stored on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes a user that must not exist yet.
+    /// Creates a user, which must not exist yet.
     Create {
-        /// login name
+        /// The user name.
         username: Username,
-        /// person
+        /// The userid.
         userid: UserId,
-        /// verifier
+        /// The password hash.
         password: PasswordHash,
-        /// no access rule applies
+        /// The user is exempt from the ACL.
         superuser: bool,
-        /// admin prefixes
+        /// The user may subscribe within the admin prefixes.
         admin: bool,
     },
-    /// Makes or replaces a user, whatever was there: migration and restore.
+    /// Creates or replaces a user. Migrations and restores use it.
     Put {
-        /// login name
+        /// The user name.
         username: Username,
-        /// person
+        /// The userid.
         userid: UserId,
-        /// verifier
+        /// The password hash.
         password: PasswordHash,
-        /// no access rule applies
+        /// The user is exempt from the ACL.
         superuser: bool,
-        /// admin prefixes
+        /// The user may subscribe within the admin prefixes.
         admin: bool,
-        /// may not log in
+        /// The user may not log in.
         disabled: bool,
     },
     /// Changes some fields of an existing user.
     Update {
-        /// login name
+        /// The user name.
         username: Username,
-        /// what changes
+        /// The fields to change.
         patch: UserPatch,
     },
     /// Stores the same password under better hash parameters, unless the record changed meanwhile.
     ///
     /// No right changes, so no session ends and `valid_from` stays. The exception is [`Command::amend`].
     Rehash {
-        /// login name
+        /// The user name.
         username: Username,
-        /// the record that was verified
+        /// The revision of the record whose password was verified.
         expected: Revision,
-        /// the new verifier
+        /// The new password hash.
         password: PasswordHash,
     },
     /// Removes a user.
     Delete {
-        /// login name
+        /// The user name.
         username: Username,
     },
 }
@@ -76,7 +76,7 @@ impl Command {
         Self::Rehash { username: user.username.clone(), expected: user.revision, password }
     }
 
-    /// Whom it concerns.
+    /// The user that the command changes.
     pub fn username(&self) -> &Username {
         match self {
             Self::Create { username, .. }
@@ -91,15 +91,15 @@ impl Command {
 /// Fields to change; `None` leaves a field alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserPatch {
-    /// new verifier
+    /// A new password hash.
     pub password: Option<PasswordHash>,
-    /// another person
+    /// A new userid.
     pub userid: Option<UserId>,
-    /// flag
+    /// A new value for [`User::superuser`].
     pub superuser: Option<bool>,
-    /// flag
+    /// A new value for [`User::admin`].
     pub admin: Option<bool>,
-    /// flag
+    /// A new value for [`User::disabled`].
     pub disabled: Option<bool>,
 }
 
@@ -126,14 +126,14 @@ pub enum Decision {
     Remove,
 }
 
-/// What became of a command.
+/// The result of a successful command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Applied {
     /// The revision the change got.
     pub revision: Revision,
 }
 
-/// Decides what `command`, as change number `revision`, does to the record that stands there `before`.
+/// Decides what `command` does to the user's current record, `before`. The change has the number `revision`.
 pub fn decide(before: Option<&User>, command: &Command, revision: Revision) -> Result<Decision, Rejection> {
     match command {
         Command::Create { .. } if before.is_some() => Err(Rejection::Exists),
@@ -147,7 +147,7 @@ pub fn decide(before: Option<&User>, command: &Command, revision: Revision) -> R
             revision,
             valid_from: revision,
         })),
-        // A replaced record is a new one: whatever was logged in before is over.
+        // A replaced record counts as a new user, which revokes all earlier logins.
         Command::Put { username, userid, password, superuser, admin, disabled } => Ok(Decision::Write(User {
             username: username.clone(),
             userid: userid.clone(),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_creation_loses() {
+    fn creating_an_existing_user_is_rejected() {
         let user = written(None, &create(), 1);
         assert_eq!(decide(Some(&user), &create(), Revision(2)), Err(Rejection::Exists));
     }
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_a_right_away_ends_older_sessions() {
+    fn removing_a_right_revokes_older_logins() {
         let user = User { superuser: true, admin: true, ..written(None, &create(), 1) };
         for patch in [
             UserPatch { password: Some(PasswordHash("h2".into())), ..Default::default() },
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grants_a_right_leaves_sessions_alone() {
+    fn granting_a_right_revokes_no_login() {
         let user = written(None, &create(), 1);
         for patch in [
             UserPatch { superuser: Some(true), ..Default::default() },
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_to_who_is_not_there() {
+    fn changing_a_missing_user_is_rejected() {
         assert_eq!(decide(None, &update(UserPatch::default()), Revision(1)), Err(Rejection::NotFound));
         assert_eq!(decide(None, &Command::Delete { username: name("t") }, Revision(1)), Err(Rejection::NotFound));
     }

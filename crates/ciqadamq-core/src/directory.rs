@@ -7,18 +7,18 @@ use thiserror::Error;
 
 use crate::{Account, Applied, Command, Rejection, Revision, User, UserChange, UserId};
 
-/// The directory could not answer. Whoever asked must refuse.
+/// The directory is unavailable. The caller must deny the request.
 #[derive(Debug, Clone, Error)]
 #[error("user directory: {reason}")]
 pub struct DirectoryError {
-    /// for the operator's log
+    /// The reason, for the operator's log.
     pub reason: String,
 }
 
 /// Why a change was not made. In every case but [`Unconfirmed`](ExecuteError::Unconfirmed) nothing was changed.
 #[derive(Debug, Clone, Error)]
 pub enum ExecuteError {
-    /// The command does not fit the record.
+    /// The command conflicts with the user's record.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// Too many changes are waiting; try again.
@@ -27,7 +27,7 @@ pub enum ExecuteError {
     /// No quorum, or the disk does not take writes; try again later.
     #[error("the user directory is not accepting changes: {0}")]
     Unavailable(String),
-    /// It was begun, and its outcome is not known: it may have been made, or be made later. Look before trying again.
+    /// The outcome is unknown: the change may have been made, or may still be. Read the user before retrying.
     #[error("the outcome of a user change is not known: {0}")]
     Unconfirmed(String),
 }
@@ -35,35 +35,35 @@ pub enum ExecuteError {
 /// Which users to list.
 #[derive(Debug, Clone, Default)]
 pub struct UserQuery {
-    /// only names that sort after this one
+    /// Only names that sort after this one.
     pub after: Option<String>,
-    /// only this person's names
+    /// Only the names with this userid.
     pub userid: Option<UserId>,
-    /// at most so many; the caller bounds it
+    /// The most users to return. The caller must keep it reasonable.
     pub limit: usize,
-    /// also what may be out of date: the node has not caught up with its cluster, or cannot
+    /// Return the stored users even if this node has not caught up, so they may be outdated.
     pub as_stored: bool,
 }
 
 /// One page of a listing, sorted by username (bytewise).
 #[derive(Debug, Clone, Default)]
 pub struct UserPage {
-    /// the users
+    /// The users.
     pub users: Vec<Arc<User>>,
-    /// there are more: pass this as `after`
+    /// Set if there are more users. Pass it as `after`.
     pub next: Option<String>,
 }
 
 /// Facts for metrics and `/api/v1/cluster`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DirectoryStatus {
-    /// number of users
+    /// The number of users.
     pub users: u64,
-    /// last applied change
+    /// The last applied change.
     pub revision: Revision,
-    /// bytes on disk
+    /// The size on disk, in bytes.
     pub bytes: u64,
-    /// why writes are refused, if they are
+    /// Why writes are refused, if they are.
     pub read_only: Option<String>,
 }
 
@@ -83,11 +83,11 @@ pub trait UserDirectory: Send + Sync {
     /// A page of users in order.
     fn list(&self, query: &UserQuery) -> Result<UserPage, DirectoryError>;
 
-    /// Waits until reads show all that was acknowledged before this call, on whatever node. Without it they may be of a moment
-    /// ago, where this node could not be reached when a change was made.
+    /// Waits until reads show every change that any node acknowledged before this call. Otherwise a read may miss a
+    /// change that was made while this node was unreachable.
     ///
     /// # Errors
-    /// If that cannot be known now.
+    /// If that cannot be confirmed now.
     async fn up_to_date(&self) -> Result<(), DirectoryError> {
         Ok(())
     }

@@ -1,10 +1,10 @@
-//! What a client chose, in a log line.
+//! Shortens a client's text for a log line.
 
-/// Bytes of it that are shown. Escaped, one can be several times as long.
+/// The most bytes to show. Escaping can make them several times as long.
 const SHOWN_MAX: usize = 128;
 
-/// The beginning of a text that a client chose, short enough for a log line: names and topics can have 65,535 bytes each, and
-/// whoever is refused chooses how often.
+/// The start of a client's text, short enough for a log line. Names and topics can have 65,535 bytes, and a client can
+/// cause refusals at will.
 pub fn excerpt(text: &str) -> &str {
     let end = text.floor_char_boundary(SHOWN_MAX);
     &text[..end]

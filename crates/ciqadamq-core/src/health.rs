@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 
-/// One thing that must hold before clients are let in.
+/// The state of one readiness condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// holds
+    /// The condition is met.
     Met,
-    /// holds well enough for clients to come, but somebody should look: what does not work, and why
+    /// The node can serve clients, but needs an operator's attention for this reason.
     Degraded(String),
-    /// does not hold, and why
+    /// The condition is not met, for this reason.
     Unmet(String),
 }
 
@@ -25,7 +25,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Nothing declared: ready.
+    /// Starts without conditions, and is therefore ready.
     pub fn new() -> Self {
         Self::default()
     }

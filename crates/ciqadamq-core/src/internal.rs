@@ -1,7 +1,7 @@
-//! What nodes say to each other, as the parts that speak and listen see it.
+//! The traits for calls between nodes.
 //!
-//! A part that answers other nodes is an [`InternalService`], offered under a name. A part that asks them has
-//! [`Peers`]. Neither knows how the bytes travel; the launcher wires both to `/internal/v1/{service}` of the REST API.
+//! A part that serves other nodes offers an [`InternalService`] under a name, and a part that calls them uses
+//! [`Peers`]. Neither knows the transport: the launcher connects both to `/internal/v1/{service}` of the REST API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use thiserror::Error;
 /// A node's number in the cluster, 1 to 65,535; 0 only where there is no cluster.
 pub type NodeId = u64;
 
-/// Longest body of a call or its answer, in bytes. A service that has more to say says it in pieces.
+/// The largest body of a call or response, in bytes. A service must split larger data.
 pub const INTERNAL_BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Why a service did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ServiceError {
-    /// The call makes no sense to it; the same call will not fare better.
+    /// The request is invalid, so repeating it will not help.
     #[error("{0}")]
     BadRequest(String),
     /// It cannot do it now. Nothing was done.
@@ -28,10 +28,10 @@ pub enum ServiceError {
     Unavailable(String),
 }
 
-/// Answers other nodes. Whoever calls has shown the nodes' credential.
+/// Serves calls from other nodes. The caller has already authenticated with the nodes' credential.
 #[async_trait]
 pub trait InternalService: Send + Sync {
-    /// Answers one call. A caller that goes away ends it at an await.
+    /// Handles one call. The future is dropped if the caller disconnects.
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError>;
 
     /// The same, with the name of the caller's token and its address, for a service that writes audit events.
@@ -45,7 +45,7 @@ pub trait InternalService: Send + Sync {
 pub struct InternalServices(RwLock<BTreeMap<&'static str, Arc<dyn InternalService>>>);
 
 impl InternalServices {
-    /// None yet.
+    /// An empty registry.
     pub fn new() -> Self {
         Self::default()
     }
@@ -70,13 +70,13 @@ impl std::fmt::Debug for InternalServices {
 /// Why a call to another node has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PeerError {
-    /// Nobody knows where this node is.
+    /// The node's address is unknown.
     #[error("the address of node {0} is not known; add it to cluster.node_api_addrs")]
     NoAddress(NodeId),
-    /// The call did not get there: nothing was done.
+    /// The call did not reach the node, so it had no effect.
     #[error("not reachable: {0}")]
     Unreachable(String),
-    /// The call may have got there, and no answer came back: it may have been done, or be done later.
+    /// No response arrived. The call may have taken effect, or still may.
     #[error("no answer: {0}")]
     NoAnswer(String),
     /// The node answered that it cannot do it now, or this one cannot ask; nothing was done.
@@ -94,7 +94,7 @@ impl PeerError {
     }
 }
 
-/// What the last call to a node says of the way there.
+/// Whether a node responded to the last call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reachability {
     /// It was not called yet.
@@ -103,17 +103,17 @@ pub enum Reachability {
     Reachable,
     /// It did not answer.
     Unreachable {
-        /// for how long no call was answered
+        /// How long its calls have been failing.
         since: Duration,
-        /// what happened to the last one
+        /// The error of the last call.
         reason: String,
     },
 }
 
-/// Which calls to a node wait for each other: those of one lane.
+/// A class of calls with its own limit on concurrency. A call waits only for others in its lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// What the cluster falls apart without: heartbeats, votes, questions whether a node is alive. Few, and soon answered.
+    /// The few, quick calls that keep the cluster together: heartbeats, votes and probes.
     Vital,
     /// Everything else.
     Common,
@@ -128,10 +128,10 @@ pub trait Peers: Send + Sync {
     /// Base URL of a node's API.
     fn url(&self, node: NodeId) -> Option<String>;
 
-    /// Takes note of a node that was not configured, such as one that was added at run time. What is configured wins.
+    /// Records the address of a node, such as one that was added at run time. A configured address takes precedence.
     fn learn(&self, node: NodeId, url: &str);
 
-    /// What the last call to a node says of the way there.
+    /// Whether a node responded to the last call.
     fn reachability(&self, node: NodeId) -> Reachability;
 
     /// Calls a service of another node. `timeout` covers everything, waiting for a place in the lane included.
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missing_answer_leaves_a_doubt() {
+    fn only_a_missing_response_leaves_the_outcome_unknown() {
         assert!(!PeerError::NoAnswer("timeout".into()).nothing_was_done());
         for sure in [PeerError::NoAddress(1), PeerError::Unreachable(String::new()), PeerError::Refused(String::new())]
         {

@@ -1,8 +1,8 @@
-//! How fast somebody may go on: a bound on messages and bytes a second, with room for a burst.
+//! A rate limit on messages and bytes per second, with a burst.
 //!
-//! Two virtual clocks, one for messages and one for bytes, each ahead of the real one by what was charged and not yet
-//! earned back. Who is ahead by more than the burst has to wait for the difference. Nothing is refused and nothing is
-//! lost: a caller that waits stops reading, and the sender's own connection slows it down.
+//! Messages and bytes each have a virtual clock, which every charge moves ahead of the real time. A sender that is
+//! ahead by more than the burst must wait for the excess. Nothing is refused or lost: the caller stops reading
+//! meanwhile, and TCP slows the sender down.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 /// What one connection may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rate {
-    /// Messages a second; 0 is no bound.
+    /// Messages per second; 0 means no limit.
     pub messages: u32,
-    /// Bytes of topic, payload and User Properties a second; 0 is no bound.
+    /// Bytes of topic, payload and User Properties per second; 0 means no limit.
     pub bytes: u64,
 }
 
@@ -22,7 +22,7 @@ const BURST: Duration = Duration::from_secs(2);
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// One connection's account. Charged and asked by that connection's own task, so its atomics are not contended.
+/// One connection's usage. Only that connection's task uses it, so its atomics are not contended.
 #[derive(Debug, Default)]
 pub struct Meter {
     messages_ns: AtomicU64,
@@ -31,7 +31,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Charges one message of `bytes`; whether the sender has to wait before the next one, see [`Meter::take_owed`].
+    /// Charges one message of `bytes`. Returns whether the sender must wait before the next; see [`Meter::take_owed`].
     pub fn charge(&self, rate: Rate, bytes: usize) -> bool {
         if rate == Rate::default() {
             return false;
@@ -43,9 +43,9 @@ impl Meter {
         wait.is_some()
     }
 
-    /// How long the sender has to wait after the last charge, told once.
+    /// Returns and clears the wait that the last charge has caused.
     pub fn take_owed(&self) -> Option<Duration> {
-        // A load is all it costs those who owe nothing.
+        // The common case of no wait needs only a load and no write.
         let owed = self.owed_ns.load(Ordering::Relaxed);
         if owed == 0 {
             return None;
@@ -65,7 +65,7 @@ impl Meter {
     }
 }
 
-/// Moves a clock on by `cost`, from now at the earliest; how far ahead of now it is then.
+/// Advances a clock by `cost`, starting no earlier than `now`. Returns how far it is then ahead of `now`.
 fn advance(clock: &AtomicU64, now: u64, cost: u64) -> u64 {
     let next = clock.load(Ordering::Relaxed).max(now).saturating_add(cost);
     clock.store(next, Ordering::Relaxed);
@@ -82,7 +82,7 @@ mod tests {
 
     const RATE: Rate = Rate { messages: 10, bytes: 1000 };
 
-    /// Sends `count` messages as fast as it may, and waits as it is told; how long that took.
+    /// Sends `count` messages as fast as the meter allows, and returns the time that this takes.
     fn send(rate: Rate, count: u32, bytes: usize) -> Duration {
         let meter = Meter::default();
         let mut now = Duration::from_secs(1000);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_bounded_never_waits() {
+    fn without_a_limit_a_sender_never_waits() {
         assert_eq!(send(Rate::default(), 1000, usize::MAX), Duration::ZERO);
         assert!(!Meter::default().charge(Rate::default(), 1));
         assert_eq!(send(Rate { messages: 10, bytes: 0 }, 20, 1 << 40), Duration::ZERO);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debt_is_told_once() {
+    fn a_wait_is_returned_only_once() {
         let meter = Meter::default();
         let rate = Rate { messages: 1, bytes: 0 };
         assert!(!meter.charge(rate, 1) && meter.take_owed().is_none());

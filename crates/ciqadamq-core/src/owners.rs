@@ -2,10 +2,10 @@
 
 use async_trait::async_trait;
 
-/// The sessions of the other nodes, as asked before a client is let in.
+/// Checks the other nodes' sessions before a client is accepted.
 #[async_trait]
 pub trait RemoteOwners: Send + Sync {
-    /// Whether another node has a session with this client id that belongs to somebody else than `userid`, who logs in
-    /// as `username`. What cannot be found out is a yes.
+    /// Whether another node has a session with this client id that does not belong to `userid`, who logs in as
+    /// `username`. Returns `true` if that cannot be determined.
     async fn is_foreign(&self, client_id: &str, username: &str, userid: &str) -> bool;
 }

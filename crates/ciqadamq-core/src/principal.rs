@@ -1,4 +1,4 @@
-//! Who stands behind each session of this node.
+//! The principals: the user behind each session of this node.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -16,22 +16,22 @@ use crate::{Account, Meter, Permissions, Revision, ServiceRights, Subject, User,
 
 /// The user behind one session, as of its login.
 ///
-/// Read on every publish, so it holds what a verdict needs and nothing that must be looked up.
+/// Every publish reads it, so it holds everything that the ACL needs without a lookup.
 #[derive(Debug)]
 pub struct Principal {
-    /// login name
+    /// The user name.
     pub username: String,
-    /// person
+    /// The userid.
     pub userid: UserId,
-    /// the session's client id
+    /// The session's client id.
     pub client_id: String,
-    /// Tells this login from an earlier one with the same client id; chosen by the plugin that lets clients in.
+    /// Distinguishes this login from earlier ones with the same client id. The authentication plugin chooses it.
     pub tag: u64,
-    /// What the directory had applied when the password was checked, or one of the values of [`Revision::is_external`].
+    /// The directory's revision when the password was checked, or one of the values of [`Revision::is_external`].
     pub login: Revision,
-    /// what the connection sent lately
+    /// Limits the connection's publish rate.
     pub meter: Meter,
-    /// what it has subscribed again lately
+    /// Limits the rate of repeated subscriptions.
     pub renewals: Meter,
     since: Instant,
     /// Never set for a native user, which therefore takes no lock.
@@ -140,22 +140,22 @@ impl Principal {
         self.since.elapsed()
     }
 
-    /// The right to act is gone: the session is being ended, and everything it tries meanwhile is refused.
+    /// Whether the login is revoked. Its session is then being ended, and all its actions are refused.
     pub fn is_withdrawn(&self) -> bool {
         self.revoked.load(Ordering::Acquire)
     }
 
-    /// Takes the right to act away, for good.
+    /// Revokes the login permanently.
     pub fn withdraw(&self) {
         self.revoked.store(true, Ordering::Release);
     }
 
-    /// The client has said DISCONNECT: what it still sends on this connection is not acted upon (MQTT-3.14.4-2).
+    /// Whether the client has sent DISCONNECT. Later packets on this connection are not acted upon (MQTT-3.14.4-2).
     pub fn has_left(&self) -> bool {
         self.left.load(Ordering::Acquire)
     }
 
-    /// Takes down that the client said DISCONNECT. Its next login is another principal.
+    /// Records that the client has sent DISCONNECT. Its next login gets a new principal.
     pub fn leave(&self) {
         self.left.store(true, Ordering::Release);
     }
@@ -264,7 +264,7 @@ impl Default for Principals {
 }
 
 impl Principals {
-    /// Nobody.
+    /// An empty table.
     pub fn new() -> Self {
         Self::default()
     }
@@ -312,8 +312,8 @@ impl Principals {
         }
     }
 
-    /// Applies a change of a user to all its sessions here; returns those whose right to act it took away.
-    /// Disabling a user also revokes the external logins with its userid.
+    /// Applies a change of a user to all its sessions on this node, and returns those that it revokes. Disabling a user
+    /// also revokes the external logins with its userid.
     pub fn follow(&self, change: &UserChange) -> Vec<Arc<Principal>> {
         let mut all = self.by_user.lock().names.get(change.username.as_str()).cloned().unwrap_or_default();
         if let Some(user) = change.after.as_ref().filter(|user| user.disabled) {
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_withdraws_all_sessions_of_that_user_and_of_nobody_else() {
+    fn a_deletion_revokes_all_sessions_of_that_user_only() {
         let all = Principals::new();
         for (user, client) in [("a", "c1"), ("a", "c2"), ("b", "c3")] {
             all.insert(principal(user, client, 1, 1));
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_gets_no_more_sessions_than_the_bound_and_keeps_those_it_has() {
+    fn the_session_limit_refuses_new_sessions_and_keeps_existing_ones() {
         let all = Principals::new();
         for client in ["c1", "c2"] {
             all.insert_within(principal("a", client, 1, 1), 2).unwrap();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_goodbye_of_an_older_login_does_not_remove_the_newer_one() {
+    fn removing_an_older_login_keeps_the_newer_one() {
         let all = Principals::new();
         all.insert(principal("a", "c1", 1, 1));
         all.insert(principal("b", "c1", 2, 1));

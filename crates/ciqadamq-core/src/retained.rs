@@ -1,10 +1,9 @@
 //! How many Retained Messages a user may leave behind.
 
-/// Knows whose Retained Messages there are.
+/// Tracks which user owns each Retained Message.
 pub trait RetainedQuota: Send + Sync {
-    /// Whether `username` may leave a Retained Message at `topic`: it has fewer than it may, or already has the one there.
+    /// Whether `username` may retain a message at `topic`: it is below its limit, or already owns the message there.
     ///
-    /// Asked on the way of a message, so it does not wait. Two messages that are asked about at the same moment may both
-    /// get the last place.
+    /// This is on the publish path and must not block. Two concurrent messages may both get the last free place.
     fn has_place(&self, username: &str, topic: &str) -> bool;
 }

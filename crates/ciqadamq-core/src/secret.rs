@@ -1,4 +1,4 @@
-//! A value that must not be seen.
+//! A value that must never be printed.
 
 use zeroize::Zeroizing;
 
@@ -12,7 +12,7 @@ impl Secret {
         Self(Zeroizing::new(bytes.into()))
     }
 
-    /// The bytes themselves. The name is meant to be found by a search.
+    /// The secret bytes. The name makes every use easy to search for.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }

@@ -7,11 +7,11 @@ use crate::Secret;
 /// A secret that a node needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum SecretName {
-    /// the management token of the REST API
+    /// The management token of the REST API.
     ApiToken,
-    /// the key of the fast verifier
+    /// The key of the fast verifiers.
     Pepper,
-    /// the token of `/internal/*`, which the nodes use among themselves
+    /// The token of `/internal/*`, which the nodes use among themselves.
     ReplToken,
 }
 
@@ -58,32 +58,32 @@ pub trait SecretSource: Send + Sync {
     /// The value in force; `None` if there is none. Cheap: a read lock and a copy of a few bytes.
     fn current(&self, name: SecretName) -> Option<Secret>;
 
-    /// What the nodes show each other: the replication token, else the management token; and then what that was before, for as long as
-    /// `/internal/*` takes it. Two at most.
+    /// The tokens with which nodes authenticate to each other. The first is the replication token, or else the
+    /// management token. The previous one follows while `/internal/*` still accepts it.
     ///
-    /// Empty while it is not known whether there is a replication token: then nobody is let in. Read it anew for every
-    /// connection, not once: it rotates. Nodes hear of that at different times.
+    /// The list is empty until it is known whether a replication token exists, and no node is accepted meanwhile. Call
+    /// this for every connection, because the token rotates and nodes learn of that at different times.
     fn peer_tokens(&self) -> Vec<Secret>;
 }
 
-/// What became of a second look at a secret.
+/// The result of rereading a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LookedAgain {
-    /// the source was asked, after the call; what it said is in force
+    /// The source was read after the call began, and its value now applies.
     Asked,
-    /// the source could not be asked, or did not answer; the last good value stays in force
+    /// The source could not be read. The last good value stays valid.
     NoAnswer,
-    /// too many callers wait already; nothing was asked
+    /// Too many callers are already waiting, so the source was not read.
     Busy,
 }
 
-/// Asks where the secrets come from whether one has changed.
+/// Rereads a secret from its source, to detect a rotation.
 #[async_trait]
 pub trait SecretRefresh: Send + Sync {
-    /// A value was presented that is not the one in force: has it rotated?
+    /// Checks for a rotation, after a client has presented an unknown value.
     ///
-    /// Returns when the source was asked once more, after this call; or when `known` says yes, which is asked again
-    /// each time the source has answered. The source is asked at most once in a while, and by one caller for all, so
-    /// this may take as long as that while and an answer take together. It is bounded, and so is the number of callers that wait.
+    /// Returns when a read that began after this call has finished, or when `known` returns `true` after any read.
+    /// Reads are rate-limited and shared between callers, so this can take one interval plus one read. The wait and the
+    /// number of waiters are limited.
     async fn look_again(&self, name: SecretName, known: &(dyn Fn() -> bool + Send + Sync)) -> LookedAgain;
 }

@@ -62,15 +62,15 @@ pub trait PasswordLogins: Send + Sync {
 /// Which sessions to list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct SessionQuery {
-    /// only sessions of this login name
+    /// Only the sessions of this user name.
     pub username: Option<String>,
-    /// only sessions of this person
+    /// Only the sessions of this userid.
     pub userid: Option<String>,
-    /// only client ids that start with this
+    /// Only client ids that start with this.
     pub prefix: String,
-    /// only client ids that sort after this one
+    /// Only client ids that sort after this one.
     pub after: Option<String>,
-    /// at most so many
+    /// The most sessions to return.
     pub limit: usize,
 }
 
@@ -103,7 +103,7 @@ pub struct SessionInfo {
     pub inflight: usize,
 }
 
-/// Looks at sessions and ends them.
+/// Lists and ends sessions.
 #[async_trait]
 pub trait SessionControl: Send + Sync {
     /// Sessions sorted by client id.

@@ -1,4 +1,4 @@
-//! Users and the names they go by.
+//! Users, their names and their revisions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -46,9 +46,9 @@ pub enum InvalidName {
     /// Empty or longer than allowed.
     #[error("must have 1 to {max} characters, has {len}")]
     Length {
-        /// what it has
+        /// The name's length.
         len: usize,
-        /// what it may have
+        /// The limit.
         max: usize,
     },
     /// A character that is not allowed, at a byte position.
@@ -165,7 +165,7 @@ macro_rules! string_like {
 string_like!(Username);
 string_like!(UserId);
 
-/// A password hash as a PHC string (`$argon2id$v=19$m=...`). Not printed: it is worth guessing against.
+/// A password hash as a PHC string (`$argon2id$v=19$m=...`). It is never printed, because it allows offline guessing.
 ///
 /// In a record or a command, a note about kept sessions and a RabbitMQ user's [`crate::Profile`] may follow the hash.
 /// [`crate::Account`] holds them apart. Export a hash with [`Self::portable`].
@@ -182,21 +182,21 @@ impl fmt::Debug for PasswordHash {
 /// One user as the directory stores it. Logins use the [`crate::Account`] that is made from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// login name, unique
+    /// The unique name with which the user logs in.
     pub username: Username,
-    /// the person; several usernames may share one
+    /// Identifies the person. Several user names may share one userid.
     pub userid: UserId,
-    /// how the password is verified
+    /// The password hash.
     pub password: PasswordHash,
-    /// no access rule applies
+    /// The user is exempt from the ACL.
     pub superuser: bool,
-    /// may also subscribe the admin prefixes
+    /// The user may also subscribe within the admin prefixes.
     pub admin: bool,
-    /// kept, but may not log in
+    /// The user may not log in.
     pub disabled: bool,
-    /// last change of any field
+    /// The last change of any field.
     pub revision: Revision,
-    /// Last change that took a right away (or created the user): sessions that logged in before it are over.
+    /// The change that created the user or last removed a right. Earlier logins are revoked.
     pub valid_from: Revision,
 }
 
@@ -210,11 +210,11 @@ impl User {
 /// One change, as told to observers.
 #[derive(Debug, Clone)]
 pub struct UserChange {
-    /// when
+    /// The change's revision.
     pub revision: Revision,
-    /// who
+    /// The changed user.
     pub username: Username,
-    /// the record afterwards; `None` after a deletion
+    /// The new record, or `None` after a deletion.
     pub after: Option<Arc<User>>,
 }
 

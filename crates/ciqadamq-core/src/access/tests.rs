@@ -140,7 +140,7 @@ fn deep_names_and_filters_are_refused_even_to_a_superuser() {
     );
     assert!(rules.may_subscribe(&root, &deep(10)).is_ok());
     assert_eq!(rules.may_subscribe(&root, &deep(11)), Err(SubscribeRefusal::Filter(crate::FilterFault::TooManyLevels)));
-    // Empty levels are levels.
+    // Empty levels count too.
     assert!(rules.may_subscribe(&A, &format!("chat/ua{}", "/".repeat(9))).is_err());
     assert!(rules.may_subscribe(&A, &format!("chat/ua{}", "/".repeat(8))).is_ok());
     assert!(rules.may_subscribe(&A, &format!("$share/g/chat/ua{}", "/".repeat(9))).is_err());

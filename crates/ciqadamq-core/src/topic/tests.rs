@@ -33,7 +33,7 @@ fn prefixes_are_taken_off_once_and_only_when_well_formed() {
     assert_eq!(split_prefix("$share/g//"), Ok((Some(FilterPrefix::Share("g")), "/")));
     assert_eq!(split_prefix("$exclusive/a"), Ok((Some(FilterPrefix::Exclusive), "a")));
     assert_eq!(split_prefix("$limit/3/a"), Ok((Some(FilterPrefix::Limit(3)), "a")));
-    // not prefixes: ordinary filters that begin with `$`
+    // These are not prefixes, but ordinary filters that start with `$`.
     for plain in ["$SHARE/g/a", "$queue/a", "$SYS/#", "$shared/g/a"] {
         assert_eq!(split_prefix(plain), Ok((None, plain)));
     }
@@ -73,7 +73,7 @@ fn leading_wildcards_do_not_see_dollar_topics() {
 }
 
 #[test]
-fn containment_is_of_filters_and_not_of_what_they_match_today() {
+fn a_filter_is_contained_only_if_all_its_possible_topics_are() {
     let own = "+/ua/#";
     for inside in ["chat/ua/m", "chat/ua/+/all", "+/ua/#", "+/ua/+", "chat/ua/#", "chat/ua", "/ua", "+/ua"] {
         assert!(filter_contains(own, inside), "{inside}");
@@ -84,7 +84,7 @@ fn containment_is_of_filters_and_not_of_what_they_match_today() {
 }
 
 #[test]
-fn an_open_filter_does_not_reach_the_empty_topic_which_is_none() {
+fn containment_ignores_the_empty_topic() {
     for (grant, filter) in [("+/#", "#"), ("#", "#"), ("/+/#", "/#"), ("+/+/#", "/#"), ("/#", "/#")] {
         assert!(filter_contains(grant, filter), "{grant} {filter}");
     }
@@ -107,7 +107,7 @@ fn filter() -> impl Strategy<Value = String> {
     })
 }
 
-/// All topics over an alphabet that has one letter no filter uses: a `+` stands for at least that one.
+/// All topics over a small alphabet. It has one level that no filter uses, so that `+` matches more than any literal.
 fn topics() -> Vec<String> {
     let alphabet = ["a", "b", "", "$s", "other"];
     let mut all: Vec<Vec<&str>> = vec![vec![]];
@@ -120,7 +120,7 @@ fn topics() -> Vec<String> {
     topics
 }
 
-/// Matching as the standard words it, written as differently as possible: recursion over vectors.
+/// A reference implementation that follows the standard's wording. It recurses over slices, unlike the real one.
 fn reference_match(filter: &[&str], topic: &[&str]) -> bool {
     match (filter, topic) {
         (["#"], _) => true,
