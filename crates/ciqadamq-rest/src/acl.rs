@@ -1,4 +1,4 @@
-//! `/api/v1/acl/check`: asks the access rule what it would say.
+//! `/api/v1/acl/check`: reports what the ACL would decide, and why.
 
 use ciqadamq_core::{AccessRules, Grant, Permissions, Subject, names_event, split_prefix};
 use salvo::Depot;

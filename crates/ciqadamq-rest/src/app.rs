@@ -1,4 +1,4 @@
-//! What all handlers share, and the one way in which they change something.
+//! The state that all handlers share, and the function through which they change users.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,37 +19,37 @@ use crate::state::ThisNode;
 use crate::tokens::Tokens;
 use crate::waiting::Waiting;
 
-/// Changes under way at once. At the bound a further one is answered with 503 and Retry-After.
+/// The most changes in progress at once. A further one gets 503 with Retry-After.
 pub(crate) const CHANGES_MAX: u32 = 1024;
 
-/// What the API works on. The launcher wires it.
+/// The other parts of the broker that the API uses. The launcher supplies them.
 #[derive(Clone)]
 pub struct RestDeps {
-    /// users
+    /// The user directory.
     pub directory: Arc<dyn UserDirectory>,
-    /// makes password hashes
+    /// Hashes passwords.
     pub passwords: Arc<dyn PasswordHashing>,
-    /// lists and ends sessions
+    /// Lists and ends sessions.
     pub sessions: Arc<dyn SessionControl>,
-    /// what `POST /api/v1/acl/check` asks
+    /// The ACL, for `POST /api/v1/acl/check`.
     pub rules: Arc<AccessRules>,
-    /// what `GET /ready` asks
+    /// The readiness conditions, for `GET /ready`.
     pub health: Arc<Health>,
-    /// what `/internal/v1/{service}` calls; the API adds its own
+    /// The services behind `/internal/v1/{service}`. The API adds its own.
     pub internal: Arc<InternalServices>,
-    /// whom `GET /api/v1/cluster` asks
+    /// The other nodes, for `GET /api/v1/cluster`.
     pub peers: Arc<dyn Peers>,
-    /// what `/api/v1/cluster` shows and changes
+    /// The replicated parts that `/api/v1/cluster` shows and changes.
     pub cluster: Arc<ClusterParts>,
-    /// who may call; keep a clone to rotate them
+    /// The accepted tokens. Keep a clone to rotate them.
     pub tokens: Arc<Tokens>,
-    /// asked when a token is presented that is not in force: it may have rotated; `None` = tokens do not rotate
+    /// Rereads the secrets when a client presents an unknown token. With `None`, tokens do not rotate.
     pub refresh: Option<Arc<dyn SecretRefresh>>,
-    /// what `GET /metrics` shows; the API adds its own
+    /// The registry that `GET /metrics` shows. The API adds its own metrics.
     pub metrics: prometheus::Registry,
 }
 
-/// Everything behind the handlers.
+/// The state that all handlers share.
 pub(crate) struct App {
     pub(crate) config: RestConfig,
     pub(crate) transport: RestTransport,
@@ -58,20 +58,20 @@ pub(crate) struct App {
     pub(crate) metrics: Metrics,
     pub(crate) brake: Brake,
     pub(crate) waiting: Waiting,
-    /// log lines about braked sources
+    /// Limits the log lines about throttled addresses.
     pub(crate) braked: LogBudget,
     pub(crate) openapi: String,
     pub(crate) changes: Arc<Semaphore>,
 }
 
-/// One request's surroundings, as the pipeline hands them to a handler.
+/// The context of one request, which the pipeline passes to its handler.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) app: Arc<App>,
     pub(crate) peer: Option<SocketAddr>,
-    /// which token opened the route
+    /// The name of the token that authorised the request.
     pub(crate) by: &'static str,
-    /// the path's parameter, decoded
+    /// The path's parameter, decoded.
     pub(crate) parameter: String,
 }
 
@@ -94,7 +94,7 @@ impl Call {
         Ok(self.app.deps.directory.get(username)?)
     }
 
-    /// The user as it is on all nodes: this one may just be back, and not know yet what was done meanwhile.
+    /// Reads a user after catching up with the cluster. A node that has just returned may lack recent changes.
     pub(crate) async fn latest(&self, username: &str) -> Result<Option<Arc<User>>, ApiError> {
         self.app.deps.directory.up_to_date().await?;
         self.user(username)
@@ -102,8 +102,8 @@ impl Call {
 
     /// Makes a change and writes the audit line.
     ///
-    /// It runs as a task of its own: a client that hangs up may miss the answer, but not split the change from its
-    /// audit line. [`App::changes_finished`] waits for these tasks.
+    /// It runs in its own task, so that a client that disconnects cannot separate the change from its audit event.
+    /// [`App::changes_finished`] waits for these tasks.
     pub(crate) async fn change(
         &self,
         event: &'static str,
@@ -136,9 +136,9 @@ impl Call {
 }
 
 impl App {
-    /// Waits until no change is under way. Called when no request can begin one any more.
+    /// Waits until no change is in progress. Call it once no request can start another.
     pub(crate) async fn changes_finished(&self) {
-        // Fails only when it is closed already, which says the same.
+        // This fails only if the semaphore is closed, and then there is nothing to wait for.
         let _ = self.changes.acquire_many(CHANGES_MAX).await;
     }
 }

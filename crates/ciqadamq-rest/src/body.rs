@@ -1,6 +1,6 @@
-//! Takes a request body in: declared as JSON, bounded in length, in time.
+//! Reads a request body, and checks its content type, size and arrival time.
 //!
-//! salvo's own extractor is not used: it takes other content types, has one limit for everybody and waits for ever.
+//! salvo's extractor does not fit: it accepts other content types, has one global size limit and has no timeout.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: D
     check_content_type(req.headers())?;
     let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
     if declared.is_some_and(|length| length > bytes_max as u64) {
-        // Not read at all: whoever asked first (`Expect: 100-continue`) need not send it.
+        // Refuse before reading, so that a client that sent `Expect: 100-continue` need not send the body.
         return Err(too_large(bytes_max));
     }
     let body = req.take_body();
@@ -51,7 +51,7 @@ async fn collect(mut body: ReqBody, capacity: usize, bytes_max: usize) -> Result
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
     while let Some(frame) = body.next().await {
         let frame = frame.map_err(|_| ApiError::bad_request("the body is incomplete").closing())?;
-        // Trailers say nothing here.
+        // Ignore trailers.
         let Ok(data) = frame.into_data() else { continue };
         if bytes.len() + data.len() > bytes_max {
             return Err(too_large(bytes_max));

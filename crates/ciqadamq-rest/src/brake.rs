@@ -1,6 +1,6 @@
-//! Slows down guessing: after many wrong tokens a source address is told to wait.
+//! Throttles an address that has presented many wrong tokens.
 //!
-//! A right token is never asked here, so nobody can be locked out by others behind the same proxy.
+//! A correct token is never throttled, so clients behind one proxy cannot lock each other out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 pub(crate) const WRONG_MAX: u32 = 20;
 /// How long wrong tokens are remembered.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
-/// Sources remembered at once. When it is full of fresh ones, further sources are not counted.
+/// The most addresses to track. While all of them are recent, further ones are not counted.
 const SOURCES_MAX: usize = 10_000;
 
 /// Wrong tokens by source address; an IPv6 source is its /64 network.
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_braked_after_many_wrong_tokens_and_let_go_after_the_window() {
+    fn an_address_is_throttled_after_many_wrong_tokens_until_the_window_ends() {
         let brake = Brake::default();
         let start = Instant::now();
         let [a, b]: [IpAddr; 2] = ["192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap()];

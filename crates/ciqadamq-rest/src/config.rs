@@ -10,7 +10,7 @@ use ciqadamq_gate::{ProxyProtocol, ServerTls};
 pub struct RestConfig {
     /// Where to listen. Port 0 takes a free one, see [`crate::RestHandle::local_addr`].
     pub addr: SocketAddr,
-    /// `/internal/*` answers here and nowhere else. `None`: at `addr`, with everything else. Default none.
+    /// A separate address for `/internal/*`. By default it is served at `addr`.
     pub internal_addr: Option<SocketAddr>,
     /// Longest request body in bytes; a longer one is answered with 413. Default 65,536, at least 1,024.
     pub body_bytes_max: usize,
@@ -25,8 +25,8 @@ pub struct RestConfig {
     /// Connections served at once. Further ones wait in the listen queue of the operating system until one is free.
     /// Default 1,024, at least 1.
     pub max_connections: usize,
-    /// Connections of one address (IPv6: one /64 network) at once; a further one is closed. Behind a proxy all have the
-    /// proxy's. Default 256, 0 is no bound.
+    /// The most connections from one IPv4 address or IPv6 /64 network. A further one is closed. All clients behind a
+    /// proxy share its address. Default 256; 0 means no limit.
     pub max_connections_per_address: usize,
     /// How long [`crate::RestHandle::shutdown`] waits for requests under way before it cuts them. Default 5 s.
     pub shutdown_grace: Duration,
@@ -35,8 +35,7 @@ pub struct RestConfig {
     /// `GET /docs` answers without a token. Default true: the page shows no data, a browser cannot send a token when
     /// it opens a page, and the document behind it (`openapi.json`) still needs one.
     pub docs_open: bool,
-    /// Whether the access rule is in force on this node (`acl.enabled`); `POST /api/v1/acl/check` says so. Default
-    /// true.
+    /// Whether the ACL is enabled on this node (`acl.enabled`), which `POST /api/v1/acl/check` reports. Default true.
     pub acl_enabled: bool,
     /// Version of the product, shown by `GET /api/v1/cluster`. Default: this crate's.
     pub version: String,
@@ -78,7 +77,7 @@ impl RestConfig {
         }
     }
 
-    /// Every value that cannot work, each with its remedy. Empty when all is well.
+    /// Describes each invalid value with its remedy. Empty if all are valid.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.body_bytes_max < 1024 {

@@ -1,4 +1,4 @@
-//! The one shape in which the API refuses something: `{"error": "...", "field"?: "..."}`.
+//! The format of every error response: `{"error": "...", "field"?: "..."}`.
 
 use std::borrow::Cow;
 
@@ -74,12 +74,12 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "no such session")
     }
 
-    /// 503 that says when to come back.
+    /// 503 with Retry-After.
     pub(crate) fn unavailable(error: impl Into<Cow<'static, str>>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, error).retry_after(RETRY_AFTER_SECS)
     }
 
-    /// A defect of ours. The client learns no more than that; the log has it.
+    /// A bug in the broker. Only the log gets the details.
     pub(crate) fn internal(what: &str) -> Self {
         tracing::error!(what, "internal error in a REST request");
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
@@ -130,7 +130,7 @@ impl ApiError {
 
 impl From<DirectoryError> for ApiError {
     fn from(error: DirectoryError) -> Self {
-        // The reason names paths and the like: it is for the operator.
+        // The reason can contain file paths, so only the log gets it.
         tracing::error!(reason = %error.reason, "the user directory could not be read");
         Self::unavailable("the user directory cannot be read now; try again")
     }
@@ -149,7 +149,7 @@ impl From<ExecuteError> for ApiError {
                 tracing::warn!(%reason, "a user change was refused");
                 Self::unavailable("the user directory is not accepting changes; try again")
             }
-            // No Retry-After: trying again blindly may meet the change itself.
+            // No Retry-After, because a blind retry could conflict with the original change.
             ExecuteError::Unconfirmed(reason) => {
                 tracing::warn!(%reason, "the outcome of a user change is not known");
                 let error = "the change was started and may still be applied; read the user before retrying";

@@ -63,8 +63,8 @@ fn just_before(prefix: &str) -> Option<String> {
 
 /// All users that fit `query`, as `{"users":[...]}`.
 ///
-/// The first page is read before the answer begins, so a directory that cannot answer is a 503. When a later one
-/// fails, the body breaks off without its end: a client never takes a part for the whole.
+/// The first page is read before the response starts, so an unavailable directory gives a 503. If a later page fails,
+/// the body is cut off, so that a client cannot mistake it for the whole list.
 pub(crate) async fn stream_all(call: &Call, query: UserQuery, row: Row) -> Answer {
     let directory = call.app.deps.directory.clone();
     let first = read_page(directory.clone(), query.clone()).await?;
@@ -92,7 +92,7 @@ fn chunks(
             Step::Page { head, page } => (head, page),
             Step::Read { after } => {
                 query.after = Some(after);
-                // A page that has no users although one was promised needs no comma.
+                // The next page can be empty after a concurrent deletion, and then needs no comma.
                 let page = read_page(directory.clone(), query.clone()).await.inspect_err(|e| {
                     tracing::error!(reason = %e.reason, "a user listing was interrupted");
                 })?;

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/members`: taking nodes in and out of the replicated user directory.
+//! `/api/v1/cluster/members`: adds and removes members of the user directory.
 
 use ciqadamq_core::{AUDIT, ClusterPart, MembersError, NodeId};
 use salvo::Depot;
@@ -66,7 +66,7 @@ pub(crate) async fn remove_member(depot: &mut Depot) -> Answer {
     Ok(Reply::no_content())
 }
 
-/// The part whose members are named by hand; routes follow the configuration.
+/// The part whose members an operator changes. The other groups follow its membership.
 fn part(call: &Call) -> Result<Arc<dyn ClusterPart>, ApiError> {
     let part = call.app.deps.cluster.all().into_iter().find(|(name, _)| *name == USERS);
     part.map(|(_, part)| part)

@@ -1,11 +1,11 @@
-//! What the API counts about itself. Labels are bounded: the route's template, a known method, a status.
+//! The API's own metrics. Their labels have few values: the route's template, a known method and the status.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
 };
 use salvo::http::{Method, StatusCode};
 
-/// The metrics of one API. Registered once, whatever how often the listener is started.
+/// The metrics of one API. They are registered once, however often the listener restarts.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     requests: IntCounterVec,
@@ -59,7 +59,7 @@ impl Metrics {
     }
 }
 
-/// A client may invent methods without end.
+/// Maps unknown methods to one label, because a client can invent any number of them.
 fn method_label(method: &Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",

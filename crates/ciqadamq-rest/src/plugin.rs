@@ -1,4 +1,4 @@
-//! The part that knows the engine: the plugin's life, and what `GET /api/v1/cluster` shows of the engine.
+//! Registers the API with rmqtt, and reads rmqtt's plugins for `GET /api/v1/cluster`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::state::{NodeView, PluginView};
 /// The plugin's name in the plugin manager.
 pub const PLUGIN_NAME: &str = env!("CARGO_PKG_NAME");
 
-/// How long the list of plugins may take: the manager holds it while it switches one. Another node that asks has little
-/// patience.
+/// The timeout for listing the plugins, which blocks while the manager starts or stops one. It must be shorter than the
+/// timeout of another node's call.
 const PLUGINS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A hold on the API for whoever drains the node. Clones are the same API.
+/// A handle for stopping the API when the node drains. Clones refer to the same API.
 #[derive(Clone)]
 pub struct RestHandle {
     running: Arc<Mutex<Option<Server>>>,
@@ -45,8 +45,8 @@ impl RestHandle {
 
 /// Registers the plugin `ciqadamq-rest` with the engine's plugin manager and starts it.
 ///
-/// When it returns, the listener is open. An address that cannot be had is an error that names it. The plugin can be
-/// stopped and started again through the manager.
+/// The listener is open when this returns. An error names an address that cannot be bound. The manager can stop and
+/// restart the plugin.
 #[cfg(feature = "compat")]
 pub async fn register(scx: &ServerContext, config: RestConfig, deps: RestDeps) -> rmqtt::Result<RestHandle> {
     register_with(scx, config, RestTransport::default(), deps).await
@@ -82,7 +82,7 @@ struct RestPlugin {
 impl Plugin for RestPlugin {
     async fn start(&mut self) -> rmqtt::Result<()> {
         let server = Server::open(self.app.clone()).await?;
-        // The manager starts only what is stopped, so there is none to replace.
+        // The manager starts only a stopped plugin, so this replaces no running server.
         *self.handle.running.lock() = Some(server);
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Plugin for RestPlugin {
 
 struct EngineView {
     scx: ServerContext,
-    /// one reader at a time: see [`EngineView::plugins`]
+    /// Allows one reader at a time. See [`EngineView::plugins`].
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -107,9 +107,9 @@ impl NodeView for EngineView {
     }
 
     async fn plugins(&self) -> Option<Vec<PluginView>> {
-        // The manager's map is locked while it starts or stops a plugin, and waiting for that lock blocks the thread.
-        // If the plugin being stopped is this one, it waits for us in turn. So a thread apart waits, one for all
-        // requests, and the requests wait with a limit.
+        // The manager locks its map while it starts or stops a plugin, and waiting for that lock blocks the thread. If
+        // it is stopping this plugin, it waits for this request in turn. A single blocking thread therefore takes the
+        // lock, and requests wait for it with a timeout.
         let read = async {
             let reading = self.reading.clone().lock_owned().await;
             let scx = self.scx.clone();

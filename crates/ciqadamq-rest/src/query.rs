@@ -1,4 +1,4 @@
-//! Strict reading of a query string: no parameter unknown, none twice.
+//! Strict parsing of a query string, which refuses unknown and repeated parameters.
 
 use salvo::http::Request;
 
@@ -17,7 +17,7 @@ impl Query {
         Self::parse(req.uri().query().unwrap_or_default())
     }
 
-    /// Refuses any other parameter than `known`: who asks for something that is not done must not take it for done.
+    /// Refuses all parameters but `known`, so that a client never assumes that an ignored one took effect.
     pub(crate) fn only(&self, known: &[&str]) -> Result<(), ApiError> {
         let Some((name, _)) = self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) else { return Ok(()) };
         let shown: String = name.chars().take(64).flat_map(char::escape_debug).collect();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn repeated_or_malformed_parameters_are_refused() {
         for bad in ["limit=1&limit=1", "after=%ff", "%ff=1"] {
             assert!(Query::parse(bad).is_err(), "{bad}");
         }

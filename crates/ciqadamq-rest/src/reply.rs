@@ -1,4 +1,4 @@
-//! Answers that are not refusals.
+//! Successful responses.
 
 use salvo::http::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use salvo::http::{Request, ResBody, Response, StatusCode};

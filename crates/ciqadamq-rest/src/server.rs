@@ -24,41 +24,41 @@ use crate::service::{Pipeline, Scope};
 use crate::state::{NodeView, SERVICE, ThisNode};
 use crate::waiting::Waiting;
 
-/// How much longer than the grace a shutdown may take: what was cut has to come to its end.
+/// The time after the grace period for cancelled requests to end.
 const CUT_TIME: Duration = Duration::from_secs(1);
 
 /// Why the API does not run.
 #[derive(Debug, Error)]
 pub enum RestError {
-    /// values that cannot work
+    /// The configuration has invalid values.
     #[error("api: {}", .0.join("; "))]
     Config(Vec<String>),
-    /// the address is taken, or not ours
+    /// The address is in use or does not belong to this host.
     #[error("api.addr: cannot listen on {addr}; stop the process that uses it or choose another address")]
     Bind {
-        /// the address
+        /// The address.
         addr: SocketAddr,
-        /// why
+        /// The system's error.
         source: io::Error,
     },
-    /// the address of the internal routes is taken, or not ours
+    /// The address for the internal routes is in use or does not belong to this host.
     #[error("api.internal_addr: cannot listen on {addr}; stop the process that uses it or choose another address")]
     BindInternal {
-        /// the address
+        /// The address.
         addr: SocketAddr,
-        /// why
+        /// The system's error.
         source: io::Error,
     },
-    /// the registry has metrics of that name already
+    /// The metrics are already registered.
     #[error("the metrics of the REST API cannot be registered")]
     Metrics(#[from] prometheus::Error),
-    /// the OpenAPI document cannot be made
+    /// The OpenAPI document could not be generated.
     #[error("cannot generate the OpenAPI document")]
     OpenApi(#[from] serde_json::Error),
 }
 
 impl App {
-    /// Everything but the listener.
+    /// Builds the API's state, without a listener.
     pub(crate) fn new(
         config: RestConfig,
         transport: RestTransport,
@@ -97,7 +97,7 @@ impl App {
     }
 }
 
-/// A running API. Dropping it cuts it off; [`Server::shutdown`] is the polite way.
+/// A running API. Dropping it closes all connections at once; [`Server::shutdown`] lets requests finish.
 pub struct Server {
     app: Arc<App>,
     local_addr: SocketAddr,
@@ -107,9 +107,9 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the listener and serves. `node` tells what only the engine knows.
+    /// Opens the listener and starts serving. `node` supplies the node's id and plugins.
     ///
-    /// Must be called in a tokio runtime. Fails if the address cannot be had; nothing runs then.
+    /// Must be called in a tokio runtime. Fails if the address cannot be bound.
     pub async fn start(config: RestConfig, deps: RestDeps, node: Arc<dyn NodeView>) -> Result<Self, RestError> {
         Self::open(App::new(config, RestTransport::default(), deps, node)?).await
     }

@@ -1,8 +1,9 @@
-//! What happens to every request before and after its handler: the token, the route, the time limit, the metrics.
+//! The pipeline around every handler: routing, the token check, the timeout and the metrics.
 //!
-//! The token is checked before anything of the body is read, so a stranger costs one small answer. Where tokens come from a
-//! vault, an unknown one waits until the vault was asked whether it has rotated; see [`ciqadamq_core::SecretRefresh`]. A path that does
-//! not exist needs a token too: without one, the API only tells whether the node is alive.
+//! The token is checked before the body is read, so an unauthenticated request costs only a small response. If tokens
+//! come from a vault, an unknown one waits until the vault has been checked for a rotation; see
+//! [`ciqadamq_core::SecretRefresh`]. Unknown paths need a token too, so that the API reveals only whether the node is
+//! alive.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,9 +33,9 @@ const UNMATCHED: &str = "unmatched";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     All,
-    /// all but `/internal/*`
+    /// All except `/internal/*`.
     Public,
-    /// `/internal/*` alone
+    /// Only `/internal/*`.
     Internal,
 }
 
@@ -88,7 +89,7 @@ impl Handler for Pipeline {
     }
 }
 
-/// Another node takes a 503 for "nothing was done", so it is told something else.
+/// The response after a timeout. Another node gets a 504, because it takes a 503 to mean that its call had no effect.
 fn late(found: Option<(&'static Route, Option<&str>)>, error: &'static str) -> ApiError {
     match found {
         Some((route, _)) if route.guard == Guard::Replication => ApiError::new(StatusCode::GATEWAY_TIMEOUT, error),
@@ -161,7 +162,7 @@ impl Pipeline {
             return Ok(());
         }
         match self.look_again(credential, token, peer).await {
-            // The brake is not asked: it must never hold off a token that is right.
+            // Skip throttling, which must never refuse a correct token.
             _ if self.app.deps.tokens.admits(credential, token) => return Ok(()),
             Some(LookedAgain::Busy) => {
                 refused("busy");
@@ -182,21 +183,21 @@ impl Pipeline {
             return Err(error.retry_after(wait.as_secs() + 1));
         }
         refused("wrong");
-        // Bounded by the brake: at most so many lines a minute and source.
+        // Throttling limits these lines for each address.
         let peer = peer.map(tracing::field::display);
         let credential = self.app.deps.tokens.name(credential);
         tracing::warn!(target: AUDIT, event = "token_refused", reason = "wrong", credential, peer, "wrong REST token");
         Err(ApiError::unauthorized("the token is wrong", "Bearer realm=\"ciqadamq\", error=\"invalid_token\""))
     }
 
-    /// A token that is not in force may be one that was put into the vault a moment ago.
+    /// Rereads the secrets, because an unknown token may just have been stored in the vault.
     ///
-    /// `/internal/*` takes the management token while there is no other, and the first other one may be this very token: both
-    /// are looked for, at once, for a caller may have no time to wait for one after the other.
+    /// While `/internal/*` accepts the management token, the unknown one may be a new management token or the first
+    /// replication token. Both are read concurrently, because the caller may time out during two reads in a row.
     async fn look_again(&self, credential: Credential, token: &[u8], peer: Option<SocketAddr>) -> Option<LookedAgain> {
         let app = &self.app;
         let refresh = app.deps.refresh.as_ref()?;
-        // What can be no token costs the vault nothing.
+        // A malformed token causes no read of the vault.
         check_token(token).ok()?;
         let Some(_place) = app.waiting.place(peer.map(|peer| peer.ip())) else { return Some(LookedAgain::Busy) };
         let token = token.to_vec();
@@ -219,14 +220,14 @@ impl Pipeline {
     fn finish(&self, req: &Request, res: &mut Response, method: &Method) {
         let status = res.status_code.unwrap_or(StatusCode::OK);
         if (status.is_client_error() || status.is_server_error()) && (res.body.is_none() || res.body.is_error()) {
-            // Something in salvo refused: it gets our shape too.
+            // salvo has produced this error itself, so convert it to our format.
             ApiError::new(status, status.canonical_reason().unwrap_or("refused").to_ascii_lowercase()).render(res);
         }
         let headers = res.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         if !req.body().is_end_stream() {
-            // The body was not wanted, and its bytes must not be taken for the next request.
+            // Close the connection, so that the unread body is not parsed as the next request.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if method == Method::HEAD {
@@ -238,7 +239,7 @@ impl Pipeline {
     }
 }
 
-/// The one bearer token of a request. Two headers are none: nobody knows which one a proxy looked at.
+/// The request's bearer token. Two headers count as none, because a proxy may have checked the other one.
 pub(crate) fn bearer(req: &Request) -> Option<&[u8]> {
     let mut headers = req.headers().get_all(AUTHORIZATION).iter();
     let (Some(header), None) = (headers.next(), headers.next()) else { return None };

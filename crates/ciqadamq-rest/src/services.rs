@@ -1,6 +1,6 @@
 //! `/internal/v1/{service}`: calls between nodes, handed to the service of that name as bytes.
 //!
-//! What they mean is the services' business; the token, the size and the time are checked here.
+//! This module checks the token, the size and the time. The services interpret the bytes.
 
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, ServiceError};
 use ciqadamq_peers::{NO_SUCH_SERVICE, OFFER_HEADER, PROTOCOL};

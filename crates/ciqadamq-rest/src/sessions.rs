@@ -1,4 +1,4 @@
-//! `/api/v1/sessions`: looking at sessions and ending them.
+//! `/api/v1/sessions`: lists and ends sessions.
 
 use ciqadamq_core::{AUDIT, Page, SessionControl, SessionDetails, SessionQuery};
 use salvo::Depot;
@@ -11,7 +11,7 @@ use crate::error::ApiError;
 use crate::query::{LIMIT_MAX, Query};
 use crate::reply::{Answer, Reply};
 
-/// Sessions on one page when nothing is said.
+/// The default number of sessions on a page.
 const LIMIT_DEFAULT: usize = 100;
 
 /// One session, online or waiting for its client.
@@ -122,7 +122,7 @@ async fn search(sessions: &dyn SessionControl, query: SessionQuery, online: Opti
     {
         return page;
     }
-    // One more than shown tells whether there is more.
+    // Request one extra session to find out whether there is a next page.
     let limit = query.limit;
     let mut found = sessions.list(&SessionQuery { limit: limit + 1, ..query }).await;
     let has_more = found.len() > limit;

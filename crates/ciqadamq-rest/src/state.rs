@@ -1,4 +1,4 @@
-//! What this node says of itself, to operators and to the other nodes.
+//! The state that this node reports to operators and to other nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,18 +13,18 @@ use parking_lot::RwLock;
 use salvo::oapi::ToSchema;
 use serde::{Deserialize, Serialize};
 
-/// The internal service that answers with a [`Said`] as JSON, whatever it is asked.
+/// The internal service that responds to any call with a [`Said`] as JSON.
 pub(crate) const SERVICE: &str = "node";
 /// The part whose role is the node's.
 pub(crate) const USERS: &str = "users";
 
-/// What the API cannot know without the engine.
+/// The facts that the API gets from rmqtt.
 #[async_trait]
 pub trait NodeView: Send + Sync {
     /// This node's id.
     fn node_id(&self) -> u64;
 
-    /// What runs here, sorted by name; `None` if it cannot be told right now because a plugin is being switched.
+    /// The plugins, sorted by name. `None` while one is being started or stopped.
     async fn plugins(&self) -> Option<Vec<PluginView>>;
 }
 
@@ -40,10 +40,10 @@ pub struct PluginView {
     pub active: bool,
 }
 
-/// What another node asks for.
+/// This node's response to another node.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Said {
-    /// who answers
+    /// The responding node.
     pub(crate) id: NodeId,
     #[serde(flatten)]
     pub(crate) state: NodeState,
@@ -202,7 +202,7 @@ pub(crate) struct ThisNode {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) version: String,
     pub(crate) started: Instant,
-    /// where the API listens; `None` while it is stopped
+    /// The API's address; `None` while it is stopped.
     pub(crate) local_addr: RwLock<Option<SocketAddr>>,
 }
 

@@ -1,4 +1,4 @@
-//! A file that keeps a token for a node that was given none.
+//! Generates and stores a token for a node that has none configured.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -13,52 +13,52 @@ use zeroize::Zeroizing;
 
 use crate::tokens::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN, TokenError, check_token};
 
-/// Random bytes in a token that is made here: nobody guesses 256 bits.
+/// The number of random bytes in a generated token.
 const TOKEN_RANDOM_BYTES: usize = 32;
 
 /// Why there is no token from this file.
 #[derive(Debug, Error)]
 pub enum TokenFileError {
-    /// reading or writing failed
+    /// Reading or writing failed.
     #[error("token file `{}`: {what}", path.display())]
     Io {
-        /// the file
+        /// The file's path.
         path: PathBuf,
-        /// what was tried
+        /// The operation that failed.
         what: &'static str,
-        /// why it failed
+        /// The system's error.
         source: io::Error,
     },
-    /// all users may access it
+    /// All users of the machine can access the file.
     #[error("token file `{}` is readable by others; run chmod 600 {}", path.display(), path.display())]
     Exposed {
-        /// the file
+        /// The file's path.
         path: PathBuf,
     },
-    /// not a file
+    /// The path is not a regular file.
     #[error("token file `{}` is not a regular file; remove it or configure a token", path.display())]
     NotAFile {
-        /// the path
+        /// The path.
         path: PathBuf,
     },
-    /// what stands in it is no token
+    /// The file does not hold a valid token.
     #[error("token file `{}`: {reason}; remove the file to generate a new token", path.display())]
     Content {
-        /// the file
+        /// The file's path.
         path: PathBuf,
-        /// what is wrong
+        /// The problem.
         reason: TokenError,
     },
-    /// the operating system gave no random bytes
+    /// The operating system supplied no random bytes.
     #[error("no random bytes for a token")]
     Random,
 }
 
 /// Reads the token at `path`, or makes one and puts it there, readable by its owner alone.
 ///
-/// A new file is written under another name, flushed to disk and then linked into place, so that there is never half
-/// a token; of two processes that do so at once, both end with the same. An existing file is read with
-/// [`file_text`]. On Unix a file that all users may access is refused.
+/// A new file is written under a temporary name, synced and then linked into place. It therefore never holds half a
+/// token, and two processes that race end with the same one. An existing file is read with [`file_text`]. On Unix, a
+/// file that all users can access is refused.
 pub fn load_or_create_token_file(path: &Path) -> Result<Secret, TokenFileError> {
     if let Some(token) = load(path)? {
         return Ok(token);
@@ -70,7 +70,7 @@ pub fn load_or_create_token_file(path: &Path) -> Result<Secret, TokenFileError> 
         tracing::info!(path = %path.display(), "token generated");
         return Ok(Secret::new(token.as_bytes()));
     }
-    // Somebody else was quicker: theirs counts.
+    // Another process created the file first, so use its token.
     load(path)?.ok_or_else(|| io_error(path, "was deleted while being read", io::ErrorKind::NotFound.into()))
 }
 
@@ -80,7 +80,7 @@ fn load(path: &Path) -> Result<Option<Secret>, TokenFileError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(io_error(path, "cannot be opened", e)),
     };
-    // Asked of the open file, not of the path, which may be another file by now.
+    // Examine the open file and not the path, which may name another file by now.
     let metadata = file.metadata().map_err(|e| io_error(path, "cannot be examined", e))?;
     if !metadata.is_file() {
         return Err(TokenFileError::NotAFile { path: path.into() });
@@ -104,7 +104,7 @@ fn load(path: &Path) -> Result<Option<Secret>, TokenFileError> {
     Ok(Some(Secret::new(token)))
 }
 
-/// `false` if a file stood there meanwhile.
+/// Returns `false` if another process created the file first.
 fn create(path: &Path, token: &str) -> Result<bool, TokenFileError> {
     let directory = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -116,12 +116,12 @@ fn create(path: &Path, token: &str) -> Result<bool, TokenFileError> {
     let placed = written.and_then(|()| match fs::hard_link(&draft, path) {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-        // Some file systems have no links; there the rename may replace the file of a process that was as quick.
+        // Some file systems have no hard links. A rename works there, but may replace a concurrent process's file.
         Err(_) => fs::rename(&draft, path).map(|()| true).map_err(|e| io_error(path, "cannot be put in place", e)),
     });
     // After a rename or a failed creation there is nothing to remove, and a leftover draft harms nobody.
     let _ = fs::remove_file(&draft);
-    // Directories cannot be flushed everywhere; where they can, the name is durable from here on.
+    // Sync the directory to make the name durable. Only Unix supports that.
     #[cfg(unix)]
     if let Ok(true) = placed {
         File::open(directory).and_then(|d| d.sync_all()).map_err(|e| io_error(path, "cannot be flushed to disk", e))?;
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newline_at_the_end_is_tolerated_and_what_is_garbage_or_short_is_not() {
+    fn a_final_newline_is_ignored_and_an_invalid_or_short_token_refused() {
         let dir = tempfile::tempdir().unwrap();
         for (content, good) in [
             ("tok-0123456789ab\n", true),

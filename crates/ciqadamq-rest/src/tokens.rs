@@ -1,4 +1,4 @@
-//! Who may call: bearer tokens, compared without telling how close a guess was.
+//! The API's bearer tokens, which are compared in constant time.
 
 use std::time::{Duration, Instant};
 
@@ -10,34 +10,34 @@ use thiserror::Error;
 
 /// Longest token in bytes.
 pub const TOKEN_BYTES_MAX: usize = 4096;
-/// Shortest token in a file, in bytes; one that comes with the configuration was judged there.
+/// The shortest token in a file, in bytes. The configuration checks its own tokens.
 pub(crate) const TOKEN_BYTES_MIN: usize = 16;
 
 /// Which of the two credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Credential {
-    /// the token of operators and backends
+    /// The token of operators and backends.
     Management,
-    /// the token the nodes use among themselves, for `/internal/*`
+    /// The token that the nodes use among themselves, for `/internal/*`.
     Replication,
 }
 
 /// Why a token cannot be used. Never holds the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// nothing in it
+    /// The token is empty.
     #[error("the token is empty; set a value, or remove the setting to generate one")]
     Empty,
-    /// easily guessed
+    /// The token is short enough to guess.
     #[error("the token has fewer than {TOKEN_BYTES_MIN} characters")]
     TooShort,
-    /// longer than a header should be
+    /// The token is too long for an HTTP header.
     #[error("the token has more than {TOKEN_BYTES_MAX} bytes")]
     TooLong,
-    /// would not survive in a header
+    /// The token has a character that an HTTP header cannot carry.
     #[error("the token must be printable ASCII without spaces")]
     Characters,
-    /// the read-only token equals a token with more rights
+    /// The read-only token equals a token with more rights.
     #[error("the read-only token must differ from the management and replication tokens")]
     Reused,
 }
@@ -45,7 +45,7 @@ pub enum TokenError {
 /// A token as it is kept: its SHA-256. Digests have one length, so comparing them does not tell the token's length.
 struct Slot {
     current: [u8; 32],
-    /// the one before and when it stops working
+    /// The previous token, and the end of its overlap.
     previous: Option<([u8; 32], Instant)>,
 }
 
@@ -57,7 +57,7 @@ impl Slot {
 
     fn admits(&self, presented: &[u8; 32], now: Instant) -> bool {
         let current = self.current.ct_eq(presented);
-        // Both are compared, whatever the first said.
+        // Always compare both, so that the time does not reveal which one matched.
         let previous = self
             .previous
             .as_ref()
@@ -66,17 +66,17 @@ impl Slot {
     }
 }
 
-/// What opens `/internal/*`.
+/// The token that `/internal/*` accepts.
 enum Replication {
-    /// a token of its own
+    /// The replication token.
     Own(Slot),
-    /// the management token: there is no other
+    /// The management token, because there is no replication token.
     Management,
-    /// nothing: whether there is another is not known yet
+    /// None, until it is known whether a replication token exists.
     Closed,
 }
 
-/// The tokens in force. Shared by the API and by whoever rotates them.
+/// The accepted tokens. The API shares them with the code that rotates them.
 ///
 /// In a cluster every node has its own copy; after a rotation the overlap covers the time until all have the new one.
 pub struct Tokens {
@@ -112,13 +112,13 @@ impl Tokens {
         self.read_only.as_ref().is_some_and(|slot| slot.admits(&digest(presented), Instant::now()))
     }
 
-    /// Closes `/internal/*` until [`Tokens::replace`] or [`Tokens::open_with_management`]: whether there is a replication
-    /// token is not known, and the holders of the management token must not profit from that.
+    /// Closes `/internal/*` until [`Tokens::replace`] or [`Tokens::open_with_management`]. Use it while it is unknown
+    /// whether a replication token exists, so that the management token does not get access by default.
     pub fn close_replication(&self) {
         *self.replication.write() = Replication::Closed;
     }
 
-    /// There is no replication token: `/internal/*`, if it was closed, takes the management token.
+    /// Lets a closed `/internal/*` accept the management token, once it is known that there is no replication token.
     pub fn open_with_management(&self) {
         let mut place = self.replication.write();
         if matches!(*place, Replication::Closed) {
@@ -126,8 +126,8 @@ impl Tokens {
         }
     }
 
-    /// Puts `new` in the place of a token. The one before keeps working for `overlap`, the one before that stops at
-    /// once. The token that is already there changes nothing.
+    /// Rotates a token. The previous one stays valid for `overlap`, and any older one ends at once. Passing the current
+    /// token changes nothing.
     pub fn replace(&self, credential: Credential, new: &Secret, overlap: Duration) -> Result<(), TokenError> {
         let mut slot = Slot::new(new)?;
         let take_over = |old: &Slot, slot: &mut Slot| {
@@ -163,7 +163,7 @@ impl Tokens {
         matches!(*self.replication.read(), Replication::Management)
     }
 
-    /// By which token what `credential` guards is opened, for the audit.
+    /// The name of the token that currently serves as `credential`, for audit events.
     pub fn name(&self, credential: Credential) -> &'static str {
         match credential {
             Credential::Replication if !self.management_opens_internal() => "replication",
@@ -171,7 +171,7 @@ impl Tokens {
         }
     }
 
-    /// Whether `presented` opens what `credential` guards.
+    /// Whether `presented` is accepted as `credential`.
     pub fn admits(&self, credential: Credential, presented: &[u8]) -> bool {
         let presented = digest(presented);
         let now = Instant::now();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_token_opens() {
+    fn only_the_exact_token_is_accepted() {
         let tokens = Tokens::new(&secret("abc"), None).unwrap();
         assert!(tokens.admits(Management, b"abc"));
         for wrong in [&b""[..], b"ab", b"abcd", b"abd", b"ABC", b"abc "] {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_management_token_opens_the_internal_routes_only_while_they_have_none_of_their_own() {
+    fn internal_routes_accept_the_management_token_only_without_a_replication_token() {
         let tokens = Tokens::new(&secret("m"), None).unwrap();
         assert!(tokens.admits(Replication, b"m") && tokens.management_opens_internal());
         let tokens = Tokens::new(&secret("m"), Some(&secret("r"))).unwrap();
@@ -240,7 +240,7 @@ mod tests {
         let tokens = Tokens::new(&secret("one"), None).unwrap();
         tokens.replace(Management, &secret("two"), Duration::from_secs(600)).unwrap();
         assert!(tokens.admits(Management, b"one") && tokens.admits(Management, b"two"));
-        // Told the same again, the overlap neither ends nor starts anew.
+        // Setting the same token again neither ends nor restarts the overlap.
         tokens.replace(Management, &secret("two"), Duration::ZERO).unwrap();
         assert!(tokens.admits(Management, b"one"));
         tokens.replace(Management, &secret("three"), Duration::ZERO).unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn while_it_is_not_known_whether_there_is_a_replication_token_nothing_opens_the_internal_routes() {
+    fn internal_routes_are_closed_while_the_replication_token_is_unknown() {
         let tokens = Tokens::new(&secret("m"), None).unwrap();
         tokens.close_replication();
         assert!(!tokens.admits(Replication, b"m") && !tokens.management_opens_internal());
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_replication_token_leaves_other_nodes_the_overlap() {
+    fn the_management_token_overlaps_with_the_first_replication_token() {
         let tokens = Tokens::new(&secret("m"), None).unwrap();
         tokens.replace(Replication, &secret("r"), Duration::from_secs(600)).unwrap();
         assert!(tokens.admits(Replication, b"r") && tokens.admits(Replication, b"m"));

@@ -224,7 +224,7 @@ pub(crate) async fn create_user(req: &mut Request, depot: &mut Depot) -> Answer 
     let config = &call.app.config;
     let new = CreateUser::read(read_object(req, config.body_bytes_max, config.request_timeout).await?)?;
     let exists = || ApiError::from(ciqadamq_core::ExecuteError::Rejected(ciqadamq_core::Rejection::Exists));
-    // Told now, a repeated creation costs no hash. The directory decides again when it is executed.
+    // Check early, so that a repeated creation costs no hash. The directory checks again when it executes the command.
     if call.user(new.username.as_str())?.is_some() && call.latest(new.username.as_str()).await?.is_some() {
         return Err(exists());
     }
@@ -324,7 +324,7 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
     if let Some((hashed, password)) = hashed.zip(change.password) {
         remember(call, username.as_str(), &hashed, &password);
     }
-    // Somebody may have deleted the user in between; then that is what there is to tell.
+    // If the user was deleted in between, report that.
     let user = call.user(username.as_str())?.ok_or_else(ApiError::no_such_user)?;
     Reply::json(&UserView::from(&*user))
 }
@@ -339,7 +339,7 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
 )]
 pub(crate) async fn delete_user(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    // What cannot be a username is nobody's.
+    // An invalid name cannot belong to a user.
     let username = Username::new(&call.parameter).map_err(|_| ApiError::no_such_user())?;
     call.change("user_deleted", String::new(), Command::Delete { username }).await?;
     Ok(Reply::no_content())

@@ -1,4 +1,4 @@
-//! Requests that wait to hear whether a token has rotated, counted by where they come from: one source leaves places to others.
+//! Limits each address's requests that wait for a token to be reread, so that one address cannot crowd out the others.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use ciqadamq_core::host_key;
 use parking_lot::Mutex;
 
-/// Requests of one source that may wait. A secret has places for four times as many.
+/// The most waiting requests per address. A secret allows four times as many in total.
 pub(crate) const WAITING_MAX: usize = 64;
 
-/// How many wait by source address; an IPv6 source is its /64 network. No larger than the number of those who wait.
+/// The number of waiting requests of each IPv4 address or IPv6 /64 network. Addresses without any have no entry.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(Mutex<HashMap<Option<IpAddr>, usize>>);
 
-/// A place among them, given back when it is dropped.
+/// Counts one waiting request until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Place<'a> {
     waiting: &'a Waiting,
@@ -22,7 +22,7 @@ pub(crate) struct Place<'a> {
 }
 
 impl Waiting {
-    /// A place for one more, unless the source has them all.
+    /// Counts another request. Returns `None` if its address is at the limit.
     pub(crate) fn place(&self, source: Option<IpAddr>) -> Option<Place<'_>> {
         let source = source.map(host_key);
         let mut waiting = self.0.lock();
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_has_so_many_places_and_gives_them_back() {
+    fn waiting_requests_are_limited_per_address() {
         let waiting = Waiting::default();
         let [a, b]: [Option<IpAddr>; 2] = ["192.0.2.1", "192.0.2.2"].map(|ip| Some(ip.parse().unwrap()));
         let mut places: Vec<_> = (0..WAITING_MAX).map(|_| waiting.place(a).unwrap()).collect();

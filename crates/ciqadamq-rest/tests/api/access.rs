@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::support::{config, encode, start, start_with};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_access_rule_says_what_it_would_do_and_why() {
+async fn the_acl_check_reports_the_decision_and_its_reason() {
     let api = start().await;
     api.create("t", "u1").await;
     api.create("boss", "u2").await;
@@ -45,7 +45,7 @@ async fn the_access_rule_says_what_it_would_do_and_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_the_access_rule_says_so() {
+async fn the_acl_check_reports_a_disabled_acl() {
     let api = start_with(ciqadamq_rest::RestConfig { acl_enabled: false, ..config() }, None).await;
     api.create("t", "u1").await;
     let (_, said) = api.post("/api/v1/acl/check", &json!({"username": "t", "action": "subscribe", "topic": "#"})).await;

@@ -1,4 +1,4 @@
-//! Calls between nodes, and members taken in and out.
+//! Calls between nodes, and membership changes.
 
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -94,7 +94,7 @@ impl ClusterPart for FakePart {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_taken_in_and_out_and_each_raft_is_shown() {
+async fn members_are_added_and_removed_and_each_raft_is_shown() {
     let api = start().await;
     let path = "/api/v1/cluster/members";
     assert_eq!(api.post(path, &json!({"id": 2, "url": "http://n2:8090"})).await.0, 409, "nothing is replicated here");
@@ -127,7 +127,7 @@ async fn members_are_taken_in_and_out_and_each_raft_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_says_how_it_is_and_who_does_not_answer_is_listed_with_the_reason() {
+async fn every_node_is_listed_with_its_state_or_its_error() {
     let (api, other) = (start().await, start_node(8).await);
     other.health.set("users", Condition::Unmet("catching up".into()));
     other.cluster.enter("users", Arc::new(FakePart::default()));
@@ -168,7 +168,7 @@ async fn every_node_says_how_it_is_and_who_does_not_answer_is_listed_with_the_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_role_of_a_node_is_what_it_is_among_the_members_of_the_user_directory() {
+async fn a_nodes_role_is_its_role_in_the_user_directory() {
     let api = start().await;
     api.cluster.enter("users", Arc::new(FakePart::default()));
     let role = async || api.get("/api/v1/cluster").await.1["nodes"].as_array().unwrap().last().unwrap()["role"].clone();

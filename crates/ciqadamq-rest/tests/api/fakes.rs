@@ -198,7 +198,7 @@ impl NodeView for FakeNode {
 /// What another node does when it is called.
 #[derive(Clone)]
 pub enum Peer {
-    /// It answers with the service of that name; nobody looks at the token.
+    /// It runs the named service, without checking the token.
     Node(Arc<InternalServices>),
     /// It answers with this.
     Says(Vec<u8>),

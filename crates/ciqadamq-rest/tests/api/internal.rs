@@ -22,7 +22,7 @@ async fn an_export_can_be_put_back_record_by_record() {
         assert_eq!(to.post("/internal/replicate", &json!({"op": "upsert", "user": user})).await.0, 204);
     }
     assert_eq!(to.get("/internal/users-full").await.1, export);
-    // Again: it replaces.
+    // A second import replaces the user.
     let mut user = export["users"][1].clone();
     user["userid"] = json!("u9");
     assert_eq!(to.post("/internal/replicate", &json!({"op": "upsert", "user": user})).await.0, 204);

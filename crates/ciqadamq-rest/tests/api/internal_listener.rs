@@ -35,7 +35,7 @@ async fn with_a_listener_of_its_own_internal_answers_there_and_nowhere_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_address_does_not_take_all_places() {
+async fn one_address_cannot_use_all_connections() {
     let api = start_with(RestConfig { max_connections_per_address: 2, ..config() }, None).await;
     let mut kept = [connect(api.addr).await, connect(api.addr).await];
     for stream in &mut kept {

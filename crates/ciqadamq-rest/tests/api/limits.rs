@@ -60,7 +60,7 @@ async fn a_connection_over_the_limit_waits_for_its_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_and_dawdling_connections_are_closed() {
+async fn silent_and_slow_connections_are_closed() {
     // A timeout that ignored the configuration would close this older connection first.
     let patient = start_with(without_timeouts(), None).await;
     let mut older = connect(patient.addr).await;
@@ -100,7 +100,7 @@ async fn a_head_is_bounded_to_the_byte_and_in_the_number_of_its_headers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_that_drips_is_cut_without_an_answer() {
+async fn a_trickling_head_is_closed_without_a_response() {
     let api = start_with(RestConfig { header_timeout: Duration::from_millis(300), ..without_timeouts() }, None).await;
     let (mut reader, mut writer) = connect(api.addr).await.into_split();
     // The bytes never stop, so a timeout that each byte restarted would never fire.
@@ -128,7 +128,7 @@ async fn a_client_that_does_not_read_loses_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_that_does_not_come_is_a_503() {
+async fn a_handler_that_times_out_gives_a_503() {
     let api = start_with(
         RestConfig {
             request_timeout: Duration::from_millis(150),

@@ -74,7 +74,7 @@ async fn a_query_that_is_not_understood_is_refused_by_field() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_that_breaks_off_is_not_taken_for_a_whole_one() {
+async fn an_interrupted_list_does_not_look_complete() {
     let api = start().await;
     api.directory.fill(1200);
     api.directory.pages_left.store(2, Ordering::Relaxed);

@@ -96,7 +96,7 @@ async fn another_content_type_is_a_415() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_body_is_a_413_before_it_is_sent_and_while_it_is_sent() {
     let api = start().await;
-    // A gigabyte is announced, nothing of it is sent.
+    // The request announces a gigabyte, but sends none of it.
     let answer = api.raw_post(&format!("{JSON}content-length: 1073741824\r\n"), b"").await;
     assert_eq!(answer.status, 413);
     assert!(answer.json()["error"].as_str().unwrap().contains("65536"));
@@ -114,7 +114,7 @@ async fn a_long_body_is_a_413_before_it_is_sent_and_while_it_is_sent() {
     let chunk = [b"10000\r\n", vec![b' '; 0x10000].as_slice(), b"\r\n"].concat();
     let body = [chunk.as_slice(), b"1\r\n \r\n0\r\n\r\n"].concat();
     assert_eq!(api.raw_post(&format!("{JSON}transfer-encoding: chunked\r\n"), &body).await.status, 413);
-    // Exactly the limit is taken in (and is no JSON object).
+    // A body of exactly the limit is read, and then refused as invalid JSON.
     let body = vec![b' '; 65_536];
     assert_eq!(api.raw_post(&with_length(JSON, &body), &body).await.status, 400);
 }
@@ -153,7 +153,7 @@ async fn a_body_that_does_not_arrive_is_a_408() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_with_long_bodies_cost_one_small_answer_each() {
+async fn unauthenticated_long_bodies_cost_one_small_response_each() {
     let api = start().await;
     let head = "POST /api/v1/users HTTP/1.1\r\nhost: x\r\ncontent-length: 10485760\r\n\r\n";
     let request: Arc<[u8]> = [head.as_bytes(), &vec![b'x'; 10 << 20]].concat().into();

@@ -21,7 +21,7 @@ async fn ready_is_a_503_with_the_reasons_until_all_conditions_are_met() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_degraded_is_told_and_turns_nobody_away() {
+async fn a_degraded_condition_is_reported_and_the_node_stays_ready() {
     let api = start().await;
     api.health.set("secrets", Condition::Degraded("ciqada/api-token: vault: sealed".into()));
     let ready = said(api.client.get(api.url("/ready")).send().await.unwrap()).await;

@@ -40,7 +40,7 @@ async fn the_plugin_runs_and_can_be_stopped_and_started_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_for_the_plugins_and_a_stop_do_not_wait_for_each_other_for_ever() {
+async fn listing_the_plugins_during_a_stop_does_not_deadlock() {
     let scx = ServerContext::new().build().await;
     let handle = register(&scx, config()).await.unwrap();
     let addr = handle.local_addr().unwrap();
@@ -48,7 +48,7 @@ async fn a_request_for_the_plugins_and_a_stop_do_not_wait_for_each_other_for_eve
         .map(|_| {
             tokio::spawn(async move {
                 let client = reqwest::Client::builder().no_proxy().build().unwrap();
-                // The stop may come first and close the door.
+                // The stop may close the listener first.
                 while let Ok(answer) =
                     client.get(format!("http://{addr}/api/v1/cluster")).bearer_auth(TOKEN).send().await
                 {

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::fakes::{FakeDirectory, FakeHashing, FakeNode, FakePeers, FakeSessions};
 
 pub const TOKEN: &str = "the-management-token";
-/// Nothing here may take longer.
+/// The time limit of every wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Api {
@@ -89,12 +89,12 @@ pub async fn start_with(config: RestConfig, replication: Option<&str>) -> Api {
     start_parts(config, Parts::new(replication), None).await
 }
 
-/// As the node of that number.
+/// Starts an API with this node id.
 pub async fn start_node(id: u64) -> Api {
     start_as(id, config(), Parts::new(None), None).await
 }
 
-/// With somebody to ask about tokens that are not known.
+/// Starts an API that may reread its secrets for an unknown token.
 pub async fn start_parts(config: RestConfig, parts: Parts, refresh: Option<Arc<dyn SecretRefresh>>) -> Api {
     start_as(7, config, parts, refresh).await
 }

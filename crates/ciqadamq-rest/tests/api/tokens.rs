@@ -75,7 +75,7 @@ async fn only_one_whole_bearer_token_in_the_header_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guessing_is_braked_and_the_right_token_never() {
+async fn guessing_is_throttled_but_the_right_token_never_is() {
     let api = start().await;
     let guess = || async { api.client.get(api.url("/api/v1/users")).bearer_auth("guess").send().await.unwrap() };
     for _ in 0..20 {
@@ -128,7 +128,7 @@ async fn metrics_and_docs_are_open_as_the_configuration_says() {
     assert_eq!(api.get("/docs").await.0, 200);
 }
 
-/// A vault that has other tokens by now.
+/// A vault whose tokens have been rotated.
 struct Vault {
     tokens: Arc<Tokens>,
     says: LookedAgain,
@@ -158,7 +158,7 @@ async fn with_vault(says: LookedAgain, replication: Option<&str>) -> (crate::sup
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_is_not_known_is_asked_about_before_it_is_refused() {
+async fn an_unknown_token_causes_a_reread_before_it_is_refused() {
     let (api, vault) = with_vault(LookedAgain::Asked, Some("between-nodes")).await;
     let client = &api;
     let status = |path: &'static str, token: &'static str| async move {
@@ -183,7 +183,7 @@ async fn a_token_that_is_not_known_is_asked_about_before_it_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_replication_token_is_asked_about_like_any_other() {
+async fn the_first_replication_token_is_found_by_a_reread() {
     let (api, vault) = with_vault(LookedAgain::Asked, None).await;
     let status = async |token: &str| {
         api.client.get(api.url("/internal/users-full")).bearer_auth(token).send().await.unwrap().status().as_u16()
@@ -194,7 +194,7 @@ async fn the_first_replication_token_is_asked_about_like_any_other() {
     assert_eq!(status("rotated").await, 401, "from here on the management token is no way in");
 }
 
-/// A vault that takes its time until it is let go.
+/// A vault that does not respond until the test releases it.
 struct Slow {
     go: tokio::sync::Semaphore,
     asked: AtomicUsize,
@@ -210,7 +210,7 @@ impl SecretRefresh for Slow {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_address_does_not_take_all_places_of_those_who_wait() {
+async fn one_address_cannot_use_all_waiting_slots() {
     let slow = Arc::new(Slow { go: tokio::sync::Semaphore::new(0), asked: AtomicUsize::new(0) });
     let api = start_parts(config(), Parts::new(None), Some(slow.clone())).await;
     let from = |address: [u8; 4]| {
@@ -231,7 +231,7 @@ async fn one_address_does_not_take_all_places_of_those_who_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_too_many_wait_or_the_vault_is_silent_nothing_opens() {
+async fn an_unknown_token_is_refused_if_too_many_wait_or_the_vault_is_silent() {
     let guess = |api: &crate::support::Api| api.client.get(api.url("/api/v1/users")).bearer_auth("rotated").send();
     let (api, _) = with_vault(LookedAgain::NoAnswer, None).await;
     assert_eq!(guess(&api).await.unwrap().status(), 401);
@@ -242,12 +242,12 @@ async fn when_too_many_wait_or_the_vault_is_silent_nothing_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_turns_out_right_is_not_braked_whoever_guessed_before() {
+async fn a_rotated_token_is_accepted_from_a_throttled_address() {
     let (api, _) = with_vault(LookedAgain::Asked, None).await;
     for _ in 0..30 {
         api.client.get(api.url("/api/v1/users")).bearer_auth("guess").send().await.unwrap();
     }
-    // Every guess made the vault say the new one; the old one is what has to be asked about now.
+    // Each guess has loaded the new token. Rotate it away, so that the next request must read the vault again.
     api.tokens.replace(Credential::Management, &Secret::new("a"), Duration::ZERO).unwrap();
     api.tokens.replace(Credential::Management, &Secret::new("b"), Duration::ZERO).unwrap();
     let answer = api.client.get(api.url("/api/v1/users")).bearer_auth("rotated").send().await.unwrap();

@@ -135,7 +135,7 @@ async fn of_many_parallel_creations_of_one_name_one_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_says_what_it_changes() {
+async fn a_change_updates_the_given_fields() {
     let api = start().await;
     api.create("t", "u").await;
     let path = "/api/v1/users/t";
@@ -161,7 +161,7 @@ async fn a_change_says_what_it_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_done_now_is_a_503_that_says_when_to_come_back() {
+async fn a_busy_or_unavailable_directory_gives_a_503_with_retry_after() {
     let api = start().await;
     api.create("t", "u").await;
     let body = json!({"username": "new", "userid": "u", "password": "p"});
