@@ -7,7 +7,7 @@ use crate::values::{Config, OWN_PLUGINS};
 pub fn running(config: &Config) -> Vec<&'static str> {
     let own = OWN_PLUGINS.iter().map(|(name, _)| *name);
     let own = own.filter(|name| config.plugins.starts_own(name));
-    // It is no plugin that starts and does nothing.
+    // Leave out the plugins that this configuration gives nothing to do.
     let own = own.filter(|name| match *name {
         "ciqadamq-session-store" => config.keeps_sessions(),
         "ciqadamq-amqp" => config.rabbitmq.amqp_listeners().next().is_some(),

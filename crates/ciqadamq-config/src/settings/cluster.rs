@@ -1,5 +1,5 @@
-//! The cluster's settings. The check of the configuration asks for them too, and this file needs no more than that: the fuzz target
-//! of the configuration takes it in.
+//! The cluster's settings. The configuration's checks use them too, so its fuzz target includes this file, which must
+//! not depend on more.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub fn cluster(config: &Config) -> Option<ClusterConfig> {
         join_retry: Duration::from_secs(cluster.join_retry_secs.into()),
         join_max_retries: cluster.join_max_retries,
         keep_dead: Duration::from_secs(config.mqtt.max_session_expiry_secs.into()),
-        // In memory is in memory: that of this node will do.
+        // Without durability, a publisher need not wait for another node.
         publishers_wait: config.mqtt.durability != Durability::Memory,
         raft: RaftSettings {
             node_grpc_addrs: cluster.node_grpc_addrs.clone(),

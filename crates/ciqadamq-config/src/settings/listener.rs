@@ -31,15 +31,15 @@ pub fn listener(mqtt: &Mqtt, name: &str, addr: SocketAddr) -> Builder {
         .message_expiry_interval(Duration::from_secs(mqtt.message_expiry_secs.into()))
         // Resending on a live connection is forbidden by MQTT 5.0 §4.4; on reconnect the engine resends anyway.
         .message_retry_interval(Duration::ZERO)
-        // Lets `$exclusive/` and `$limit/` reach the access rule, which refuses them for that filter alone; left to the
-        // engine, such a filter would end a v3.1.1 connection.
+        // Lets `$exclusive/` and `$limit/` reach the ACL, which refuses only that filter. rmqtt would close a v3.1.1
+        // connection instead.
         .limit_subscription(true)
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn packets_wait_for_nothing_unless_they_are_allowed_to() {
+    fn tcp_nodelay_follows_the_setting() {
         let set = |tcp_nodelay| {
             let mqtt = super::Mqtt { tcp_nodelay, ..Default::default() };
             super::listener(&mqtt, "tcp", ([127, 0, 0, 1], 0).into()).nodelay

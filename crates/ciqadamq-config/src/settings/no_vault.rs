@@ -1,4 +1,4 @@
-//! This build can ask no HashiCorp Vault and no OpenBao.
+//! The stub for builds without support for HashiCorp Vault and OpenBao.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -25,7 +25,7 @@ fn vault_config(config: &Config, address: String, timeout: Duration, poll: Durat
         (Some(value), _) => Some(Credential::Value(value.clone())),
         (None, file) => file.clone().map(Credential::File),
     };
-    // What must be there was checked; an empty value is refused by the vault.
+    // The checks have ensured that required credentials are set. The vault would refuse an empty one anyway.
     let or_empty = |credential: Option<Credential>| credential.unwrap_or(Credential::Value(Secret::new("")));
     let mount = |usual: &str| vault.auth_mount.clone().unwrap_or_else(|| usual.into());
     let login = match vault.auth {

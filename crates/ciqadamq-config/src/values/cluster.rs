@@ -1,4 +1,4 @@
-//! What `[cluster]` says about the nodes, and whether it fits together.
+//! Reads the nodes from `[cluster]`, and checks that section for consistency.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,10 @@ use super::kinds::excerpt;
 use super::model::{Api, Cluster, Config, SecretsProvider};
 use super::read::Reading;
 
-/// A pause of this length is nothing special on a busy machine.
+/// The shortest election timeout. A busy machine often pauses for this long.
 const ELECTION_MIN_MS: u64 = 100;
 
-/// An entry `id@rest`. The kinds have checked that it is one.
+/// Splits an entry `id@rest`, whose format was checked when it was read.
 fn split(entry: &str) -> Option<(u16, &str)> {
     let (id, rest) = entry.split_once('@')?;
     Some((id.parse().ok()?, rest))
@@ -25,8 +25,8 @@ impl Cluster {
         ids(&self.node_grpc_addrs)
     }
 
-    /// Base URL of what each node's API has for other nodes, this one included: as configured, else the host of its gRPC
-    /// address and our own port for it.
+    /// The base URL of each node's internal API, including this one's. If none is configured, it combines the host of
+    /// the node's gRPC address with this node's port.
     pub fn api_urls(&self, api: &Api) -> Vec<(u64, String)> {
         let scheme = if self.peer_tls { "https" } else { "http" };
         if !self.node_api_addrs.is_empty() {
@@ -45,7 +45,7 @@ impl Cluster {
     }
 }
 
-/// Checks of a cluster that is asked for.
+/// Checks `[cluster]`, if the cluster is enabled.
 pub fn check(reading: &mut Reading) {
     if !reading.config.cluster.enabled {
         return;
@@ -147,7 +147,7 @@ fn problems(config: &Config) -> Vec<(&'static str, String)> {
         );
         found.push(("cluster.election_tick", text));
     }
-    // On top of what is set by keys, as the plugin will read it.
+    // Parse each extra line together with the generated settings, as the plugin will.
     let plugin = crate::settings::cluster(config).map(|settings| settings.raft);
     if let Some(mut plugin) = plugin {
         let more = std::mem::take(&mut plugin.more);

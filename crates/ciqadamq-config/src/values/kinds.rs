@@ -17,9 +17,9 @@ use super::model::{DbUrl, LogFilter};
 /// A value as it was given.
 #[derive(Debug, Clone, Copy)]
 pub enum Input<'a> {
-    /// in a file
+    /// From a file.
     Toml(&'a Value),
-    /// in an environment variable
+    /// From an environment variable.
     Text(&'a str),
 }
 
@@ -57,7 +57,7 @@ fn a_type(value: &Value) -> &'static str {
 
 /// A way to read and show values of one type.
 pub trait Kind {
-    /// the type
+    /// The type of the values.
     type Out;
     /// Reads a value; the error says what is wrong and what would be right.
     fn read(&self, input: Input<'_>) -> Result<Self::Out, ValueError>;
@@ -223,7 +223,7 @@ impl Kind for HttpServer {
     type Out = String;
     fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         let text = input.text("a URL, such as \"https://host.example:8200\"")?;
-        // The text is not repeated: somebody may have put a password into it.
+        // The error does not quote the text, which may contain a password.
         ciqadamq_secrets::parse_address(text)?;
         Ok(text.to_owned())
     }
@@ -276,16 +276,16 @@ impl Kind for VaultPath {
     }
 }
 
-/// What the API takes as a token.
+/// The longest secret, which is also the API's limit for a token.
 const SECRET_BYTES_MAX: usize = ciqadamq_secrets::value::VALUE_BYTES_MAX;
 
-/// Something secret: a least length, and values that somebody copied from an example.
+/// A secret value. It has a minimum length, and must not be a placeholder from an example.
 pub struct Hidden {
-    /// in bytes
+    /// The minimum length in bytes.
     pub min: usize,
-    /// only printable ASCII without spaces
+    /// Allow only printable ASCII without spaces.
     pub graphic_only: bool,
-    /// refused whatever their length, in lower case
+    /// Values that are refused at any length, in lower case.
     pub placeholders: &'static [&'static str],
 }
 
@@ -382,9 +382,9 @@ impl Kind for Networks {
     }
 }
 
-/// A list of addresses of nodes: `id@` and what `rest` accepts.
+/// A list of node addresses, each as `id@host:port` with an optional scheme.
 pub struct NodeList {
-    /// what stands before host and port, `http://` or nothing
+    /// The scheme before the host: `http://` or empty.
     pub scheme: &'static str,
 }
 
@@ -397,7 +397,7 @@ impl Kind for NodeList {
             let wrong = || invalid(format!("entries `id@{}host:port` with an id from 1 to 65535", self.scheme), entry);
             let (id, rest) = entry.split_once('@').ok_or_else(wrong)?;
             let id = u16::from_str(id).ok().filter(|id| *id > 0).ok_or_else(wrong)?;
-            // https:// will do where http:// does.
+            // `https://` is accepted wherever `http://` is.
             let rest = match self.scheme {
                 "" => Some(rest),
                 scheme => rest.strip_prefix(scheme).or_else(|| rest.strip_prefix("https://")),
@@ -449,7 +449,7 @@ impl Kind for Filter {
         if text.trim().is_empty() {
             return Err(ValueError::Empty { expected: wanted });
         }
-        // A word alone is a target: a level that is misspelt would switch everything off.
+        // `tracing` takes a bare word for a target, so a misspelt level would turn all logging off.
         let is_level = |word: &str| word.parse::<tracing::level_filters::LevelFilter>().is_ok();
         let mut words = text.split(',').map(str::trim).filter(|word| !word.contains(['=', '[', ':', '_']));
         if let Some(word) = words.find(|word| !word.is_empty() && !is_level(word)) {
@@ -470,12 +470,12 @@ fn quote(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// A wrong value may be anything: shown in one line, not longer than a line.
+/// Escapes and shortens a value, so that an error can quote it on one line.
 pub fn excerpt(text: &str) -> String {
     let mut shown = String::new();
     for c in text.chars().take(60) {
         match c {
-            // As it was written.
+            // Quotes and backslashes need no escape here.
             '"' | '\'' | '\\' => shown.push(c),
             c => shown.extend(c.escape_debug()),
         }

@@ -3,7 +3,8 @@
 use super::keys::KEYS;
 use super::model::Config;
 
-/// Every key with its value; keys without a value as comments. Readable as a configuration file again, but for secrets.
+/// Every key with its value, and unset keys as comments. Apart from its secrets, the result is a valid configuration
+/// file.
 pub fn effective(config: &Config) -> String {
     let mut text = String::new();
     let mut current = "";
@@ -16,7 +17,7 @@ pub fn effective(config: &Config) -> String {
         }
         match (key.show)(config) {
             Some(value) => text.push_str(&format!("{name} = {}\n", value.trim())),
-            // Left out it would have a value: it is switched off.
+            // The key is switched off. Omitting it would restore its default.
             None if (key.show)(&defaults).is_some() => text.push_str(&format!("{name} = \"\"\n")),
             None => text.push_str(&format!("# {name} is not set\n")),
         }

@@ -6,20 +6,20 @@ use std::path::PathBuf;
 /// Where a value was given.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// a file; line and column count from 1
+    /// A file. Lines and columns count from 1.
     File {
-        /// as the operator named it
+        /// The path, as the operator gave it.
         path: PathBuf,
-        /// line
+        /// The line.
         line: usize,
-        /// column, in characters
+        /// The column, in characters.
         column: usize,
     },
-    /// an environment variable
+    /// An environment variable.
     Env(&'static str),
-    /// a command line option
+    /// A command-line option.
     CommandLine,
-    /// nowhere: the built-in default
+    /// The built-in default.
     Default,
 }
 
@@ -37,11 +37,11 @@ impl fmt::Display for Place {
 /// One thing that keeps the broker from starting.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// where it is
+    /// Where the value was given.
     pub place: Place,
-    /// the key (`mqtt.tcp_addr`); empty if it is about the file as a whole
+    /// The key, such as `mqtt.tcp_addr`. Empty if the problem concerns the whole file.
     pub key: String,
-    /// what is wrong, and the remedy
+    /// The problem and its remedy.
     pub text: String,
 }
 
@@ -58,7 +58,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All of them.
+/// All problems of a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 

@@ -11,14 +11,14 @@ use super::kinds::Input;
 use super::model::Config;
 use super::problem::{Place, Problem};
 
-/// What was given: the values, where each came from, and what was wrong.
+/// The result of reading: the values, their origins, and the problems.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// the values
+    /// The values.
     pub config: Config,
-    /// where each key that was set got its value
+    /// Where each key that was set got its value.
     pub places: HashMap<&'static str, Place>,
-    /// what was wrong
+    /// The problems found so far.
     pub problems: Vec<Problem>,
 }
 

@@ -55,7 +55,7 @@ fn two_wrong_keys_are_both_named_with_their_lines() {
 }
 
 #[test]
-fn wrong_values_contradictions_and_variables_come_in_one_go() {
+fn wrong_values_contradictions_and_variables_are_reported_together() {
     let text = "[mqtt]\nmax_inflight = 70000\nsession_expiry_secs = 9000\n[acl]\non_deny = \"ignore\"\n";
     let found = problems(text, &[("AUTH_CACHE_TTL_SECS", "five"), ("VAULT_ADDR", "vault:8200")]);
     let all = found.join("\n");
@@ -127,7 +127,7 @@ fn a_variable_that_is_no_text_is_a_problem() {
 }
 
 #[test]
-fn what_cannot_be_kept_stops_the_start() {
+fn settings_that_cannot_be_honoured_stop_the_start() {
     let both = "[plugins]\nenable = [\"rmqtt-session-storage\"]\n";
     assert!(problem(both).contains("both keep sessions"));
     good(&format!("[mqtt]\npersist_messages = false\n{both}"), &[]);
@@ -158,7 +158,7 @@ fn nodes_of_a_cluster_may_have_their_token_from_a_vault() {
 }
 
 #[test]
-fn a_provider_of_secrets_has_what_it_needs() {
+fn a_provider_of_secrets_needs_its_settings() {
     let vault = "[secrets]\nprovider = \"vault\"\naddr = \"https://v:8200\"\n[secrets.vault]\n";
     for (text, wanted) in [
         ("[secrets]\nprovider = \"vault\"\n[secrets.vault]\ntoken = \"x\"\n", "set secrets.addr or VAULT_ADDR"),
@@ -183,7 +183,7 @@ fn a_provider_of_secrets_has_what_it_needs() {
 }
 
 #[test]
-fn what_is_odd_about_secrets_is_said() {
+fn doubtful_settings_of_secrets_cause_warnings() {
     let warned = |text: &str, env: &[(&str, &str)]| odd(&read(text, env)).join("\n");
     let addr = ("VAULT_ADDR", "http://127.0.0.1:8200");
     assert_eq!(warned("", &[addr]), "");
@@ -206,7 +206,7 @@ fn hyperion_vault_is_polled_once_an_hour_by_default() {
 }
 
 #[test]
-fn what_a_cluster_needs_is_said_in_one_go() {
+fn missing_cluster_settings_are_reported_together() {
     let all = problems("[cluster]\nenabled = true\n", &[]).join("\n");
     for wanted in ["cluster.node_id: is 0", "cluster.node_grpc_addrs: names fewer than two nodes"] {
         assert!(all.contains(wanted), "{wanted}\nnot in\n{all}");
@@ -251,7 +251,7 @@ fn an_invalid_cluster_value_is_not_also_reported_as_its_default() {
 }
 
 #[test]
-fn the_api_of_a_node_is_where_the_configuration_says_or_beside_its_grpc() {
+fn a_nodes_api_address_defaults_to_its_grpc_host() {
     let nodes = "[api]\naddr = \"0.0.0.0:8091\"\n[cluster]\nnode_grpc_addrs = [\"1@a:5363\", \"2@[::1]:5363\"]\n";
     let urls = |text: &str| {
         let config = good(text, &[]);
@@ -398,7 +398,7 @@ fn sections_and_values_are_not_mixed_up() {
 }
 
 #[test]
-fn broken_toml_is_reported_with_its_line_and_the_environment_all_the_same() {
+fn broken_toml_is_reported_with_its_line_and_the_environment_is_still_checked() {
     let found = problems("[mqtt]\ntcp_addr = \n", &[("NODE_ID", "-1")]);
     assert!(found.iter().any(|p| p.starts_with("c.toml:2:") && p.contains("is not valid TOML")), "{found:#?}");
     assert!(found.iter().any(|p| p.starts_with("environment: NODE_ID: ")), "{found:#?}");
@@ -533,7 +533,7 @@ fn a_named_file_that_is_not_there_is_a_problem() {
 fn the_effective_configuration_reads_back_as_the_same() {
     let config = good("[mqtt]\nmax_packet_size = 5000\nws_addr = \"\"\n[acl]\npublish_topics = [\"a\\\"b\"]\n", &[]);
     let text = effective(&config);
-    // The listener that is switched off, too: found by the fuzz target.
+    // A listener that is switched off must stay so. The fuzz target found this case.
     assert!(text.contains("\nws_addr = \"\"\n"), "{text}");
     assert_eq!(effective(&good(&text, &[])), text);
 }
