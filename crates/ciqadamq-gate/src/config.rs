@@ -1,4 +1,4 @@
-//! What the gate is told: its listeners and its limits.
+//! The gate's listeners and limits.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use tokio_rustls::rustls::ServerConfig;
 
-/// What is spoken on a listener, under the MQTT bytes.
+/// The transport that carries a listener's MQTT bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     /// Plain TCP.
@@ -32,16 +32,16 @@ impl Transport {
     }
 }
 
-/// From whom a PROXY header, version 1 or 2, is expected. Where it is, it is required, and its source is the client's
-/// address; nowhere else is one taken. The two are never told apart by what comes: a client could write any address into it.
+/// The peers that must send a PROXY header, version 1 or 2. Its source then counts as the client's address. A header
+/// from any other peer is refused. The gate never detects a header automatically, because a client could forge one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum ProxyProtocol {
-    /// From nobody.
+    /// No peer sends one.
     #[default]
     Off,
-    /// From everybody. For listeners that nobody but the load balancer can reach.
+    /// Every peer must send one. Use this only if nothing but the load balancer can reach the listener.
     Everybody,
-    /// From these networks, where the load balancers are. IPv4 addresses are compared as such, however they came.
+    /// Peers in these networks must send one. An IPv4-mapped address is compared as IPv4.
     Networks(Vec<IpNet>),
 }
 
@@ -63,9 +63,9 @@ pub struct GateListener {
     pub name: &'static str,
     /// Where to listen. Port 0 takes a free one, see [`Gate::local_addrs`](crate::Gate::local_addrs).
     pub addr: SocketAddr,
-    /// What is spoken there.
+    /// The transport.
     pub transport: Transport,
-    /// Whose connections begin with a PROXY header.
+    /// The peers that must send a PROXY header.
     pub proxy_protocol: ProxyProtocol,
     /// Certificate and key, from [`tls_config`](crate::tls_config). Needed if the transport has TLS, else unused.
     pub tls: Option<Arc<ServerConfig>>,
@@ -74,15 +74,14 @@ pub struct GateListener {
 /// The gate's listeners and limits.
 #[derive(Debug, Clone)]
 pub struct GateConfig {
-    /// What to listen on.
+    /// The listeners.
     pub listeners: Vec<GateListener>,
     /// From accept until the first MQTT packet, which must be a CONNECT, is complete and handed over: the PROXY
     /// header, the TLS handshake and the HTTP upgrade all fall into it.
     pub connect_timeout: Duration,
-    /// How long a client may take none of the bytes that wait for it before its connection is cut. Its buffers and the
-    /// kernels' are full then, and the engine is stopped by back-pressure; that the engine gives it up cannot be seen from
-    /// here, as it would come after those bytes. Should not be below the engine's send timeout.
-    /// Only the deprecated `Gate::serve` uses it.
+    /// How long a client may read nothing while data waits for it, before its connection is closed. The gate needs its
+    /// own timeout, because rmqtt's close would queue behind the unread data. It should not be below rmqtt's send
+    /// timeout. Only the deprecated `Gate::serve` uses it.
     pub stall_timeout: Duration,
     /// Connections that have not sent their CONNECT yet, over all listeners. `0` is unlimited. One more is closed at once.
     ///
@@ -96,13 +95,14 @@ pub struct GateConfig {
     pub max_packet_size: u32,
     /// Connections the kernel completes before they are accepted. The kernel has its own limit too (`somaxconn`).
     pub backlog: i32,
-    /// `TCP_NODELAY` towards the clients. Towards the engine it is always set: a packet that waits, waits once.
+    /// `TCP_NODELAY` for client sockets. Sockets to the engine always have it, so that a packet is delayed at most
+    /// once.
     pub nodelay: bool,
 }
 
 impl GateConfig {
-    /// The given listeners with the default limits: 10 s to connect, 30 s of stall, 4096 pending, 256 pending for an
-    /// address, 1 MiB, backlog 1024; packets that follow closely may share a segment.
+    /// The given listeners with the defaults: 10 s to connect, 30 s of stall, 4096 pending connections and 256 per
+    /// address, packets of 1 MiB, a backlog of 1024, and no `TCP_NODELAY`.
     pub fn new(listeners: Vec<GateListener>) -> Self {
         Self {
             listeners,

@@ -15,7 +15,7 @@ use crate::stream::{CloseReason, Stream};
 /// CONNECT's packet type, with the flags that the standard fixes (MQTT 5.0 §3.1.1).
 const CONNECT: u8 = 0x10;
 const TYPE_MASK: u8 = 0xF0;
-/// Read at a time. A CONNECT is rarely larger.
+/// The size of one read. A CONNECT is rarely larger.
 const CHUNK: usize = 2048;
 /// What each pending connection may use before it counts against the memory of all.
 const UNCOUNTED_BYTES: usize = 2 * CHUNK;
@@ -84,7 +84,7 @@ pub(crate) fn is_complete(bytes: &[u8], max_packet_size: u32) -> Result<bool, Fa
             return Ok(rest.len() - (i + 1) >= remaining as usize);
         }
     }
-    // A fourth length byte that asks for a fifth.
+    // The Remaining Length has at most four bytes.
     if rest.len() >= 4 { Err(Failure::NotConnect) } else { Ok(false) }
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_fails_at_the_first_byte_that_tells() {
+    fn a_packet_other_than_connect_fails_as_early_as_possible() {
         assert_eq!(is_complete(&[0x30], 10), Err(Failure::NotConnect));
         assert_eq!(is_complete(&[0x16, 3, 1], 10), Err(Failure::NotConnect));
         assert_eq!(is_complete(&[0x10, 11], 10), Err(Failure::TooLarge));

@@ -1,7 +1,7 @@
-//! Which of the gate's sockets towards the engine serves which client.
+//! Maps each client to the gate's socket to the engine.
 //!
-//! The engine knows a client by the address in the PROXY header, while its own socket is connected to the gate's. Whoever
-//! has to find that socket (to read its send queue, or to end it) asks here.
+//! The engine knows a client by the address in the PROXY header, but its socket is connected to the gate. Code that
+//! needs that socket, to read its send queue or to close it, finds it through this table.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -45,7 +45,8 @@ pub(crate) struct PeerGuard {
 impl Drop for PeerGuard {
     fn drop(&mut self) {
         let mut table = self.peers.table.lock();
-        // A client may be back on the same port before its old connection is gone: the entry is then the new one's.
+        // A client can reconnect from the same port before its old connection ends. The entry then belongs to the new
+        // one.
         if table.get(&self.key) == Some(&self.local) {
             table.remove(&self.key);
         }

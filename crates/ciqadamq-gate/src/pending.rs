@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use crate::metrics::Refusal;
 
-/// What unfinished CONNECTs may occupy together. An ordinary one is a few hundred bytes, but each may be as large as a
-/// packet may be, and there may be thousands.
+/// The memory limit for all unfinished CONNECTs. One usually has a few hundred bytes, but thousands of them could each
+/// reach the maximum packet size.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    /// Tells the client's address of a connection that was admitted without.
+    /// Sets the client's address, if it was unknown when the connection was admitted.
     pub(crate) fn assign(&mut self, ip: IpAddr) -> Result<(), Refusal> {
         if self.ip.is_none() {
             let ip = host_key(ip);
@@ -86,7 +86,7 @@ impl Permit {
         Ok(())
     }
 
-    /// Tells how many bytes the connection's CONNECT occupies by now.
+    /// Records how many bytes the connection's CONNECT now occupies.
     pub(crate) fn occupy(&mut self, bytes: usize) -> Result<(), Refusal> {
         if bytes > self.bytes {
             let mut counts = self.pending.counts.lock();
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn total_and_address_are_bounded_and_come_back() {
+    fn the_total_and_per_address_limits_apply_and_are_released() {
         let pending = Pending::new(3, 2);
         let first = pending.admit(ip("10.0.0.1")).unwrap();
         let second = pending.admit(ip("::ffff:10.0.0.1")).unwrap();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn address_told_later_counts_from_then_on() {
+    fn an_address_assigned_later_counts_from_then_on() {
         let pending = Pending::new(0, 1);
         let mut first = pending.admit(None).unwrap();
         let mut second = pending.admit(None).unwrap();

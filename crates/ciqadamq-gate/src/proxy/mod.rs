@@ -28,15 +28,15 @@ const V2_TCP6: u8 = 0x21;
 pub(crate) enum Announced {
     /// The client's address, and the one it connected to.
     Proxied { source: SocketAddr, destination: SocketAddr },
-    /// The sender speaks for itself (a health check), or cannot say whom it speaks for.
+    /// The header names no client: it is the proxy's own health check, or the client is unknown.
     Own,
 }
 
-/// A header that is not one.
+/// The header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// Writes an IPv4 address that came through a dual-stack socket as what it is.
+/// Converts an IPv4-mapped address from a dual-stack socket to IPv4.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

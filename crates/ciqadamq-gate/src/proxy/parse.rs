@@ -51,8 +51,8 @@ fn v1_port(word: &str) -> Option<u16> {
     word.bytes().all(|b| b.is_ascii_digit()).then(|| word.parse().ok()).flatten()
 }
 
-/// Judges the four bytes after a version 2 signature: how many bytes follow, and how many of them are addresses that
-/// count.
+/// Parses the four bytes after a version 2 signature. Returns how many bytes follow, and how many of them are usable
+/// addresses.
 pub(super) fn v2_lengths(head: [u8; 4]) -> Result<(usize, usize), Malformed> {
     let [version_command, family, len_high, len_low] = head;
     let len = usize::from(u16::from_be_bytes([len_high, len_low]));
@@ -161,7 +161,7 @@ mod tests {
             head in any::<[u8; 4]>(),
             block in prop::collection::vec(any::<u8>(), 0..40),
         ) {
-            // Only that they return matters.
+            // The test checks only that they do not panic.
             let _ = (v1(&line), v1(words.as_bytes()), v2_addresses(&block));
             if let Ok((len, addresses)) = v2_lengths(head) {
                 prop_assert!(addresses <= len && addresses <= V2_ADDRESSES_MAX);

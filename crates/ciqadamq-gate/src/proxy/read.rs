@@ -115,7 +115,7 @@ async fn exact(stream: &mut TcpStream, buf: &mut [u8]) -> Result<(), Failure> {
     stream.read_exact(buf).await.map(|_| ()).map_err(|_| Failure::Closed)
 }
 
-/// The bytes read, of which there must be some.
+/// The number of bytes read. The end of the stream is an error.
 fn some(read: io::Result<usize>) -> Result<usize, Failure> {
     match read {
         Ok(0) | Err(_) => Err(Failure::Closed),

@@ -19,7 +19,7 @@ pub(crate) fn encode_v2(source: SocketAddr, destination: SocketAddr) -> Vec<u8> 
             header.extend_from_slice(&to.octets());
         }
         (IpAddr::V4(from), IpAddr::V6(_)) => {
-            // The engine looks at the source alone, and must see IPv4 for what it is.
+            // The engine reads only the source, which must stay an IPv4 address.
             header.extend_from_slice(&[V2_TCP4, 0, 12]);
             header.extend_from_slice(&from.octets());
             header.extend_from_slice(&Ipv4Addr::UNSPECIFIED.octets());

@@ -39,9 +39,9 @@ impl End {
 /// What a piece of input held.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Decoded {
-    /// So many bytes of payload now stand at the start of the buffer.
+    /// The number of payload bytes now at the start of the buffer.
     pub(crate) data: usize,
-    /// Nothing after this is looked at.
+    /// Set if the input has ended. Later bytes are ignored.
     pub(crate) end: Option<End>,
 }
 
@@ -56,12 +56,12 @@ enum Part {
 #[derive(Debug)]
 pub(crate) struct Decoder {
     part: Part,
-    /// A header of which not all is there yet.
+    /// Collects a header that arrives in pieces.
     header: [u8; HEADER_BYTES_MAX],
     header_len: usize,
-    /// What is missing of the current frame's payload.
+    /// The bytes that remain of the current frame's payload.
     left: u64,
-    /// The mask, turned so that its first byte is the next to apply.
+    /// The mask, rotated so that its first byte applies next.
     mask: [u8; 4],
     /// The payload of the current control frame. Empty, and without memory, between control frames.
     control: Vec<u8>,
@@ -114,7 +114,7 @@ impl Decoder {
         decoded
     }
 
-    /// Takes a header, or what there is of one, and returns how many bytes of `input` belong to it.
+    /// Consumes all or part of a header, and returns how many bytes of `input` belong to it.
     fn take_header(&mut self, input: &[u8], replies: &mut Vec<u8>) -> Result<usize, End> {
         let before = self.header_len;
         let n = input.len().min(HEADER_BYTES_MAX - before);
@@ -226,7 +226,7 @@ fn close_received(payload: &[u8]) -> End {
     }
 }
 
-/// A close frame. `reason` is for whoever debugs the client, at most 123 bytes.
+/// A close frame. `reason` helps to debug the client, and has at most 123 bytes.
 pub(crate) fn close_frame(code: u16, reason: &str) -> Vec<u8> {
     let mut payload = code.to_be_bytes().to_vec();
     payload.extend_from_slice(reason.as_bytes());

@@ -1,4 +1,4 @@
-//! The decoder against hand-made frames, and against itself in any cut.
+//! Tests the decoder with constructed frames, split at any point.
 #![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;
@@ -61,7 +61,7 @@ fn fragments_and_control_frames_in_between_are_told_apart() {
 }
 
 #[test]
-fn what_websocket_forbids_ends_the_stream_with_its_code() {
+fn a_protocol_violation_ends_the_stream_with_its_code() {
     let unmasked = vec![0x82, 0x01, 0x00];
     let lie = [&[0x82, 0xff][..], &u64::MAX.to_be_bytes(), &MASK].concat();
     for (input, code) in [
@@ -104,12 +104,12 @@ fn data_headers_use_the_shortest_length_encoding() {
 
 proptest! {
     #[test]
-    fn any_bytes_in_any_cut_decode_alike(input in prop::collection::vec(any::<u8>(), 0..400), step in 1..40usize) {
+    fn any_input_decodes_the_same_however_it_is_split(input in prop::collection::vec(any::<u8>(), 0..400), step in 1..40usize) {
         prop_assert_eq!(decode(&input, step), decode(&input, 1));
     }
 
     #[test]
-    fn payload_comes_through_any_cut(payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..6), step in 1..70usize) {
+    fn a_payload_survives_any_split(payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..6), step in 1..70usize) {
         let input: Vec<u8> = payloads.iter().flat_map(|p| frame(0x82, p)).collect();
         let (data, replies, end) = decode(&input, step);
         prop_assert_eq!(data, payloads.concat());

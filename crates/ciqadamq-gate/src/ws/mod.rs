@@ -18,7 +18,7 @@ pub(crate) mod code {
     pub(crate) const PROTOCOL: u16 = 1002;
     /// A text frame.
     pub(crate) const UNSUPPORTED: u16 = 1003;
-    /// The client took too long, or there are too many of it.
+    /// The client took too long, or has too many connections.
     pub(crate) const POLICY: u16 = 1008;
     /// A packet over the limit.
     pub(crate) const TOO_BIG: u16 = 1009;

@@ -1,7 +1,7 @@
 //! The HTTP request that opens a WebSocket, and its answer.
 //!
-//! Any path is taken. A request that is not an upgrade gets an HTTP answer, so that a browser or a health check that
-//! strays here shows something better than a reset.
+//! Any path is accepted. A request that is not an upgrade gets an HTTP response, so that a browser or a health check
+//! shows an explanation instead of a reset.
 
 use httparse::{EMPTY_HEADER, Header, Request, Status};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -44,7 +44,7 @@ pub(crate) async fn upgrade(io: &mut (impl AsyncRead + Unpin)) -> Result<Upgrade
         if !matches!(io.read_buf(&mut input).await, Ok(1..)) {
             return Err(Refused { reason: Failure::Closed, answer: Vec::new() });
         }
-        // Whoever speaks MQTT or TLS here waits for an answer; it need not wait for the timeout.
+        // An MQTT or TLS client on this port would wait for a response, so refuse it now instead of at the timeout.
         if !input[0].is_ascii_uppercase() {
             return Err(not_upgrade("400 Bad Request", CLOSE, "this is a WebSocket listener"));
         }
@@ -58,7 +58,7 @@ pub(crate) async fn upgrade(io: &mut (impl AsyncRead + Unpin)) -> Result<Upgrade
     }
 }
 
-/// Where the empty line ends, searching only what `before` has not been searched yet.
+/// The end of the head's empty line. The first `before` bytes have already been searched.
 fn head_end(input: &[u8], before: usize) -> Option<usize> {
     let from = before.saturating_sub(3);
     let ends = |i: &usize| input[..*i].ends_with(b"\r\n\r\n") || input[..*i].ends_with(b"\n\n");
@@ -95,7 +95,8 @@ fn judge(head: &[u8]) -> Result<Vec<u8>, Refused> {
 
     let mut answer = String::from("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n");
     answer.push_str(&format!("Sec-WebSocket-Accept: {}\r\n", derive_accept_key(key.as_bytes())));
-    // The client's first choice among ours. A client that offers nothing is not told anything: it would have to fail.
+    // Choose the client's first subprotocol that we support. If it offers none, name none, or the client would have to
+    // fail the connection.
     let mut offered = tokens(headers, "sec-websocket-protocol").peekable();
     if offered.peek().is_some() {
         let chosen = offered.find(|token| SUBPROTOCOLS.contains(token)).ok_or_else(|| Refused {

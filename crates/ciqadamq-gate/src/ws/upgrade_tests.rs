@@ -127,7 +127,7 @@ fn client_that_goes_before_the_end_is_not_answered() {
 proptest! {
     #[test]
     fn no_request_makes_it_panic(text in "(GET|POST)? ?/? ?(HTTP/1.1)?\r\n([A-Za-z-]{1,10}:[ -~]{0,10}\r\n){0,5}(\r\n)?", step in 1..50usize) {
-        // Only that it returns matters.
+        // The test checks only that it does not panic.
         let _ = run(text.as_bytes(), step);
     }
 }

@@ -1,4 +1,4 @@
-//! Opening the gate, and the errors that keep it shut.
+//! Binding the gate's listeners, and its errors.
 
 use ciqadamq_gate::{Gate, GateConfig, GateListener, Transport};
 use prometheus::Registry;

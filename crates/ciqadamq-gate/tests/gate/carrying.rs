@@ -1,4 +1,4 @@
-//! Bytes both ways: whole, in order, with back-pressure, and to the last before an end.
+//! Data arrives whole and in order in both directions, with back-pressure, and also just before a close.
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ pub async fn fill(stream: &mut (impl AsyncWrite + Unpin), chunk: &[u8]) -> usize
 }
 
 #[tokio::test]
-async fn client_that_takes_nothing_stops_the_server_and_loses_nothing() {
+async fn client_that_does_not_read_blocks_the_server_and_loses_nothing() {
     let site = site(Transport::WebSocket, false);
     let (mut client, mut server) = established(&site).await;
     let taken = fill(&mut server.stream, &[0xab; 64 * 1024]).await;
@@ -161,7 +161,7 @@ async fn client_that_takes_nothing_stops_the_server_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn server_that_takes_nothing_stops_the_client_and_loses_nothing() {
+async fn server_that_does_not_read_blocks_the_client_and_loses_nothing() {
     let site = site(Transport::Tcp, false);
     let (mut client, mut server) = established_tcp(&site).await;
     let taken = fill(&mut client, &[0xcd; 64 * 1024]).await;
@@ -188,7 +188,7 @@ fn other_end(client: &TcpStream) -> std::net::TcpStream {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn packets_wait_for_nothing_unless_they_are_allowed_to() {
+async fn tcp_nodelay_follows_the_setting() {
     for nodelay in [true, false] {
         let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
         config.nodelay = nodelay;

@@ -1,4 +1,4 @@
-//! What is not let through: the slow, the many, the wrong and the too large.
+//! The limits on slow, numerous, invalid and oversized connections.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ async fn unfinished_connects_are_bounded_in_memory() {
         c.max_packet_size = 40_000_000;
         c.max_pending_per_ip = 0;
     });
-    // Each needs more than 16 MiB, for which the buffer grows to about 32: one too many for the 64 MiB of all.
+    // Each needs more than 16 MiB, so its buffer grows to about 32 MiB. The third exceeds the total of 64 MiB.
     let clients = (0..3).map(|_| async {
         let mut client = site.connect().await;
         // Fails for the one that is refused.

@@ -120,7 +120,7 @@ async fn shutdown_delivers_what_the_engine_said_and_closes_with_1001() {
 }
 
 #[tokio::test]
-async fn deadline_cuts_those_who_do_not_leave() {
+async fn deadline_closes_the_remaining_connections() {
     let site = site(Transport::Tcp, false).await;
     let mut client = site.connect().await;
     client.write_all(CONNECT).await.unwrap();
@@ -131,7 +131,7 @@ async fn deadline_cuts_those_who_do_not_leave() {
 }
 
 #[tokio::test]
-async fn last_handle_takes_the_connections_with_it() {
+async fn dropping_the_last_handle_closes_the_connections() {
     let site = site(Transport::Tcp, false).await;
     let addr = site.addr("door");
     let mut client = site.connect().await;
@@ -160,7 +160,7 @@ async fn message_right_before_the_clients_end_is_delivered_and_so_is_the_answer(
 }
 
 #[tokio::test]
-async fn client_that_takes_nothing_for_too_long_is_cut() {
+async fn client_that_does_not_read_for_too_long_is_closed() {
     let mut config = GateConfig::new(vec![listener("door", Transport::WebSocket, false)]);
     config.stall_timeout = Duration::from_millis(500);
     let site = site_with(config).await;
@@ -189,7 +189,7 @@ async fn message_right_before_the_engines_end_is_delivered() {
         received.extend(read_frame(&mut client).await.1);
     }
     assert_eq!(received, last);
-    // Input that nobody wants any more must not turn the end into a reset.
+    // Unread input must not turn the close into a reset.
     client.write_all(&frame(0x82, &[0xc0; 100_000])).await.unwrap();
     assert_eq!(read_close(&mut client).await, 1000);
     drop(client);

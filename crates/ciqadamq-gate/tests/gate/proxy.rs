@@ -52,7 +52,7 @@ async fn headers_of_both_versions_name_the_client_however_they_are_cut() {
 }
 
 #[tokio::test]
-async fn sender_that_speaks_for_itself_keeps_its_own_address() {
+async fn header_without_a_client_keeps_the_senders_address() {
     let site = site(Transport::Tcp, true);
     for header in [
         b"PROXY UNKNOWN\r\n".to_vec(),
@@ -119,7 +119,7 @@ async fn connect_from(site: &Site, source: &str) -> TcpStream {
     socket.connect(site.addr("door")).await.unwrap()
 }
 
-/// Elsewhere than on Linux there is one loopback address.
+/// Only Linux has more than one loopback address.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn header_is_required_from_the_proxies_networks_and_taken_from_nobody_else() {
@@ -155,7 +155,7 @@ async fn silent_senders_stall_nobody_and_are_closed_in_time() {
     let mut silent = site.connect().await;
     let mut half = site.connect().await;
     half.write_all(b"PROXY TCP4 1.").await.unwrap();
-    // Neither has been closed when this one is through.
+    // Both silent connections are still open when this one completes.
     let (_, _client) = announced(&site, &v2_ipv4(), 1000).await;
     assert_eq!(site.metric("ciqadamq_gate_connections", &[]), 2.0);
     assert_eq!(read_to_end(&mut silent).await, b"");

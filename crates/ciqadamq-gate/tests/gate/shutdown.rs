@@ -1,4 +1,4 @@
-//! The gate's own end.
+//! Stopping the gate.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn closed_listeners_leave_connections_alone() {
 }
 
 #[tokio::test]
-async fn last_handle_takes_the_listeners_and_handshakes_with_it() {
+async fn dropping_the_last_handle_ends_listeners_and_handshakes() {
     let site = site(Transport::Tcp, false);
     let addr = site.addr("door");
     let mut pending = site.connect().await;

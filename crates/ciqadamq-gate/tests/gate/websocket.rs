@@ -1,4 +1,4 @@
-//! WebSocket as browsers, libraries and curious strangers do it.
+//! WebSocket connections from browsers, libraries and misbehaving clients.
 
 use ciqadamq_gate::Transport;
 use futures::{SinkExt, StreamExt};
@@ -180,7 +180,7 @@ async fn close_frame_is_answered_with_its_code_also_before_connect() {
 }
 
 #[tokio::test]
-async fn what_the_server_sends_comes_in_binary_messages() {
+async fn the_server_sends_binary_messages() {
     let site = site(Transport::WebSocket, false);
     let mut client = site.websocket().await;
     client.write_all(&frame(0x82, CONNECT)).await.unwrap();
