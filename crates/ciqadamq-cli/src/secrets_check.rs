@@ -1,4 +1,4 @@
-//! `ciqadamq secrets check`: would a start find its secrets?
+//! `ciqadamq secrets check`: checks whether the broker would find its secrets at start-up.
 
 use std::process::ExitCode;
 
@@ -9,10 +9,10 @@ use ciqadamq_secrets::{Examination, Finding, State, examine};
 use crate::args::Global;
 use crate::print::{failed, say};
 
-/// A start would find no management token.
+/// The exit code if the broker would find no management token.
 pub const NO_SECRET: u8 = 4;
 
-/// Asks once for each secret and says what it found; never the value.
+/// Fetches each secret once and prints its state, but never its value.
 pub fn run(global: &Global) -> ExitCode {
     let config = match load(&global.overrides()) {
         Ok(loaded) => loaded.config,
@@ -38,7 +38,8 @@ fn look(config: &Config) -> anyhow::Result<Examination> {
     Ok(runtime.block_on(examine(&setup))?)
 }
 
-/// 0: all as it should be; 1: a start goes on without one; [`NO_SECRET`]: it does not.
+/// The exit code: 0 if all is well, 1 if a secret failed but the broker would start, and [`NO_SECRET`] if it would not
+/// start.
 fn code(config: &Config, findings: &[Finding]) -> u8 {
     let no_start = |finding: &&Finding| {
         finding.name == SecretName::ApiToken
@@ -81,7 +82,7 @@ fn line(config: &Config, finding: &Finding) -> String {
     format!("{:<18} {verdict:<7} {place}{note}", name.as_str())
 }
 
-/// What it means that there is none.
+/// The consequence of a missing secret.
 fn without(name: SecretName) -> &'static str {
     match name {
         SecretName::ApiToken => "the broker will not start",

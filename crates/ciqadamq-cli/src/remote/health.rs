@@ -1,4 +1,4 @@
-//! `ciqadamq health`: for whoever supervises a node and has no HTTP client at hand, such as a container.
+//! `ciqadamq health`: a health check for supervisors without an HTTP client, such as a container's.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::api::read_bounded;
 use super::{Api, Done, Failure, local_url};
 use crate::args::Global;
 
-/// For the whole answer; who supervises asks again soon.
+/// The time limit for the whole response. It is short, because a supervisor repeats the check soon.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const URL_BYTES_MAX: u64 = 256;
 
@@ -62,7 +62,7 @@ fn may_concern_api(problems: &Problems) -> bool {
     problems.0.iter().any(|problem| !problem.key.contains('.') || problem.key.starts_with("api."))
 }
 
-/// Asks `/health` or `/ready`. What a node that is ready cannot do is told too.
+/// Calls `/health` or `/ready`. The output also lists the reasons that the node reports.
 async fn ask(api: &Api, ready: bool) -> Result<Done, Failure> {
     let (path, yes) = if ready { ("/ready", "ready") } else { ("/health", "alive") };
     let answer = tokio::time::timeout(TIMEOUT, api.call(Method::GET, path, None)).await;

@@ -11,7 +11,7 @@ use crate::args::PasswordArgs;
 /// The longest password, with room for UTF-16 and blank lines.
 const BYTES_MAX: u64 = 3 * PASSWORD_BYTES_MAX as u64;
 
-/// Reads it. JSON carries text, so a password set from here is UTF-8.
+/// Reads the password. It must be UTF-8, because it is sent as JSON.
 pub fn read(args: &PasswordArgs) -> Result<String, Failure> {
     let too_long =
         || Failure::Usage(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes; choose a shorter one"));
@@ -44,7 +44,7 @@ pub fn read(args: &PasswordArgs) -> Result<String, Failure> {
     }
 }
 
-/// Asks twice, unseen.
+/// Prompts for the password twice, without echo.
 fn prompt() -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::Usage(

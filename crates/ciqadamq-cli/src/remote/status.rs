@@ -21,7 +21,7 @@ pub(super) fn shown(view: &Value) -> String {
     lines.join("\n")
 }
 
-/// A line for each node, and below it what is not as it should be.
+/// One line per node, followed by the nodes' problems.
 fn table(view: &Value, nodes: &[Value]) -> Vec<String> {
     let rows = nodes.iter().map(|node| {
         let mark = if node["id"] == view["node"] { " (asked)" } else { "" };
@@ -61,7 +61,7 @@ fn verdict(node: &Value) -> &'static str {
     }
 }
 
-/// What somebody may have to look at.
+/// The problems of a node that may need an operator's attention.
 fn troubles(node: &Value) -> Vec<String> {
     let mut found: Vec<String> = node["error"].as_str().map(str::to_owned).into_iter().collect();
     let conditions = node["conditions"].as_object().into_iter().flatten();
@@ -82,7 +82,8 @@ fn troubles(node: &Value) -> Vec<String> {
     found
 }
 
-/// Who leads and who votes as the asked node sees it; how far each node is, as it says itself.
+/// Describes one Raft group. The leader and the voters come from the node that was asked, and each node reports its own
+/// progress.
 fn raft_lines(name: &str, raft: &Value, nodes: &[Value]) -> Vec<String> {
     let leader = match &raft["leader"] {
         Value::Null => "no leader".to_owned(),

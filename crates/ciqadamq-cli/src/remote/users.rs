@@ -9,7 +9,7 @@ use super::table::align;
 use super::{Done, Failure, password, user_files};
 use crate::args::{SetArgs, UsersCommand};
 
-/// Users of one answer.
+/// The number of users per response.
 const PAGE: usize = 1000;
 
 pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Result<Done, Failure> {
@@ -72,7 +72,7 @@ fn patch(args: &SetArgs) -> Result<Value, Failure> {
     Ok(patch.into())
 }
 
-/// Reads page after page, so that no node has to answer with everything at once.
+/// Reads the users page by page, so that no response has to hold all of them.
 async fn list(api: &Api, userid: Option<&str>, as_json: bool) -> Result<Done, Failure> {
     let mut users: Vec<Value> = Vec::new();
     let mut after: Option<String> = None;
@@ -89,7 +89,7 @@ async fn list(api: &Api, userid: Option<&str>, as_json: bool) -> Result<Done, Fa
         };
         users.append(found);
         match page["next"].as_str() {
-            // A node that does not move on would be asked for ever.
+            // Stop if the cursor does not advance, which would otherwise loop forever.
             Some(next) if after.as_deref() != Some(next) => after = Some(next.to_owned()),
             _ => break,
         }
