@@ -4,7 +4,7 @@
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Memory of a storm of logins or messages goes back to the system within seconds, from a thread of the allocator's own.
+/// A background thread of jemalloc returns the memory of a burst of logins or messages to the system within seconds.
 /// jemalloc has no such thread on macOS.
 #[cfg(all(unix, not(target_vendor = "apple"), not(target_env = "musl"), feature = "jemalloc"))]
 #[unsafe(export_name = "_rjem_malloc_conf")]

@@ -1,9 +1,9 @@
-//! What an operator wants to see first: what this is, what it read, where it listens, what runs, what it promises.
+//! The first lines of the log: version, configuration source, listeners, plugins and durability.
 
 use ciqadamq_config::{Config, Durability, Loaded, plugins};
 use tracing::{info, warn};
 
-/// The engine whose behaviour the hooks rest on.
+/// The version of the embedded engine. The hooks depend on its behaviour.
 const ENGINE: &str = "rmqtt 0.24.0";
 
 /// Logs the start of this process.
@@ -25,7 +25,7 @@ pub fn print(loaded: &Loaded) {
     }
 }
 
-/// What a crash or a restart leaves.
+/// Describes which data survives a crash or a restart.
 fn durability(config: &Config) -> String {
     let retained = match config.plugins.starts("rmqtt-retainer", !config.keeps_sessions()) {
         true => "; rmqtt-retainer stores retained messages (on disk by default)",

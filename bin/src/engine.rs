@@ -1,4 +1,4 @@
-//! The engine's context, as the configuration wants it.
+//! Builds rmqtt's server context from the configuration.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, official};
 use rmqtt::context::{CircuitBreakerConfig, ServerContext};
 
-/// The engine's context: plugin settings, overload check. Nothing runs yet. `ports` is set in a cluster.
+/// Builds the context with the plugin settings and the overload check, but starts nothing. `ports` is set in a cluster.
 pub async fn context(config: &Config, ports: Option<&LoopbackPorts>) -> anyhow::Result<ServerContext> {
     let mut settings = official::prepare(config, |path| Ok(ciqadamq_rest::load_or_create_token_file(path)?))?;
     if let Some(ports) = ports {
@@ -15,7 +15,8 @@ pub async fn context(config: &Config, ports: Option<&LoopbackPorts>) -> anyhow::
     let mut builder = ServerContext::new()
         .node_id(config.cluster.node_id.into())
         .busy_check_enable(config.mqtt.busy_check)
-        // A node that is back must not be shunned for half a minute; who is dead is known by other means.
+        // Keep the circuit breaker open only briefly, so that a node that has recovered is not avoided for half a
+        // minute. Dead nodes are detected separately.
         .circuit_breaker_config(CircuitBreakerConfig {
             minimum_number_of_calls: 5,
             wait_duration_in_open: Duration::from_secs(1),

@@ -51,8 +51,8 @@ fn serve(global: &Global) -> ExitCode {
     // A reload must read the same file, and must not fall back to the defaults if that is missing.
     let global = Global { config: loaded.source.path().map(Into::into), ..global.clone() };
     let result = runtime.block_on(serve::serve(&global, loaded.config));
-    // Everything that has to be finished is. The stores of official plugins have threads that never end by themselves,
-    // which dropping the runtime would wait for.
+    // All required work is finished. Dropping the runtime would wait forever for the threads of the official plugins'
+    // stores.
     runtime.shutdown_background();
     let result = match result {
         Ok(serve::End::Asked) => Ok(()),

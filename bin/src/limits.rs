@@ -7,11 +7,11 @@ mod pressure;
 #[cfg(unix)]
 use tracing::{info, warn};
 
-/// What a broker with many clients wants, where the system has no smaller limit.
+/// The open file limit to request. The system's hard limit may be lower.
 #[cfg(unix)]
 const WANTED: u64 = 1_048_576;
 
-/// Raises the soft limit as far as the system lets a process do by itself.
+/// Raises the soft limit on open files as far as the hard limit allows.
 #[cfg(unix)]
 pub fn raise_open_files() {
     match rlimit::increase_nofile_limit(WANTED) {

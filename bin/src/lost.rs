@@ -1,11 +1,11 @@
-//! When only a new process helps, as the cluster finds out.
+//! Cluster failures that only a restart of the process can repair.
 
 use std::fmt;
 use std::sync::Arc;
 
 use ciqadamq_cluster::Cluster;
 
-/// Only a new process helps, and why.
+/// The process must restart. Holds the reason.
 #[derive(Debug)]
 pub struct Lost(pub String);
 
@@ -17,7 +17,7 @@ impl fmt::Display for Lost {
 
 impl std::error::Error for Lost {}
 
-/// Resolves when only a new process helps; never on a node alone.
+/// Resolves when the cluster requires a restart. Never resolves on a single node.
 pub async fn lost(cluster: Option<&Arc<Cluster>>) -> Lost {
     match cluster {
         Some(cluster) => Lost(cluster.restart_wanted().await),
@@ -25,7 +25,7 @@ pub async fn lost(cluster: Option<&Arc<Cluster>>) -> Lost {
     }
 }
 
-/// Waits, unless it turns out meanwhile that only a new process helps.
+/// Waits for `what`, but gives up if `lost` resolves first.
 pub async fn unless<T>(lost: impl Future<Output = Lost>, what: impl Future<Output = T>) -> Result<T, Lost> {
     tokio::select! {
         done = what => Ok(done),
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_waited_for_is_given_up_when_only_a_new_process_helps() {
+    async fn a_wait_is_abandoned_when_a_restart_is_required() {
         let never = || std::future::pending::<Lost>();
         assert!(matches!(unless(never(), async { 5 }).await, Ok(5)));
         let given_up = unless(async { Lost("no quorum".into()) }, std::future::pending::<()>()).await;

@@ -1,11 +1,11 @@
-//! A new process in the place of this one, where nothing less helps: in a cluster, since the routing plugin keeps its part
-//! of the cluster in memory, can neither be stopped nor started again, and ends the process itself when it fails.
+//! Restarts the process. A cluster node needs this, because the routing plugin keeps its Raft state in memory, cannot
+//! be stopped or started again, and exits the process when it fails.
 //!
-//! The process replaces itself (`exec`): the number stays the same, so whoever supervises it notices nothing, and there is
-//! no second process to be forgotten. A supervisor is still the last resort: after [`MAX`] restarts within [`WINDOW`] the
-//! process ends.
+//! The process replaces itself with `exec`. Its pid stays the same, so a supervisor notices nothing, and no second
+//! process is left behind. The supervisor is still the last resort: after [`MAX`] restarts within [`WINDOW`], the
+//! process exits.
 //!
-//! Whoever asks the process to end is heard until it is replaced: [`off`] is final, and cuts the pause short.
+//! A shutdown request takes precedence until the `exec`: [`off`] is final, and interrupts the pause before a restart.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tracing::{error, info, warn};
 
-/// When the processes before this one were replaced, in seconds since 1970.
+/// The environment variable that lists the times of earlier restarts, in seconds since 1970.
 const VARIABLE: &str = "CIQADAMQ_RESTARTS";
-/// More are not made within [`WINDOW`].
+/// The maximum number of restarts within [`WINDOW`].
 const MAX: usize = 20;
 const WINDOW: Duration = Duration::from_secs(600);
-/// The pause before one, doubled with each that went before.
+/// The pause before a restart. It doubles with each earlier restart in the window.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -32,13 +32,13 @@ static OFF: Switch = Switch::new();
 /// Why the process was not replaced.
 #[derive(Debug)]
 pub enum Stays {
-    /// Meanwhile it was asked to end.
+    /// A shutdown was requested in the meantime.
     AskedToEnd,
-    /// That is not possible, or was done too often.
+    /// The restart failed, or there were too many restarts.
     Failed(anyhow::Error),
 }
 
-/// From now on the process is replaced when the engine ends it, until [`off`].
+/// Makes the process restart when the engine calls `exit`, until [`off`] is called.
 pub fn arm() {
     let Ok(program) = std::env::current_exe() else {
         warn!("cannot find the broker's executable; the process will not restart if the engine exits");
@@ -50,16 +50,16 @@ pub fn arm() {
     ARMED.store(true, Ordering::SeqCst);
 }
 
-/// From now on an end is an end, for good.
+/// Disables restarts permanently.
 pub fn off() {
     ARMED.store(false, Ordering::SeqCst);
     OFF.turn();
 }
 
-/// Replaces the process after a pause. Comes back only if it does not; then the process is to end.
+/// Replaces the process after a pause. Returns only if it was not replaced, and the caller must then exit.
 pub fn now(reason: &str) -> Stays {
     let stays = try_now(reason);
-    // On its way out the process must not come here again.
+    // The exit handler must not try another restart.
     off();
     stays
 }
@@ -91,7 +91,7 @@ fn try_now(reason: &str) -> Stays {
     Stays::Failed(replace(&mut command))
 }
 
-/// Can be turned once, and waited for.
+/// A flag that is set once and can be waited for.
 struct Switch {
     turned: Mutex<bool>,
     changed: Condvar,
@@ -107,7 +107,7 @@ impl Switch {
         self.changed.notify_all();
     }
 
-    /// Waits for it, as long as `patience` lasts.
+    /// Waits up to `patience` for the flag, and returns whether it is set.
     fn is_turned_within(&self, patience: Duration) -> bool {
         let waited = self.changed.wait_timeout_while(self.lock(), patience, |turned| !*turned);
         let (turned, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -119,7 +119,7 @@ impl Switch {
     }
 }
 
-/// Those of a list that are within the window.
+/// Parses a comma-separated list of restart times, and returns those within the window.
 fn recent(list: &str, now: Duration) -> Vec<u64> {
     let within = |at: &u64| now.as_secs().saturating_sub(*at) < WINDOW.as_secs();
     list.split(',').filter_map(|at| at.parse().ok()).filter(within).collect()
@@ -146,13 +146,13 @@ fn at_exit() {
         if !ARMED.load(Ordering::SeqCst) {
             return;
         }
-        // What is kept for this thread alone is gone by now, and logging needs it.
+        // This thread's thread-local storage is already destroyed, and logging needs it, so use a new thread.
         let replacing = std::thread::spawn(|| {
             if let Stays::Failed(error) = now("the routing plugin ended the process") {
                 error!(error = format!("{error:#}"), "not restarted");
             }
         });
-        // It has said what there was to say.
+        // The thread has already logged any error.
         drop(replacing.join());
     }
     // SAFETY: `exiting` has the signature that is asked for and does not unwind: it ends in `exec` or returns.
@@ -161,7 +161,7 @@ fn at_exit() {
     }
 }
 
-/// Elsewhere that is left to whoever supervises the process.
+/// On other systems, the supervisor must restart the process.
 #[cfg(not(unix))]
 fn at_exit() {}
 
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(recent("", now), [] as [u64; 0]);
     }
 
-    /// In a process of its own: the test starts itself, with a variable that tells which one it is.
+    /// The test runs itself in a child process. An environment variable identifies the child.
     #[cfg(unix)]
     #[test]
     fn an_exit_elsewhere_in_the_process_is_a_new_process() {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_the_end_cuts_the_pause_short_and_stays_heard() {
+    fn a_shutdown_request_interrupts_the_pause_and_stays_in_effect() {
         static SWITCH: Switch = Switch::new();
         assert!(!SWITCH.is_turned_within(Duration::from_millis(1)));
         let pause = std::thread::spawn(|| SWITCH.is_turned_within(Duration::from_secs(3600)));

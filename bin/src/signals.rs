@@ -1,7 +1,7 @@
 //! The first SIGTERM or SIGINT asks for a drain, and the second ends the process at once. SIGHUP asks for a reload.
 //!
-//! They are heard on a thread of their own, until the process ends or is replaced: also while everything else is busy, and when
-//! the broker's runtime is shut down already.
+//! A dedicated thread handles the signals until the process exits or is replaced. It therefore also works while the
+//! broker's runtime is busy or already shut down.
 
 use std::time::{Duration, Instant};
 
@@ -27,14 +27,14 @@ pub struct Shutdown(watch::Receiver<bool>);
 impl Shutdown {
     /// Waits for the first signal.
     pub async fn requested(&mut self) {
-        // The sender lives as long as the process; should it be gone, shutting down is the safe reading.
+        // The sender lives as long as the process. If it is gone anyway, shutting down is the safe choice.
         if self.0.wait_for(|asked| *asked).await.is_err() {
             warn!("signal handler ended");
         }
     }
 }
 
-/// Starts listening for signals. From the first one on the process is not replaced any more.
+/// Starts listening for signals. The first shutdown signal disables restarts.
 pub fn listen() -> anyhow::Result<Shutdown> {
     let (asked, shutdown) = watch::channel(false);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -54,7 +54,7 @@ async fn hear(mut signals: Signals, asked: watch::Sender<bool>) {
     info!(signal = name, "shutdown requested");
     restart::off();
     asked.send_replace(true);
-    // Some senders signal the process and its group: one request, heard twice.
+    // Some senders signal both the process and its group, so one request can arrive twice.
     let since = Instant::now();
     let name = loop {
         let name = signals.next().await;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::hook::{Handler, HookResult, Parameter, ReturnType, Type};
 
-/// Writes its name down when it is called.
+/// A hook handler that records its name when it is called.
 struct Named(&'static str, Arc<Mutex<Vec<&'static str>>>);
 
 #[async_trait]
@@ -18,7 +18,7 @@ impl Handler for Named {
     }
 }
 
-/// The priorities of our plugins rest on this, and the engine's documentation says the opposite.
+/// The priorities of our plugins depend on this order, and the engine's documentation states the opposite.
 #[tokio::test]
 async fn the_engine_runs_the_highest_priority_first() {
     let scx = ServerContext::new().build().await;
@@ -33,8 +33,8 @@ async fn the_engine_runs_the_highest_priority_first() {
 }
 
 #[test]
-fn our_plugins_stand_where_the_others_expect_them() {
-    // What the engine sorts by, with the official plugins' defaults: auth-http, auth-jwt, acl.
+fn our_plugins_run_in_the_expected_order_among_the_official_ones() {
+    // The hook priorities, with the defaults of the official plugins auth-http, auth-jwt and acl.
     let mut order = [
         ("expiry", ciqadamq_expiry::PRIORITY),
         ("acl", 10),
@@ -47,6 +47,6 @@ fn our_plugins_stand_where_the_others_expect_them() {
     let expected = order.map(|(name, _)| name);
     order.sort_by_key(|(_, priority)| *priority);
     assert_eq!(order.map(|(name, _)| name), expected);
-    // Plugins that rewrite a message without a priority of their own stand at 0, with the cap on its expiry.
+    // Plugins that rewrite a message have priority 0 by default, like the expiry cap.
     assert_eq!(order[0].1, 0);
 }

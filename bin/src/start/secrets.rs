@@ -43,7 +43,7 @@ pub(super) fn tokens(config: &Config, secrets: &Secrets) -> anyhow::Result<Arc<T
             SecretName::Pepper => return,
         };
         match value {
-            // It passed the same rules where it was read.
+            // The token passed the same validation when it was read, so an error is unexpected.
             Some(value) => {
                 if let Err(error) = following.replace(credential, value, overlap) {
                     error!(secret = %name, %error, "new token rejected");
