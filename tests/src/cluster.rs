@@ -27,7 +27,7 @@ pub struct Cluster {
     nodes: Vec<Broker>,
     /// The port for messages between nodes.
     grpc: u16,
-    /// What cuts a node off, if this machine lets us.
+    /// Packet filters that partition a node. `None` without the right to use iptables.
     cuts: Option<Cuts>,
 }
 
@@ -38,7 +38,7 @@ impl Cluster {
         Self::start(3, |_| BrokerOptions::new())
     }
 
-    /// So many nodes, ready; `options` gives what differs on each.
+    /// Starts `nodes` nodes and waits until they are ready. `options` returns each node's options.
     ///
     /// # Panics
     /// If they do not get ready.
@@ -52,7 +52,7 @@ impl Cluster {
         cluster
     }
 
-    /// So many nodes that were not started yet.
+    /// Configures `nodes` nodes without starting them.
     pub fn prepare(nodes: u8, options: impl Fn(u8) -> BrokerOptions) -> Self {
         let ports = free_ports(nodes);
         let cuts = Cuts::new(&ports[2..], nodes);
@@ -79,7 +79,7 @@ impl Cluster {
         Self { nodes: (1..=nodes).map(node).collect(), grpc: ports[3], cuts }
     }
 
-    /// Makes the messages of the others for node `n` take a detour. Before they start.
+    /// Routes the other nodes' messages for node `n` through a proxy. Call it before they start.
     pub fn detour(&mut self, n: u8) -> Detour {
         let detour = Detour::to(SocketAddr::from((ip(n), self.grpc)));
         let (straight, around) = (format!("{n}@{}:{}", ip(n), self.grpc), format!("{n}@{}", detour.addr));
@@ -120,7 +120,7 @@ impl Cluster {
     /// Waits until all nodes that run are ready.
     ///
     /// # Panics
-    /// If they do not get there.
+    /// If they do not become ready.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let since = Instant::now();
@@ -135,7 +135,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node that is not ready says this in `/ready`.
+    /// Waits until the response of node `n` to `/ready` contains `text`.
     ///
     /// # Panics
     /// If it does not.
@@ -149,7 +149,7 @@ impl Cluster {
         }
     }
 
-    /// Runs the binary as an operator on node `n` does; what it prints.
+    /// Runs a command with the configuration of node `n`, and returns its output.
     ///
     /// # Panics
     /// If it fails.
@@ -184,32 +184,32 @@ impl Cluster {
         self[n].signal(Signal::Stop);
     }
 
-    /// Lets a node go on if it is stopped; it may be dead.
+    /// Resumes a paused node. Does nothing if the node is dead.
     pub fn resume_if_stopped(&mut self, n: u8) {
         if self[n].runs() {
             self.resume(n);
         }
     }
 
-    /// Whether nodes can be cut off: by packet filters that tell nodes apart by their users, so as root only.
+    /// Whether nodes can be partitioned. The packet filters identify nodes by their Unix users, which needs root.
     pub fn can_cut(&self) -> bool {
         self.cuts.is_some()
     }
 
-    /// Cuts a node off from all others, both ways; its clients still reach it, its API does not answer.
+    /// Partitions a node from all others in both directions. Its clients still reach it, but its API does not respond.
     ///
     /// # Panics
-    /// Where that cannot be done.
+    /// Without root and iptables.
     pub fn cut_off(&mut self, n: u8) {
         self.cuts.as_mut().expect("this test needs root and iptables").cut(n);
     }
 
-    /// Ends that.
+    /// Ends the partition of a node.
     pub fn mend(&mut self, n: u8) {
         self.cuts.as_mut().unwrap().mend(n);
     }
 
-    /// Lets a stopped node go on.
+    /// Resumes a paused node.
     #[track_caller]
     pub fn resume(&self, n: u8) {
         self[n].signal(Signal::Continue);
@@ -251,7 +251,7 @@ fn free_ports(nodes: u8) -> [u16; 5] {
     })
 }
 
-/// Packet filters that drop what a node sends to others, and what it answers them.
+/// Packet filters that drop a node's requests and responses to the other nodes.
 #[derive(Debug)]
 struct Cuts {
     base: u32,
@@ -260,10 +260,10 @@ struct Cuts {
 }
 
 impl Cuts {
-    /// `None` if this machine does not let us.
+    /// `None` without the right to use iptables.
     fn new(ports: &[u16], nodes: u8) -> Option<Self> {
         let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-        // Users that nobody has, and other ones in every test.
+        // Unused user ids, which differ between tests.
         let base = 1_000_000 + u32::from(ports[0].parse::<u16>().ok()?) * 16;
         let mut cuts = Self { base, ports: ports.join(","), cut: Vec::new() };
         let may = cuts.filter("-I", nodes + 1) && cuts.filter("-D", nodes + 1);

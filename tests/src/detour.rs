@@ -1,4 +1,4 @@
-//! A way to a port that can be closed without a word, as packet filters do.
+//! A TCP proxy that can silently stop forwarding, as a packet filter does.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Listens on a port of its own, and passes on what comes, both ways. Ends with the value.
+/// Listens on its own port and forwards in both directions until it is dropped.
 #[derive(Debug)]
 pub struct Detour {
     /// where it listens
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl Detour {
-    /// Leads to `target`.
+    /// Starts a proxy to `target`.
     pub fn to(target: SocketAddr) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let (addr, state) = (listener.local_addr().unwrap(), Arc::<State>::default());
@@ -45,12 +45,12 @@ impl Detour {
         Self { addr, state }
     }
 
-    /// From now on nothing passes, and nobody is told.
+    /// Stops forwarding, and leaves the connections open.
     pub fn close(&self) {
         self.state.closed.store(true, Ordering::Release);
     }
 
-    /// Ends that; what has waited passes.
+    /// Resumes forwarding, starting with the bytes that were held back.
     pub fn open(&self) {
         self.state.closed.store(false, Ordering::Release);
     }
@@ -59,7 +59,7 @@ impl Detour {
 impl Drop for Detour {
     fn drop(&mut self) {
         self.state.ended.store(true, Ordering::Release);
-        // The listener looks when somebody comes.
+        // Wake the listener, which checks the flag only after accepting a connection.
         drop(TcpStream::connect(self.addr));
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP by hand: enough for the API, and for bodies that no library would send.
+//! A minimal HTTP client. It can also send bodies that a library would refuse to send.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -9,7 +9,7 @@ use serde_json::Value;
 /// The peer did not answer in HTTP.
 pub type HttpError = io::Error;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// status code
@@ -34,7 +34,7 @@ impl Response {
     /// The body as JSON.
     ///
     /// # Panics
-    /// If it is none.
+    /// If the body is not JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{}: no JSON: {e}: {}", self.status, self.text()))
@@ -44,7 +44,7 @@ impl Response {
 /// One request on a connection of its own.
 ///
 /// # Errors
-/// Of the socket, or an answer that is no HTTP.
+/// A socket error, or a response that is not HTTP.
 pub fn request(
     addr: SocketAddr,
     method: &str,
@@ -63,16 +63,16 @@ pub fn request(
     exchange(addr, &[head.as_bytes(), body.unwrap_or_default()])
 }
 
-/// Sends bytes and reads the answer. A server that answers before it has read everything is not a fault.
+/// Sends bytes and reads the response. The server may respond before it has read everything.
 ///
 /// # Errors
-/// Of the socket, or an answer that is no HTTP.
+/// A socket error, or a response that is not HTTP.
 pub fn exchange(addr: SocketAddr, parts: &[&[u8]]) -> Result<Response, HttpError> {
     let mut socket = TcpStream::connect_timeout(&addr, Duration::from_secs(10))?;
     socket.set_read_timeout(Some(Duration::from_secs(30)))?;
     socket.set_write_timeout(Some(Duration::from_secs(30)))?;
     for part in parts {
-        // It may have answered and closed already: the answer tells.
+        // The server may already have responded and closed the connection, so read the response anyway.
         if socket.write_all(part).is_err() {
             break;
         }

@@ -33,12 +33,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From 0, below `end`.
+    /// A number in `0..end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }
 
-    /// Another one, for a thread of its own.
+    /// Derives a generator for another thread.
     pub fn fork(&mut self) -> Self {
         Self(self.next())
     }

@@ -11,7 +11,7 @@ use crate::{BrokerOptions, free_addresses, random_token};
 /// One node's API with a token.
 #[derive(Debug, Clone)]
 pub struct Rest {
-    /// where
+    /// the API's address
     pub addr: SocketAddr,
     /// management token
     pub token: String,

@@ -3,10 +3,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a test waits for what has to come. Long, because test machines are busy; nothing waits it out unless it fails.
+/// How long a test waits for an expected event. It is long because test machines are busy, and only a failing test
+/// waits for all of it.
 pub const WAIT: Duration = Duration::from_secs(15);
 
-/// Asks again until there is an answer.
+/// Calls `ask` until it returns a value.
 ///
 /// # Panics
 /// After [`WAIT`], naming `what`.

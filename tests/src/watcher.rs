@@ -1,4 +1,5 @@
-//! Who sees everything: refusals are judged by what does not arrive here, never by a return code alone.
+//! A client that receives every message. Tests verify a refusal by the message's absence here, not only by a return
+//! code.
 
 use crate::mqtt::{Client, Message};
 
@@ -21,13 +22,13 @@ impl Watcher {
 
     /// Everything that was sent since the last call, as topic and payload.
     ///
-    /// What was sent before this call comes before the marker that it sends, so nothing has to be waited out.
+    /// It publishes a marker and reads up to it. Earlier messages arrive before the marker, so no timeout is needed.
     #[track_caller]
     pub fn seen(&mut self) -> Vec<(String, String)> {
         self.messages().into_iter().map(|message| (message.topic.clone(), message.text())).collect()
     }
 
-    /// The same with everything that belongs to a message.
+    /// Like [`Self::seen`], but returns whole messages.
     #[track_caller]
     pub fn messages(&mut self) -> Vec<Message> {
         self.markers += 1;
@@ -48,7 +49,7 @@ impl Watcher {
         self.client.publish_ok(topic, payload, 1);
     }
 
-    /// The client behind.
+    /// The underlying client.
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
     }

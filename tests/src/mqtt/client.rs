@@ -12,10 +12,10 @@ use super::properties::Properties;
 use super::stream::{Fill, Stream};
 use crate::wait::WAIT;
 
-/// What became of a message that was sent.
+/// The result of a publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// QoS 0: nobody says
+    /// QoS 0, which is not acknowledged
     Sent,
     /// QoS 1 and 2: the exchange ended with this reason code (0 before v5)
     Acked(u8),
@@ -23,7 +23,7 @@ pub enum Outcome {
     Closed(Option<u8>),
 }
 
-/// What came next.
+/// The next event on a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// a packet
@@ -53,7 +53,7 @@ impl Client {
     /// Opens a connection and sends nothing yet.
     ///
     /// # Errors
-    /// Of the socket, or the refused upgrade.
+    /// A socket error, or a refused WebSocket upgrade.
     pub fn open(connect: &Connect, addr: SocketAddr) -> io::Result<Self> {
         Ok(Self {
             version: connect.version,
@@ -86,7 +86,7 @@ impl Client {
         self.connack_within(WAIT)
     }
 
-    /// The same for a node that may only be starting: it answers when it is ready.
+    /// Like [`Self::connack`] with a timeout, for a node that is still starting and responds once it is ready.
     ///
     /// # Panics
     /// If something else comes, or nothing.
@@ -101,7 +101,7 @@ impl Client {
                 self.expect_closed();
                 Answer::Refused(code)
             }
-            // A login that is overtaken by the end of its user.
+            // The user was revoked during the login.
             Event::Packet(Packet::Disconnect { .. }) => {
                 self.expect_closed();
                 Answer::Closed
@@ -111,10 +111,10 @@ impl Client {
         }
     }
 
-    /// Sends bytes. A connection that is closed meanwhile is noticed by what is read next.
+    /// Sends bytes. If the connection is closed, the next read reports that.
     pub fn send(&mut self, bytes: &[u8]) {
         if self.stream.send(bytes).is_err() && self.ended.is_none() {
-            // What the broker said before it closed may still be readable.
+            // Packets that the broker sent before it closed may still be readable.
             self.stream.cut_write();
         }
     }
@@ -149,7 +149,7 @@ impl Client {
         }
     }
 
-    /// Waits for a packet that is no message; messages are acknowledged and put aside.
+    /// Waits for a packet other than PUBLISH. Messages that arrive meanwhile are acknowledged and queued.
     #[track_caller]
     fn reply(&mut self, timeout: Duration) -> Event {
         let deadline = Instant::now() + timeout;
@@ -190,7 +190,8 @@ impl Client {
         self.next_id
     }
 
-    /// Subscribes and gives the codes of the SUBACK. A filter's byte is its subscription options: the QoS, mostly.
+    /// Subscribes and returns the codes of the SUBACK. Each filter's byte holds its subscription options, usually just
+    /// the QoS.
     ///
     /// # Panics
     /// If there is no SUBACK.
@@ -204,7 +205,7 @@ impl Client {
         }
     }
 
-    /// Subscribes at QoS 1 (2 for `qos2/` tests is what [`Self::try_subscribe`] is for).
+    /// Subscribes at QoS 1. Use [`Self::try_subscribe`] for other options.
     ///
     /// # Panics
     /// If one is refused.
@@ -288,7 +289,7 @@ impl Client {
         }
     }
 
-    /// Sends a message that has to be taken.
+    /// Publishes a message that the broker must accept.
     ///
     /// # Panics
     /// If it is not.
@@ -335,7 +336,7 @@ impl Client {
         }
     }
 
-    /// The next message, which has to be this.
+    /// Receives the next message, which must have this topic and payload.
     ///
     /// # Panics
     /// If it is another, or there is none.
@@ -346,7 +347,7 @@ impl Client {
         message
     }
 
-    /// All messages before the one with this topic and payload, which is taken too.
+    /// Receives up to the message with this topic and payload, and returns the messages before it.
     ///
     /// # Panics
     /// If it does not come.
@@ -391,7 +392,7 @@ impl Client {
         }
     }
 
-    /// Says goodbye, closes as a client has to, and waits until the broker has closed too.
+    /// Sends DISCONNECT, closes the sending direction, and waits until the broker closes the connection.
     ///
     /// # Panics
     /// If it does not.
@@ -400,7 +401,7 @@ impl Client {
         self.goodbye(&[]);
     }
 
-    /// The same with a reason code (v5).
+    /// Like [`Self::disconnect`], with a reason code (v5).
     ///
     /// # Panics
     /// If the broker does not close.
@@ -416,7 +417,7 @@ impl Client {
         self.expect_closed();
     }
 
-    /// Ends the connection without a word, as a lost network does: a Will is due.
+    /// Closes the connection without a DISCONNECT, which triggers the Will.
     pub fn cut(self) {
         self.stream.cut();
     }

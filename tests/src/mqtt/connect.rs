@@ -12,7 +12,7 @@ pub struct Will {
     pub message: Publish,
 }
 
-/// Everything a CONNECT may say. Fields are public: tests say odd things.
+/// The contents of a CONNECT. The fields are public so that tests can send invalid values.
 #[derive(Debug, Clone)]
 pub struct Connect {
     /// protocol version
@@ -33,14 +33,14 @@ pub struct Connect {
     pub will: Option<Will>,
     /// v5
     pub properties: Properties,
-    /// the Connect Flags, if they are to be others than what follows from the rest
+    /// overrides the Connect Flags that the other fields imply
     pub flags: Option<u8>,
 }
 
-/// What came back.
+/// The broker's response to a CONNECT.
 #[derive(Debug)]
 pub enum Answer {
-    /// the client is in
+    /// the client is connected
     Accepted(Box<Client>, Connack),
     /// CONNACK with this code, and the connection was closed
     Refused(u8),
@@ -82,7 +82,8 @@ impl Connect {
         self
     }
 
-    /// With a session that outlives the connection, by `secs` in v5 and by what the broker is set to before.
+    /// With a persistent session. It expires after `secs` in v5, and after the broker's configured time in earlier
+    /// versions.
     #[must_use]
     pub fn persistent(mut self, secs: u32) -> Self {
         self.clean = false;
@@ -150,7 +151,7 @@ impl Answer {
     /// The client.
     ///
     /// # Panics
-    /// If it is not in.
+    /// If the connection was not accepted.
     #[track_caller]
     pub fn accepted(self) -> (Client, Connack) {
         match self {
@@ -171,7 +172,7 @@ impl Answer {
         }
     }
 
-    /// Whether the client is in.
+    /// Whether the connection was accepted.
     pub fn is_accepted(&self) -> bool {
         matches!(self, Self::Accepted(..))
     }

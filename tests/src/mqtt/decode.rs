@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn an_encoded_publish_decodes_to_the_same_message() {
         for version in Version::COMMON {
             let sent = Publish::new("a/b", "hello", 2).retained().expiring(7);
             let bytes = publish(version, &sent, 513);

@@ -39,19 +39,19 @@ pub enum Value {
 pub struct Properties(pub Vec<(u8, Value)>);
 
 impl Properties {
-    /// None.
+    /// An empty list.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more.
+    /// Adds a property.
     #[must_use]
     pub fn with(mut self, id: u8, value: Value) -> Self {
         self.0.push((id, value));
         self
     }
 
-    /// With a four byte integer more.
+    /// Adds a Four Byte Integer property.
     #[must_use]
     pub fn int(self, id: u8, value: u32) -> Self {
         self.with(id, Value::Int(value))
@@ -72,7 +72,7 @@ impl Properties {
         }
     }
 
-    /// As they stand in a packet, with their length.
+    /// Encodes the properties, with their length prefix.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         for (id, value) in &self.0 {

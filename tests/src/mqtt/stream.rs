@@ -53,11 +53,11 @@ pub struct Frame {
     pub payload: Vec<u8>,
 }
 
-/// The server did not upgrade; its answer's head.
+/// The server refused the upgrade. Holds the head of its response.
 #[derive(Debug)]
 pub struct WebSocketError(pub String);
 
-/// What reading gave.
+/// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fill {
     /// more bytes
@@ -88,7 +88,7 @@ impl Stream {
     /// Connects; for WebSocket with the upgrade.
     ///
     /// # Errors
-    /// Of the socket; a refused upgrade is [`ErrorKind::ConnectionRefused`] around a [`WebSocketError`].
+    /// A socket error. A refused upgrade is [`ErrorKind::ConnectionRefused`] around a [`WebSocketError`].
     pub fn open(link: &Link, addr: SocketAddr) -> io::Result<Self> {
         let socket = TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT)?;
         socket.set_nodelay(true)?;
@@ -103,7 +103,7 @@ impl Stream {
     /// Sends bytes of MQTT; over WebSocket as one binary frame.
     ///
     /// # Errors
-    /// Of the socket.
+    /// A socket error.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.ws.is_some() { self.send_frame(opcode::BINARY, true, bytes) } else { self.socket.write_all(bytes) }
     }
@@ -111,7 +111,7 @@ impl Stream {
     /// Sends one frame, masked as a client has to.
     ///
     /// # Errors
-    /// Of the socket.
+    /// A socket error.
     pub fn send_frame(&mut self, opcode: u8, fin: bool, payload: &[u8]) -> io::Result<()> {
         let mask = [0x5a, 0xa5, 0x3c, 0xc3];
         let mut frame = vec![(u8::from(fin) << 7) | opcode];
@@ -134,7 +134,7 @@ impl Stream {
     /// Sends bytes as they are, below WebSocket.
     ///
     /// # Errors
-    /// Of the socket.
+    /// A socket error.
     pub fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.socket.write_all(bytes)
     }
@@ -152,12 +152,12 @@ impl Stream {
     /// Another handle of the socket, to send from another thread.
     ///
     /// # Errors
-    /// Of the socket.
+    /// A socket error.
     pub fn socket(&self) -> io::Result<TcpStream> {
         self.socket.try_clone()
     }
 
-    /// Ends the connection as a crash does: a reset is not made, but nothing is said either.
+    /// Closes the socket without a reset, a DISCONNECT or a close frame.
     pub fn cut(&self) {
         // It may be closed already, which is what is wanted.
         self.socket.shutdown(Shutdown::Both).ok();
@@ -171,7 +171,7 @@ impl Stream {
 
     /// Ends the sending direction.
     pub fn cut_write(&self) {
-        // As above.
+        // The socket may already be closed.
         self.socket.shutdown(Shutdown::Write).ok();
     }
 
@@ -212,7 +212,7 @@ impl Stream {
         }
     }
 
-    /// Takes what is complete out of the WebSocket's bytes.
+    /// Removes the complete frames from the WebSocket's buffer.
     fn unframe(&mut self, buffer: &mut Vec<u8>) -> io::Result<Option<Fill>> {
         let Some(ws) = &mut self.ws else { return Ok(None) };
         let mut fill = None;

@@ -1,4 +1,4 @@
-//! A server that speaks hyperion-vault's API: `GET /v1/secrets/{name}`. It can misbehave in every way that was asked for.
+//! A mock of hyperion-vault's API, `GET /v1/secrets/{name}`, which can simulate failures.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-/// How often the server looks whether its mood changed.
+/// How often the server checks whether its [`Mood`] has changed.
 const TICK: Duration = Duration::from_millis(5);
 
 /// How the server answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mood {
-    /// as it should
+    /// responds correctly
     Well,
-    /// nobody listens
+    /// refuses connections
     Refusing,
-    /// takes connections and says nothing
+    /// accepts connections and never responds
     BlackHole,
-    /// as it should, and late
+    /// responds correctly after this delay
     Late(Duration),
     /// with this status and body, whatever is asked for
     Says(u16, Vec<u8>),
     /// the same, with a header
     SaysWith(u16, (&'static str, String), Vec<u8>),
-    /// as it should, but the connection ends in the middle of the body
+    /// closes the connection in the middle of a correct body
     Cut,
 }
 
@@ -60,7 +60,7 @@ impl Hyperion {
     /// # Panics
     /// If it cannot listen.
     pub fn start(secrets: &[(&str, &str)]) -> Self {
-        // Somebody else may take the address between the look and the bind.
+        // Another process may take the free address before the bind.
         let bound = || TcpListener::bind(crate::free_addresses::<1>()[0]).ok();
         let listener = (0..100).find_map(|_| bound()).expect("a free port");
         let addr = listener.local_addr().unwrap();
@@ -153,7 +153,7 @@ fn answer(mut socket: TcpStream, state: &Arc<Mutex<State>>) {
             hold(state, &mood, Duration::MAX);
             return;
         }
-        // It comes late or never.
+        // Respond after the delay, unless the mood changes first.
         Mood::Late(late) if hold(state, &mood, *late) => {}
         Mood::Late(_) => return,
         _ => {}
@@ -193,7 +193,7 @@ fn hold(state: &Arc<Mutex<State>>, mood: &Mood, time: Duration) -> bool {
     true
 }
 
-/// The secret that is asked for; `None` if nobody asks, or in another way than the API says.
+/// The name of the requested secret. `None` if there is no request, or it does not follow the API.
 fn read_name(socket: &mut TcpStream) -> Option<String> {
     socket.set_nonblocking(false).ok()?;
     socket.set_read_timeout(Some(Duration::from_secs(10))).ok()?;

@@ -1,4 +1,4 @@
-//! Requests that never stop while something happens to the vault.
+//! A constant load of API requests, to run during changes and failures of the vault.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -30,7 +30,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins: so many a second over all nodes. An answer that is not `expected` is kept for [`Load::finish`].
+    /// Starts sending `per_second` requests a second across all nodes. Responses that are not `expected` are kept for
+    /// [`Load::finish`].
     pub fn start(nodes: &[SocketAddr], token: &str, per_second: u32, expected: fn(u16) -> bool) -> Self {
         let shared = Arc::new(Shared {
             nodes: nodes.to_vec(),
@@ -62,7 +63,7 @@ impl Load {
         self.shared.sent.load(Ordering::SeqCst)
     }
 
-    /// Ends; how many requests there were, and how many a second.
+    /// Stops the load, and returns the number of requests and their rate per second.
     ///
     /// # Panics
     /// If one was not answered as expected.

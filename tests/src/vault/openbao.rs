@@ -88,7 +88,7 @@ impl OpenBao {
         if response.body.is_empty() { Value::Null } else { response.json() }
     }
 
-    /// Whether it takes this now; a new engine needs a moment.
+    /// Sends a POST and returns whether it was accepted. A new secrets engine needs a moment before it accepts any.
     #[track_caller]
     pub fn accepts(&self, path: &str, body: &Value) -> bool {
         self.try_call("POST", path, &[], body).status < 300
@@ -145,7 +145,7 @@ impl OpenBao {
     /// Unseals it.
     ///
     /// # Panics
-    /// If its key is not where it is printed.
+    /// If the unseal key is not in the server's output.
     #[track_caller]
     pub fn unseal(&self) {
         let log = self.log();

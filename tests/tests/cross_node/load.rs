@@ -1,4 +1,4 @@
-//! Devices that are always there, and a backend that always speaks.
+//! A load of devices that stay connected and a backend that publishes continuously.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use ciqadamq_tests::{Account, Client, Version};
 /// Between two messages of the backend.
 const PACE: Duration = Duration::from_millis(10);
 
-/// What came of it, so far.
+/// The results so far.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// messages of the backend that were acknowledged
@@ -24,7 +24,7 @@ pub struct Counts {
     pub refused: AtomicU32,
     /// the longest that anybody was without a connection. Milliseconds.
     pub away_ms: AtomicU64,
-    /// ends it
+    /// stops the load
     pub stop: AtomicBool,
 }
 
@@ -37,7 +37,7 @@ impl Counts {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Connects until it is let in; whoever ends a connection unseen is tried again.
+    /// Retries until the connection is accepted or the load stops.
     fn connect(&self, account: &Account, client_id: &str, to: SocketAddr) -> Option<Client> {
         let since = Instant::now();
         while !self.stopped() {
@@ -58,7 +58,7 @@ impl Counts {
 
     fn device(&self, account: &Account, client_id: &str, topic: &str, to: SocketAddr) {
         while let Some(mut client) = self.connect(account, client_id, to) {
-            // Its answer, or the end of the connection, comes before the first message or among them.
+            // The SUBACK is handled in the loop, because it may arrive between messages.
             client.send(&subscribe(client.version, 1, &[(topic, 1)]));
             let mut last: Option<u32> = None;
             while !self.stopped() {
@@ -92,7 +92,7 @@ impl Counts {
         }
     }
 
-    /// Starts so many devices of one user, and the backend, all by one door.
+    /// Starts `devices` devices of one user, and the backend. All connect to `to`.
     pub fn run<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
@@ -109,7 +109,7 @@ impl Counts {
     }
 }
 
-/// Ends the load, whatever becomes of the story.
+/// Stops the load on drop, even if the test panics.
 pub struct StopAtEnd<'a>(pub &'a Counts);
 
 impl Drop for StopAtEnd<'_> {

@@ -1,4 +1,4 @@
-//! Whatever node a client is on.
+//! Clients see the same behaviour on every node.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn a_user_made_on_one_node_logs_in_on_every_other_and_is_gone_from_all_when_dele
     }
     site.nodes[1].rest.delete_user(&user.username);
     for client in &mut clients {
-        // The reason is told as well as it can be, the end is certain.
+        // The connection must close, but the reason code is best effort.
         client.expect_closed();
     }
     for node in &site.nodes {
@@ -31,7 +31,7 @@ fn a_user_made_on_one_node_logs_in_on_every_other_and_is_gone_from_all_when_dele
 }
 
 #[test]
-fn what_a_backend_publishes_on_one_node_reaches_every_device_and_back() {
+fn messages_flow_between_a_backend_and_devices_on_every_node() {
     let site = Site::enter();
     let (user, root) = (site.user("ua", false), site.user("backend", true));
     let topic = format!("chat/{}/m/all", user.userid);
@@ -96,7 +96,7 @@ fn a_session_moves_with_its_queue_and_stays_its_owners() {
     for i in 0..100 {
         phone.expect(&topic, &i.to_string());
     }
-    // While it is online too.
+    // The session also moves while it is online.
     let (mut successor, connack) = Client::connect(&own, site.nodes[2].door.tcp).accepted();
     assert!(connack.session_present);
     phone.expect_closed();

@@ -15,10 +15,10 @@ use serde_json::json;
 /// How long a node may take to come back. Development builds on a busy machine are slow.
 const BACK: Duration = Duration::from_secs(90);
 
-/// One node at a time is killed, and only by one story.
+/// Makes tests take turns, so that at most one node is down at a time.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// A listener for each way in.
+/// The TCP and WebSocket addresses of a node or of HAProxy.
 #[derive(Debug, Clone, Copy)]
 pub struct Door {
     pub tcp: SocketAddr,
@@ -33,7 +33,7 @@ impl Door {
         }
     }
 
-    /// A client of this user, in.
+    /// Connects this user. The login must succeed.
     #[track_caller]
     pub fn client(&self, account: &Account, link: Link, client_id: &str) -> Client {
         let connect = Connect::new(Version::V5, link, client_id).login(&account.username, &account.password);
@@ -48,7 +48,7 @@ pub struct Node {
     pub rest: Rest,
 }
 
-/// All of it, for one story.
+/// The cluster and its HAProxy, reserved for one test.
 pub struct Site {
     pub nodes: Vec<Node>,
     pub front: Option<Front>,
@@ -73,7 +73,7 @@ pub struct Front {
 }
 
 impl Node {
-    /// On which nodes, from 1, the sessions of a user are that are online.
+    /// The node numbers, from 1, of the user's online sessions.
     #[track_caller]
     pub fn online(&self, account: &Account) -> Vec<usize> {
         let sessions = self.rest.get(&format!("/api/v1/sessions?userid={}&limit=1000", account.userid)).json();
@@ -83,9 +83,9 @@ impl Node {
 }
 
 impl Site {
-    /// The cluster, when it is this story's turn and all nodes are ready.
+    /// Returns the cluster once it is this test's turn and all nodes are ready.
     pub fn enter() -> Self {
-        // A story that failed has said so.
+        // A test that poisoned the lock has already reported its failure.
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let site = match variable("CIQADAMQ_NODES") {
             Some(nodes) => Self::external(&nodes, turn),
@@ -93,7 +93,7 @@ impl Site {
         };
         site.wait_ready();
         if let Some(front) = site.front {
-            // It looks at the nodes once a second.
+            // HAProxy checks the nodes once a second.
             let nobody = Connect::new(Version::V5, Link::Tcp, "nobody").login("nobody", "nothing");
             eventually("HAProxy sees the nodes", || match Client::connect(&nobody, front.door.tcp) {
                 Answer::Refused(_) => Some(()),
@@ -132,7 +132,7 @@ impl Site {
         Self { nodes, front, users: Mutex::default(), local: None, _turn: turn }
     }
 
-    /// A user whose login name and user id nobody has: `name` is the beginning of both. Made on the first node that runs.
+    /// Creates a user on the first node. Its username and userid are `name` with a random suffix.
     #[track_caller]
     pub fn user(&self, name: &str, superuser: bool) -> Account {
         let id = format!("{name}-{}", &random_token()[..12]);
@@ -192,7 +192,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         for user in self.users.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            // Best effort: after a failed story the cluster may be in any state, and deleted users are deleted already.
+            // Best effort: after a failed test the cluster may be in any state, and some users are already deleted.
             let bearer = format!("Bearer {}", self.nodes[0].rest.token);
             let headers = [("Authorization", bearer.as_str())];
             request(self.nodes[0].rest.addr, "DELETE", &format!("/api/v1/users/{user}"), &headers, None).ok();

@@ -23,7 +23,7 @@ fn the_leader_killed_and_back_under_load_costs_its_clients_a_reconnect() {
     killed_and_back(&site, site.routes_leader());
 }
 
-/// All come by HAProxy, if there is one, else by the door of a node that lives.
+/// Clients connect through HAProxy if there is one, and otherwise to a surviving node.
 fn killed_and_back(site: &Site, victim: usize) {
     let (user, root) = (site.user("ua", false), site.user("backend", true));
     let counts = Counts::default();

@@ -1,4 +1,5 @@
-//! Every row of the access rule, allowed and refused. A superuser sends and watches; return codes are not enough.
+//! Every rule of the ACL, allowed and refused. A superuser publishes and watches, because return codes alone prove too
+//! little.
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Outcome, Toml, Version, Watcher};
@@ -211,7 +212,7 @@ fn configured_prefixes_replace_the_default_ones() {
     assert!(client.may_subscribe("ops/#") && !client.may_subscribe("adminfanout/#"));
 }
 
-/// A broker with the configuration it has, but for one text in it.
+/// Restarts the broker after replacing `before` with `after` in its configuration.
 fn restart_with(broker: &mut Broker, before: &str, after: &str) {
     broker.sigterm();
     let config = std::fs::read_to_string(broker.config()).unwrap();
@@ -249,7 +250,7 @@ fn a_session_does_not_keep_what_a_stricter_rule_forbids() {
             broker.restart();
             backend = broker.client(&root, Version::V5, "backend");
         }
-        // Once: the session store has forgotten it, too.
+        // The event is logged only once, because the subscription is also removed from the session store.
         let told: Vec<_> =
             audit::events(&broker).into_iter().filter(|event| event["event"] == "subscription_withdrawn").collect();
         assert_eq!(told.len(), 1, "{told:?}");
@@ -258,7 +259,7 @@ fn a_session_does_not_keep_what_a_stricter_rule_forbids() {
 }
 
 #[test]
-fn where_the_access_rule_is_off_a_will_goes_anywhere_too() {
+fn with_the_acl_off_a_will_may_use_any_topic() {
     let broker = Broker::start(BrokerOptions::new().set("acl.enabled", false));
     let mut watcher = broker.watch();
     let connect = broker.user("ua").connect(Version::V5, "phone").will(Publish::new("any/topic", "gone", 1));

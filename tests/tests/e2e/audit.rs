@@ -1,4 +1,4 @@
-//! Who did what, and who was refused what, as structured log events with stable names.
+//! The audit log: changes and refusals as structured events with stable names.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use ciqadamq_tests::mqtt::{Answer, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, WAIT, eventually, request};
 use serde_json::{Value, json};
 
-/// What a broker alone, with one configuration, cannot cause; see [`crate::nodes`], [`crate::access_rule`], [`crate::amqp`],
-/// [`crate::rabbitmq`] and [`crate::operations::amqp_queues`].
+/// Events that a single broker with one configuration cannot cause. See [`crate::nodes`], [`crate::access_rule`],
+/// [`crate::amqp`], [`crate::rabbitmq`] and [`crate::operations::amqp_queues`].
 const ELSEWHERE: [&str; 8] = [
     "amqp_refused",
     "delayed_cancelled",
@@ -41,7 +41,7 @@ pub fn events(broker: &Broker) -> Vec<Value> {
     lines.filter(|line| line["target"] == "audit").collect()
 }
 
-/// Does everything that has an event.
+/// Causes every audit event except those in `ELSEWHERE`.
 fn cause_all(broker: &Broker) {
     let root = broker.superuser("root");
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
@@ -96,14 +96,14 @@ fn cause_all(broker: &Broker) {
     for _ in 0..30 {
         request(broker.rest.addr, "GET", "/api/v1/users", &[("Authorization", "Bearer guess")], None).unwrap();
     }
-    // Two users, one client id, at the same moment: seldom, so in the race's own test too.
+    // Two users claim one client id at the same moment. The race is rare, and has its own test too.
     race(broker);
 }
 
 fn race(broker: &Broker) {
     let accounts = [broker.user("uc"), broker.user("ud")];
     for round in 0..100 {
-        // Forty CONNECTs in flight: the verdicts on some pairs come at about the same moment.
+        // With forty CONNECTs in flight, some pairs are authenticated at about the same moment.
         let mut all: Vec<_> = (0..40)
             .map(|n| {
                 let connect = accounts[n % 2].connect(Version::V5, &format!("dev{round}-{}", n / 2));

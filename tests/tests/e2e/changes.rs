@@ -1,4 +1,4 @@
-//! A change of a user's rights reaches what is open, at once, and outlives a crash.
+//! A change to a user's rights applies to open connections at once, and survives a crash.
 
 use ciqadamq_tests::mqtt::{Publish, reason};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Outcome, Version, eventually};
@@ -41,7 +41,7 @@ fn a_granted_flag_reaches_the_open_connection() {
 }
 
 #[test]
-fn what_was_acknowledged_stands_after_kill_9() {
+fn acknowledged_user_changes_survive_kill_9() {
     let mut broker = Broker::start_default();
     let stays = broker.user("stays");
     broker.kill9();

@@ -10,7 +10,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-/// A broker, and its program with the arguments that lead to it.
+/// A broker, and the command-line arguments for calling its API.
 struct Cli {
     broker: Broker,
     api: Vec<String>,
@@ -77,7 +77,7 @@ fn users_are_managed_on_the_command_line() {
 }
 
 #[test]
-fn the_access_rule_can_be_asked() {
+fn acl_check_exits_with_the_decision() {
     let cli = Cli::new();
     cli.broker.user("ua");
     cli.run(&["acl", "check", "ua-token", "subscribe", "chat/ua/#"], 0);
@@ -89,7 +89,7 @@ fn the_access_rule_can_be_asked() {
 }
 
 #[test]
-fn without_options_the_local_configuration_says_where_and_with_which_token() {
+fn without_options_the_address_and_token_come_from_the_local_configuration() {
     for broker in [Broker::start_default(), Broker::start(BrokerOptions::new().own_token())] {
         broker.user("ua");
         let config = broker.config().display().to_string();
@@ -100,7 +100,7 @@ fn without_options_the_local_configuration_says_where_and_with_which_token() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_another_exit_code() {
+fn an_unreachable_node_gives_exit_code_3() {
     let mut cli = Cli::new();
     cli.broker.sigterm();
     cli.run(&["users", "list"], 3);
@@ -121,7 +121,7 @@ fn whether_a_node_is_alive_and_ready_can_be_asked_without_a_token_or_an_http_cli
     broker.sigterm();
     assert_eq!(ask(&broker, &[]).0, Some(3));
 
-    // One of three waits for the others.
+    // One node of three is alive but not ready, because it waits for the others.
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
     cluster[1].spawn();
     let config = cluster[1].config().display().to_string();

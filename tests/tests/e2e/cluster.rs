@@ -26,8 +26,8 @@ fn users_are_the_same_on_every_node() {
 #[test]
 fn messages_reach_every_node() {
     Cluster::start_default().run_cases(&[
-        what_is_published_on_one_node_reaches_devices_on_all,
-        what_is_published_on_another_node_right_after_a_suback_arrives,
+        a_message_published_on_one_node_reaches_devices_on_all,
+        a_message_published_on_another_node_right_after_a_suback_arrives,
         a_shared_subscription_with_members_on_two_nodes_gets_each_message_once,
         a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order,
         nothing_is_lost_while_an_online_session_moves_to_and_fro,
@@ -42,7 +42,7 @@ fn stored_messages_are_the_same_on_every_node() {
         crate::moved::a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another,
         crate::publisher_moves::a_qos_2_message_sent_again_on_another_node_is_delivered_once,
         crate::shares::a_member_on_another_node_inherits_as_well,
-        crate::retained::what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere,
+        crate::retained::concurrent_retained_messages_of_two_nodes_converge,
     ]);
 }
 
@@ -50,7 +50,7 @@ fn stored_messages_are_the_same_on_every_node() {
 fn a_client_id_has_one_session_in_the_cluster() {
     Cluster::start_default().run_cases(&[
         sessions_of_all_nodes_are_listed_and_ended_from_any,
-        a_client_id_on_another_node_is_nobody_elses,
+        a_client_id_in_use_on_another_node_is_refused_to_other_users,
         two_users_who_want_one_client_id_at_the_same_moment_on_two_nodes_never_share_a_session,
         of_many_logins_with_one_client_id_at_one_moment_one_connection_stays,
     ]);
@@ -101,7 +101,7 @@ fn of_fifty_creations_of_one_name_on_three_nodes_one_wins_and_its_password_works
     }
 }
 
-/// As `docs/operating/cluster.md` has it.
+/// Follows the procedure in `docs/operating/cluster.md`.
 #[test]
 fn one_node_grows_to_three_with_its_users_and_sessions() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
@@ -138,7 +138,7 @@ fn one_node_grows_to_three_with_its_users_and_sessions() {
     devices.check(&cluster[3]);
 }
 
-/// As `docs/operating/cluster.md` has it.
+/// Follows the procedure in `docs/operating/cluster.md`.
 #[test]
 fn a_cluster_grows_by_a_node() {
     let mut cluster = Cluster::prepare(4, |_| BrokerOptions::new());
@@ -158,7 +158,7 @@ fn a_cluster_grows_by_a_node() {
         cluster[node].wait_ready().unwrap();
     }
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
-    // One after the other; the others serve meanwhile.
+    // A rolling restart: the other nodes keep serving.
     for node in 1..=3 {
         fs::write(cluster[node].config(), &of_four[usize::from(node) - 1]).unwrap();
         assert_eq!(cluster[node].sigterm().code, Some(0));
@@ -180,7 +180,7 @@ fn a_cluster_grows_by_a_node() {
     });
 }
 
-fn what_is_published_on_one_node_reaches_devices_on_all(cluster: &Cluster) {
+fn a_message_published_on_one_node_reaches_devices_on_all(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[2].client(&root, Version::V5, "backend");
     let mut devices = Vec::new();
@@ -202,7 +202,7 @@ fn what_is_published_on_one_node_reaches_devices_on_all(cluster: &Cluster) {
     }
 }
 
-fn what_is_published_on_another_node_right_after_a_suback_arrives(cluster: &Cluster) {
+fn a_message_published_on_another_node_right_after_a_suback_arrives(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let backends = cluster.ids().map(|node| cluster[node].client(&root, Version::V5, &format!("backend{node}")));
     let mut backends: Vec<_> = backends.collect();
@@ -299,7 +299,7 @@ fn nothing_is_lost_while_an_online_session_moves_to_and_fro(cluster: &Cluster) {
     }
 }
 
-fn a_client_id_on_another_node_is_nobody_elses(cluster: &Cluster) {
+fn a_client_id_in_use_on_another_node_is_refused_to_other_users(cluster: &Cluster) {
     let mut watcher = watcher(cluster, 3);
     let (ua, ub) = (cluster[1].user("ua"), cluster[1].user("ub"));
     for version in Version::COMMON {
@@ -505,7 +505,7 @@ fn a_session_leaves_behind_what_the_node_it_comes_to_forbids() {
         backend.publish_ok("news/x", "allowed here", 1);
         phone.message_within(Duration::from_millis(200)).ok()
     });
-    // One that has nothing else.
+    // A session whose only subscription is the forbidden one.
     let tablet = ua.connect(Version::V5, "tablet").persistent(600);
     cluster[2].connect(&tablet).accepted().0.subscribe(&["news/#"]);
     for (connect, filter) in [(connect, "chat/ua/#"), (tablet, "chat/ua/x")] {

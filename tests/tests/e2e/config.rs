@@ -1,4 +1,4 @@
-//! The configuration: read whole, refused whole.
+//! Loading and validating the configuration. One error rejects all of it.
 
 use std::fs;
 use std::process::Output;
@@ -18,7 +18,7 @@ fn with_config(text: &str, args: &[&str], env: &[(&str, &str)]) -> (Output, Stri
 }
 
 #[test]
-fn four_lines_are_enough() {
+fn a_minimal_configuration_works() {
     let broker = Broker::start(BrokerOptions::new().minimal());
     let lines = fs::read_to_string(broker.config()).unwrap();
     assert_eq!(lines.lines().filter(|line| line.contains('=')).count(), 5, "{lines}");
@@ -83,7 +83,7 @@ fn a_good_configuration_is_accepted_and_shown() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_no_reason_to_use_the_defaults() {
+fn a_missing_file_is_an_error_instead_of_using_the_defaults() {
     let dir = TempDir::new().unwrap();
     let output = command(dir.path()).args(["--config", "missing.toml"]).output().unwrap();
     assert_ne!(output.status.code(), Some(0));
@@ -132,7 +132,7 @@ fn logs_can_be_json() {
 }
 
 #[test]
-fn an_address_without_a_listener_is_a_listener_less() {
+fn an_empty_address_disables_its_listener() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.ws_addr", ""));
     let ua = broker.user("ua");
     broker.client(&ua, Version::V5, "phone").disconnect();

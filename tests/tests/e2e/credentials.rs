@@ -1,4 +1,4 @@
-//! Empty, missing and wrong credentials; the brake.
+//! Empty, missing and wrong credentials, and login throttling.
 
 use ciqadamq_tests::mqtt::reason;
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version};
@@ -8,7 +8,7 @@ fn field(text: Option<&str>) -> Option<Vec<u8>> {
     text.map(|text| text.as_bytes().to_vec())
 }
 
-/// Every way to leave something out; none of them gets in.
+/// Checks that every combination of missing or empty credentials is refused.
 #[track_caller]
 fn nobody_gets_in(broker: &Broker, user: &str) {
     for version in [Version::V31, Version::V311, Version::V5] {
@@ -109,9 +109,9 @@ fn guessing_is_braked_and_locks_out_nobody_who_was_in_lately() {
         assert!(!broker.connect(&connect.login(&ub.username, format!("guess{guess}"))).is_accepted());
     }
     assert!(phone.ping(), "a brake touches no session");
-    // The password of `ua` was verified lately: it is known without hashing.
+    // The password of `ua` was verified recently, so it needs no hash.
     broker.client(&ua, Version::V311, "tablet").disconnect();
-    // That of `ub` never was: he has to wait, but not long.
+    // The password of `ub` was never verified, so that login waits until the throttling ends.
     ciqadamq_tests::eventually("the brake lets go", || {
         broker.connect(&ub.connect(Version::V5, "phone-b")).is_accepted().then_some(())
     });

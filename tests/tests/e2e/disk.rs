@@ -1,4 +1,4 @@
-//! The disk of the sessions is full, or takes no writes. With a small disk that is mounted there: as root, on Linux.
+//! The session store's disk is full or read-only. The tests mount a small tmpfs, which needs root on Linux.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub(crate) const SIZE_FOR_PURGE: &str = "size=256m";
 pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// In the place of a directory, such as `sessions`, of a broker that does not run.
+    /// Mounts the disk over a data subdirectory, such as `sessions`, of a stopped broker.
     pub(crate) fn mount(broker: &Broker, what: &str) -> Self {
         Self::mount_with(broker, what, SIZE)
     }
@@ -39,7 +39,7 @@ impl SmallDisk {
         self.fill_but(32 << 20);
     }
 
-    /// Leaves so many bytes.
+    /// Fills the disk until `left` bytes are free.
     pub(crate) fn fill_but(&self, left: usize) {
         let df = Command::new("df").args(["-B1", "--output=avail"]).arg(&self.0).output().unwrap();
         let free: usize = String::from_utf8_lossy(&df.stdout).split_whitespace().last().unwrap().parse().unwrap();
@@ -77,12 +77,12 @@ impl Drop for SmallDisk {
     }
 }
 
-/// The offline session that something is kept for.
+/// The CONNECT of the persistent session that messages are queued for.
 fn phone_of(ua: &Account) -> Connect {
     ua.connect(Version::V5, "phone").persistent(600)
 }
 
-/// A broker whose data is on a disk of its own, with a session that waits.
+/// A broker whose session store is on a small disk, with one offline session.
 fn on_a_small_disk(size: &str) -> (Broker, SmallDisk, [Account; 2]) {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -123,7 +123,7 @@ fn a_purge_frees_a_full_disk() {
 }
 
 #[test]
-fn a_full_disk_refuses_what_would_have_to_be_kept_and_nothing_else_until_there_is_room() {
+fn a_full_disk_refuses_only_messages_that_need_storing_until_space_is_freed() {
     let (mut broker, disk, [root, ua]) = on_a_small_disk(SIZE);
     let connect = phone_of(&ua);
     let mut publisher = broker.client(&root, Version::V5, "publisher");
@@ -177,7 +177,7 @@ fn a_full_disk_refuses_what_would_have_to_be_kept_and_nothing_else_until_there_i
 }
 
 #[test]
-fn while_nothing_can_be_written_nothing_is_said_to_be_gone_that_a_restart_would_bring_back() {
+fn removals_are_not_acknowledged_while_the_log_cannot_be_written() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let connect = phone_of(&ua);
@@ -187,7 +187,7 @@ fn while_nothing_can_be_written_nothing_is_said_to_be_gone_that_a_restart_would_
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     let retained = |payload: &str| Publish::new("retained", payload, 1).retained();
     assert!(matches!(publisher.publish(&retained("there")), Outcome::Acked(0 | 0x10)));
-    // No segment of the log can begin where there is no directory; the present one has 16 MiB.
+    // Without its directory, the log cannot start a new segment once the current 16 MiB are full.
     let log = broker.dir().join("data/sessions/raft/log");
     let away = log.with_file_name("away");
     fs::rename(&log, &away).unwrap();
@@ -252,7 +252,7 @@ fn a_node_whose_disk_was_full_and_missed_changes_of_users_lets_nobody_in_before_
     for account in [&gone, &stays] {
         assert!(enters(&cluster, account).is_accepted());
     }
-    // The users keep 8 MiB free.
+    // The user store reserves 8 MiB.
     disk.fill_but(4 << 20);
     cluster[1].rest.delete_user(&gone.username);
     cluster.wait_why(3, "users: user changes are refused");
@@ -269,7 +269,7 @@ fn a_node_whose_disk_was_full_and_missed_changes_of_users_lets_nobody_in_before_
 }
 
 #[test]
-fn a_node_alone_whose_users_cannot_be_changed_lets_them_in() {
+fn a_single_node_accepts_logins_while_user_changes_are_refused() {
     let mut broker = Broker::start_default();
     broker.sigterm();
     let disk = SmallDisk::mount(&broker, "users");

@@ -1,4 +1,5 @@
-//! What was acknowledged survives: sessions, queues, exchanges, Wills, retained messages; and what must not survive does not.
+//! Acknowledged state survives a restart: sessions, queues, QoS exchanges, Wills and retained messages. Deleted state
+//! stays deleted.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,7 +30,7 @@ fn come_back(broker: &mut Broker, end: End) {
 const ENDS: [End; 2] = [End::InOrder, End::Killed];
 
 #[test]
-fn a_client_that_was_away_over_a_restart_gets_everything_in_order_once() {
+fn an_offline_client_gets_its_queue_once_and_in_order_after_a_restart() {
     for version in Version::COMMON {
         let mut broker = Broker::start_default();
         let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -65,7 +66,7 @@ fn a_client_that_was_away_over_a_restart_gets_everything_in_order_once() {
 }
 
 #[test]
-fn what_was_sent_and_not_acknowledged_is_sent_again_under_its_identifier() {
+fn unacknowledged_messages_are_resent_with_their_packet_identifiers() {
     for version in Version::COMMON {
         for end in ENDS {
             let mut broker = Broker::start_default();
@@ -87,7 +88,8 @@ fn what_was_sent_and_not_acknowledged_is_sent_again_under_its_identifier() {
             eventually("the acknowledgements have come", || {
                 (broker.rest.metric("ciqadamq_session_store_owed", &[]) < 15.0).then_some(())
             });
-            // What is acknowledged is on the disk, and with it all before it: also that those were sent.
+            // An acknowledged publish is on disk with all earlier records, including those that mark the messages as
+            // sent.
             publisher.publish_ok("chat/ua/x", "last", 1);
             come_back(&mut broker, end);
             let (mut phone, _) = broker.connect(&connect).accepted();
@@ -101,7 +103,7 @@ fn what_was_sent_and_not_acknowledged_is_sent_again_under_its_identifier() {
 }
 
 #[test]
-fn after_pubrec_only_the_end_of_the_exchange_is_owed() {
+fn after_pubrec_a_restart_resends_only_the_pubrel() {
     for version in Version::COMMON {
         for end in ENDS {
             let mut broker = Broker::start_default();
@@ -118,7 +120,7 @@ fn after_pubrec_only_the_end_of_the_exchange_is_owed() {
             assert!(
                 matches!(phone.next(WAIT), Event::Packet(Packet::Ack { kind: kind::PUBREL, id: of, .. }) if of == id)
             );
-            // With the PUBREL it is on disk.
+            // Once the broker has sent PUBREL, the PUBREC is on disk.
             come_back(&mut broker, end);
             let (mut phone, _) = broker.connect(&connect).accepted();
             let next = phone.next(WAIT);
@@ -155,7 +157,7 @@ fn answered(client: &mut Client, expected: u8, of: u16) {
     );
 }
 
-/// A QoS 2 message whose sender is cut between PUBREC and PUBREL, sent again.
+/// Resends a QoS 2 message whose sender lost its connection between PUBREC and PUBREL.
 fn sent_again(broker: &mut Broker, version: Version, between: impl FnOnce(&mut Broker)) {
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let reader = root.connect(Version::V5, "reader").persistent(600);
@@ -176,7 +178,7 @@ fn sent_again(broker: &mut Broker, version: Version, between: impl FnOnce(&mut B
     assert!(phone.ping());
     phone.cut();
     broker.rest.wait_offline("phone");
-    // Under the same identifier another message, of the same content, that the broker has not seen: it was lost on the way.
+    // A new message with the same identifier and content. It has DUP set, as if its first copy had been lost.
     let (mut phone, _) = broker.connect(&connect).accepted();
     publish_and_hold(&mut phone, version, &again, 9);
     release(&mut phone, 9);
@@ -212,7 +214,7 @@ fn a_pubrel_that_is_sent_again_releases_no_other_message() {
         }
         release(&mut phone, 3);
         release(&mut phone, 4);
-        // A new one under an identifier of before.
+        // A new message that reuses an earlier identifier.
         send(&mut phone, version, 2, false);
         release(&mut phone, 2);
         phone.publish_ok("chatsync", "end", 2);
@@ -253,7 +255,7 @@ fn a_message_is_released_by_its_own_pubrel_whatever_else_the_client_sends_again(
             send(&mut phone, version, id, true);
             answered(&mut phone, kind::PUBREC, id);
         }
-        // One of before is released behind new ones.
+        // An earlier message is released after new ones were sent.
         let mut phone = back(phone);
         (6..8).for_each(|id| send(&mut phone, version, id, false));
         phone.ack(kind::PUBREL, 5);
@@ -274,7 +276,7 @@ fn a_message_is_released_by_its_own_pubrel_whatever_else_the_client_sends_again(
 }
 
 #[test]
-fn what_a_client_has_released_is_forgotten_on_the_disk_when_it_hears_so() {
+fn a_released_packet_identifier_is_free_on_disk_before_pubcomp() {
     for version in Version::COMMON {
         let mut broker = Broker::start_default();
         let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -285,7 +287,7 @@ fn what_a_client_has_released_is_forgotten_on_the_disk_when_it_hears_so() {
         let connect = ua.connect(version, "phone").persistent(600);
         let message = Publish::new("chatsync", "the same", 2);
         for round in 0..8 {
-            // Of the rounds before it is free.
+            // The identifier was released in the previous round, so it is free again.
             let (mut phone, _) = broker.connect(&connect).accepted();
             publish_and_hold(&mut phone, version, &Publish { dup: round > 0, ..message.clone() }, 1);
             release(&mut phone, 1);
@@ -315,7 +317,7 @@ fn a_qos_2_message_sent_again_after_a_crash_is_delivered_once() {
 }
 
 #[test]
-fn when_a_client_came_and_went_is_known_after_a_restart() {
+fn connect_and_disconnect_times_survive_a_restart() {
     let mut broker = Broker::start_default();
     let ua = broker.user("ua");
     let (phone, _) = broker.connect(&ua.connect(Version::V5, "phone").persistent(600)).accepted();
@@ -326,12 +328,12 @@ fn when_a_client_came_and_went_is_known_after_a_restart() {
     assert!(before[0] < before[1], "{before:?}");
     broker.restart();
     let after = times(&broker.rest.wait_offline("phone"));
-    // From its CONNECT on, which was a moment before it was let in.
+    // The stored time is that of the CONNECT, which is slightly before the login succeeded.
     assert!(after[0] <= before[0] && after[0] < after[1], "{before:?} {after:?}");
 }
 
 #[test]
-fn a_session_inherits_nothing_after_a_restart_that_it_had_lost_before() {
+fn removed_sessions_and_subscriptions_do_not_return_after_a_restart() {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let connect = ua.connect(Version::V5, "phone").persistent(600);
@@ -340,7 +342,7 @@ fn a_session_inherits_nothing_after_a_restart_that_it_had_lost_before() {
     phone.unsubscribe(&["chat/ua/y"]);
     phone.disconnect();
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "for the first ua", 1);
-    // Deleted, and killed before the session's end can be tidied up: a new user of that name is somebody else.
+    // Kill the broker before it can clean up the deleted user's session. A new user with that name must not inherit it.
     broker.rest.delete_user(&ua.username);
     broker.kill9();
     broker.start_again();
@@ -352,7 +354,7 @@ fn a_session_inherits_nothing_after_a_restart_that_it_had_lost_before() {
     phone.subscribe(&["chat/ua/x"]);
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "for the second", 1);
     phone.expect("chat/ua/x", "for the second");
-    // A clean start ends it for good, and so does the end of its time.
+    // A clean start and an expiry both end a session permanently.
     broker.connect(&ua.connect(Version::V5, "phone").session_expiry(600)).accepted().0.disconnect();
     let (mut short, _) = broker.connect(&ua.connect(Version::V5, "short").persistent(1)).accepted();
     short.subscribe(&["chat/ua/y"]);
@@ -360,7 +362,7 @@ fn a_session_inherits_nothing_after_a_restart_that_it_had_lost_before() {
     broker.kill9();
     std::thread::sleep(Duration::from_millis(1_200));
     broker.start_again();
-    // That it had gone offline may not have been on the disk: then its time begins anew.
+    // If the disconnect had not reached the disk, the expiry interval starts again.
     broker.rest.wait_gone("short");
     let (mut phone, connack) = broker.connect(&connect).accepted();
     assert!(connack.session_present, "a clean start with an expiry is a persistent session too");
@@ -382,7 +384,7 @@ fn a_changed_user_loses_its_restored_session_at_once() {
     come_back(&mut broker, End::Killed);
     let session = broker.rest.session("phone").unwrap();
     assert_eq!((&session["userid"], &session["subscriptions"]), (&"ua".into(), &1.into()));
-    // Somebody else does not get it.
+    // Another user cannot take the session.
     let ub = broker.user("ub");
     broker.connect(&ub.connect(Version::V5, "phone").persistent(600)).refused();
     broker.rest.change_user(&ua.username, &serde_json::json!({"password": "another one"}));
@@ -442,7 +444,7 @@ fn a_will_is_published_once_or_not_at_all() {
 }
 
 #[test]
-fn time_goes_on_while_the_broker_is_down() {
+fn downtime_counts_towards_expiry() {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let connect = ua.connect(Version::V5, "phone").persistent(600);
@@ -464,7 +466,7 @@ fn time_goes_on_while_the_broker_is_down() {
 }
 
 #[test]
-fn the_age_of_what_a_crash_cut_off_goes_on_over_further_starts() {
+fn session_expiry_and_will_delay_keep_running_across_several_crashes() {
     const SECS: u32 = 8;
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -479,7 +481,7 @@ fn the_age_of_what_a_crash_cut_off_goes_on_over_further_starts() {
     broker.kill9();
     broker.start_again();
     let cut_off = Instant::now();
-    // What is written now is a sign of life, and not theirs.
+    // This write shows that the broker is alive, but must not count as activity of those sessions.
     while cut_off.elapsed() < Duration::from_secs(u64::from(SECS) * 3 / 4) {
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -497,7 +499,7 @@ fn the_age_of_what_a_crash_cut_off_goes_on_over_further_starts() {
 }
 
 #[test]
-fn retained_messages_are_what_was_acknowledged_last() {
+fn the_last_acknowledged_retained_message_is_the_one_kept() {
     let mut broker = Broker::start_default();
     let root = broker.superuser("root");
     let mut publisher = broker.client(&root, Version::V5, "publisher");
@@ -577,7 +579,7 @@ fn no_password_is_on_the_disk() {
 }
 
 #[test]
-fn a_full_store_refuses_what_it_would_have_to_keep_and_nothing_else() {
+fn a_full_store_refuses_only_messages_that_need_storing() {
     let broker = Broker::start(BrokerOptions::new().env("MSG_MAX_MSGS", "10"));
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let connect = ua.connect(Version::V5, "phone").persistent(600);
@@ -592,7 +594,7 @@ fn a_full_store_refuses_what_it_would_have_to_keep_and_nothing_else() {
     }
     let mut old = broker.client(&root, Version::V311, "old");
     assert!(matches!(old.publish(&Publish::new("chat/ua/x", "too many", 1)), Outcome::Closed(_)));
-    // Whoever is there gets what is for him, at any QoS, and QoS 0 promises nothing.
+    // An online clean session still gets its messages, and a QoS 0 message needs no storing.
     let mut reader = broker.client(&root, Version::V5, "reader");
     reader.subscribe(&["other"]);
     publisher.publish_ok("other", "goes on", 1);

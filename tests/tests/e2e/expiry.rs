@@ -1,4 +1,4 @@
-//! Messages and sessions grow old. The only tests that wait for the clock.
+//! Expiry of messages and sessions. These tests wait for real time to pass.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -115,7 +115,7 @@ fn the_publishers_shorter_interval_wins_and_its_longer_one_is_capped() {
 }
 
 #[test]
-fn a_session_expires_when_it_said_so() {
+fn a_session_expires_after_its_expiry_interval() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.session_expiry_secs", 1));
     let mut watcher = broker.watch();
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
@@ -151,7 +151,7 @@ fn a_session_that_ends_with_its_connection_does_so_whatever_its_disconnect_says(
     }
     let (_, connack) = broker.connect(&ua.connect(Version::V5, "ending").persistent(60)).accepted();
     assert!(!connack.session_present);
-    // One that was to stay may be told to stay for longer.
+    // A persistent session may extend its expiry in DISCONNECT.
     goodbye(&staying, 600);
     broker.rest.wait_offline("staying");
     sleep(Duration::from_millis(2_100));

@@ -72,7 +72,7 @@ fn no_connect_is_refused_when_the_leader_is_stopped() {
 }
 
 #[test]
-fn what_became_of_users_while_a_node_was_down_holds_there_from_its_first_login_on() {
+fn user_changes_missed_by_a_down_node_apply_from_its_first_login() {
     let mut cluster = Cluster::start_default();
     let away = 3;
     let (gone, stays) = (cluster[1].user("ua"), cluster[1].user("ub"));
@@ -105,7 +105,7 @@ fn what_became_of_users_while_a_node_was_down_holds_there_from_its_first_login_o
         let verdict = |account: &Account| {
             eventually("a verdict", || match cluster[away].connect(&account.connect(Version::V5, &account.userid)) {
                 Answer::Accepted(..) => Some(true),
-                // It stood still for a moment, or thinks so.
+                // The node was paused for a moment, or believes so.
                 Answer::Refused(0x88) => None,
                 Answer::Refused(_) | Answer::Closed => Some(false),
             })
@@ -203,7 +203,7 @@ fn a_node_that_is_cut_off_lets_nobody_in_and_follows_when_it_is_back() {
     let mut publisher = cluster[other].client(&root, Version::V5, "backend");
     publisher.publish_ok("chat/ua/x", "hello", 1);
     late.expect("chat/ua/x", "hello");
-    // It may have had to start anew.
+    // The node may have had to restart.
     let mut device = cluster[cut].client(&ua, Version::V5, "device2");
     device.subscribe(&["chat/ua/#"]);
     eventually("its subscription on the publisher's node", || {
@@ -212,14 +212,15 @@ fn a_node_that_is_cut_off_lets_nobody_in_and_follows_when_it_is_back() {
     });
 }
 
-/// The engine removes a route in the background, and tries for a minute: that must not pass the subscription that follows.
+/// The engine removes a route in the background and retries for a minute. A late removal must not undo the subscription
+/// that follows.
 #[test]
-fn who_unsubscribes_and_subscribes_again_while_nobody_leads_keeps_the_route() {
+fn resubscribing_while_there_is_no_leader_keeps_the_route() {
     let cluster = Cluster::start_default();
     let (ua, root) = (cluster[1].user("ua"), cluster[1].superuser("root"));
     let leader = cluster.routes_leader(1).unwrap();
     let here = follower(&cluster, 0);
-    // Each removal is tried again after a time of its own.
+    // Each removal is retried after a different delay.
     let log_in = |n| cluster[here].client(&ua, Version::V5, &format!("device{n}"));
     let mut devices: Vec<_> = (0..12).map(log_in).collect();
     devices.iter_mut().for_each(|device| device.subscribe(&["chat/ua/#"]));
@@ -245,12 +246,12 @@ fn who_unsubscribes_and_subscribes_again_while_nobody_leads_keeps_the_route() {
 }
 
 #[test]
-fn a_user_deleted_while_a_node_stood_still_does_not_get_in_there_when_it_goes_on() {
+fn a_user_deleted_while_a_node_was_paused_is_refused_when_it_resumes() {
     let mut cluster = Cluster::start_default();
     for (round, still) in [(0, Duration::from_secs(3)), (1, Duration::from_secs(8))] {
         let gone = cluster[1].user(&format!("gone{round}"));
         let connect = gone.connect(Version::V5, "phone");
-        // Its password is known there.
+        // Put the password into that node's cache.
         cluster[3].connect(&connect).accepted().0.disconnect();
         cluster.stop(3);
         thread::sleep(still);
@@ -267,7 +268,7 @@ fn a_user_deleted_while_a_node_stood_still_does_not_get_in_there_when_it_goes_on
 }
 
 #[test]
-fn a_node_that_was_taken_out_while_it_runs_lets_nobody_in_from_then_on() {
+fn a_node_removed_while_running_refuses_all_logins() {
     for is_leader in [false, true] {
         let cluster = Cluster::start_default();
         let users = &cluster[1].rest.get("/api/v1/cluster").json()["nodes"][0]["rafts"]["users"];
@@ -284,7 +285,7 @@ fn a_node_that_was_taken_out_while_it_runs_lets_nobody_in_from_then_on() {
         }
         cluster.wait_why(out, "removed from the cluster");
         assert!(cluster[stays].connect(&ua.connect(Version::V5, "phone")).is_accepted());
-        // It goes on saying so.
+        // The node keeps reporting its removal.
         thread::sleep(Duration::from_secs(1));
         cluster.wait_why(out, "removed from the cluster");
     }

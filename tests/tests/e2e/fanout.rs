@@ -1,9 +1,9 @@
-//! The server subscribes for the client, if it is told to.
+//! Automatic subscriptions (`fanout.auto_subscribe`).
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Link, Version, eventually};
 
-/// The subscriptions are made one after the other, behind CONNACK.
+/// Waits for the automatic subscriptions, which are made one by one after CONNACK.
 fn subscribed(broker: &Broker, client_id: &str, count: usize) {
     eventually(&format!("{client_id} has {count} subscriptions"), || {
         broker.rest.session(client_id).filter(|session| session["subscriptions"] == count)
@@ -65,7 +65,7 @@ fn auto_subscription_survives_in_a_persistent_session_and_is_not_doubled() {
 
 /// Otherwise it would lose its options at each reconnect, and a 3.1.1 client get all Retained Messages again.
 #[test]
-fn what_a_client_subscribed_itself_stays_as_it_wanted_it() {
+fn auto_subscription_keeps_the_options_of_the_clients_own_subscription() {
     const NO_LOCAL: u8 = 4;
     let broker = Broker::start(BrokerOptions::new().set("fanout.auto_subscribe", true));
     let root = broker.superuser("root");
@@ -84,7 +84,7 @@ fn what_a_client_subscribed_itself_stays_as_it_wanted_it() {
         broker.rest.wait_offline(&device.userid);
         let (mut phone, connack) = broker.connect(&connect).accepted();
         assert!(connack.session_present);
-        // Behind it all that is made for the client at its CONNECT is done.
+        // After this SUBACK, the automatic subscriptions of the CONNECT are complete.
         phone.subscribe(&[&format!("end/{}", device.userid)]);
         let mut watcher = broker.client(&root, version, "watcher");
         watcher.publish_ok(&topic, "in its own way", 2);
@@ -96,7 +96,7 @@ fn what_a_client_subscribed_itself_stays_as_it_wanted_it() {
 }
 
 #[test]
-fn without_it_a_client_gets_nothing_it_did_not_ask_for() {
+fn without_auto_subscription_a_client_gets_only_what_it_subscribed_to() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

@@ -90,9 +90,9 @@ fn a_group_on_own_topics_shares_every_message() {
     assert_eq!(got, (0..60).collect::<Vec<_>>());
 }
 
-/// What one member publishes could be for nobody then.
+/// With No Local, a member's own message might reach no member at all.
 #[test]
-fn a_group_has_no_member_that_wants_nothing_of_its_own() {
+fn no_local_on_a_shared_subscription_is_a_protocol_error() {
     const NO_LOCAL: u8 = 4;
     let broker = Broker::start_default();
     let mut device = broker.client(&broker.user("ua"), Version::V5, "device");
@@ -118,7 +118,7 @@ fn an_unsubscribed_filter_gives_nothing_more() {
 }
 
 #[test]
-fn exclusive_and_limited_filters_are_for_whom_the_filter_is() {
+fn exclusive_and_limited_filters_are_authorized_by_the_inner_filter() {
     let broker = Broker::start(ciqadamq_tests::BrokerOptions::new().set("acl.limit_prefixes", true));
     let mut watcher = broker.watch();
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));

@@ -1,4 +1,4 @@
-//! What was found by attacking a broker that passed everything else.
+//! Regression tests for faults that hostile or broken clients exposed.
 
 use std::collections::{HashSet, VecDeque};
 use std::io::{Read, Write};
@@ -32,7 +32,7 @@ fn a_login_with_fewer_rights_does_not_inherit_what_it_may_not_see() {
             second.subscribe(&["chat/ua/#"]);
             watcher.publish(topic, "live");
             watcher.publish("chat/ua/x", "own");
-            // The first it hears is its own.
+            // The first message that it receives is one that it may read.
             second.expect("chat/ua/x", "own");
             for user in ["strong", "weak"] {
                 broker.rest.delete_user(user);
@@ -42,11 +42,11 @@ fn a_login_with_fewer_rights_does_not_inherit_what_it_may_not_see() {
     }
 }
 
-/// Several publishers, so that there is always a message on its way to the session while it passes on.
+/// Several publishers keep a message in transit during every takeover.
 #[test]
 fn a_client_that_is_taken_over_again_and_again_misses_nothing() {
     const PUBLISHERS: u32 = 4;
-    // Who comes back so often reads slowly; this is not about a queue that overflows.
+    // A client that reconnects this often reads slowly. A long queue keeps overflow out of this test.
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 32_000));
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     for version in Version::COMMON {
@@ -98,7 +98,7 @@ fn keeps_stalled_clients() -> Broker {
     Broker::start(BrokerOptions::new().set("limits.lag_secs", 0))
 }
 
-/// More than sockets on both sides take: the session's task waits in the middle of a write.
+/// Publishes more than both socket buffers hold, so the session's task blocks in the middle of a write.
 fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
     let (mut phone, _) = broker.connect(connect).accepted();
     phone.subscribe(&["chat/ua/x"]);
@@ -112,7 +112,7 @@ fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
     phone
 }
 
-/// A phone that lost its network says nothing, and its connection stands in the middle of a message.
+/// Simulates a phone that lost its network: its connection stalls in the middle of a message.
 #[test]
 fn a_client_that_does_not_read_finds_everything_when_it_comes_back() {
     const MESSAGES: usize = 400;
@@ -161,7 +161,7 @@ fn connections_that_do_not_finish_their_connect_are_closed() {
             .collect();
         for socket in &mut sockets {
             let mut answer = Vec::new();
-            // The end of the stream or a reset: both are an end.
+            // Both the end of the stream and a reset count as closed.
             if let Err(error) = socket.read_to_end(&mut answer) {
                 assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "still open after 30 s");
             }
@@ -203,7 +203,7 @@ fn a_new_password_works_at_once_whatever_failed_before() {
 }
 
 #[test]
-fn a_connection_that_stays_open_behind_its_disconnect_is_closed() {
+fn a_connection_left_open_after_disconnect_is_closed() {
     // The DISCONNECT must close it, not the timeout.
     let broker = Broker::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 3600));
     let ua = broker.user("ua");
@@ -231,15 +231,15 @@ fn what_a_client_sends_behind_its_disconnect_has_no_effect() {
         let seen = watcher.seen();
         assert!(!seen.iter().any(|(_, text)| text == "too late"), "{version:?}: {seen:?}");
         broker.rest.wait_gone("phone");
-        // The next connection is not held responsible.
+        // The client's next connection is unaffected.
         broker.client(&ua, version, "phone").publish_ok("chatsync", "in time", 1);
         broker.rest.wait_gone("phone");
     }
 }
 
-/// The engine counts what is left of the window below zero.
+/// With a smaller Receive Maximum, the engine's count of free slots goes below zero.
 #[test]
-fn a_client_that_comes_back_with_a_smaller_window_gets_no_more_at_a_time() {
+fn a_smaller_receive_maximum_applies_after_a_reconnect() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut backend = broker.client(&root, Version::V5, "backend");
@@ -258,7 +258,7 @@ fn a_client_that_comes_back_with_a_smaller_window_gets_no_more_at_a_time() {
     let mut unacknowledged: VecDeque<u16> = VecDeque::new();
     for n in 0..20 {
         if unacknowledged.len() == 3 {
-            // It would come before the answer.
+            // A message beyond the window would arrive before the PINGRESP.
             assert!(phone.ping());
             assert_eq!(phone.message_within(Duration::from_millis(1)), Err(Event::Timeout));
             phone.ack(kind::PUBACK, unacknowledged.pop_front().unwrap());
@@ -268,8 +268,8 @@ fn a_client_that_comes_back_with_a_smaller_window_gets_no_more_at_a_time() {
     }
 }
 
-/// The engine's own questions about a session await under a lock of its table; asked from a loop over many sessions they
-/// stopped the only thread for good.
+/// The engine's session queries await while they hold a lock on its table. Calling them in a loop over many sessions
+/// once deadlocked a runtime with one thread.
 #[test]
 fn one_thread_is_enough_for_many_sessions_that_come_and_go() {
     let options = BrokerOptions::new().set("mqtt.connect_timeout_secs", 1).env("TOKIO_WORKER_THREADS", "1");
@@ -277,7 +277,7 @@ fn one_thread_is_enough_for_many_sessions_that_come_and_go() {
     let ua = broker.user("ua");
     let mut kept: Vec<_> = (0..200).map(|i| broker.client(&ua, Version::V5, &format!("kept{i}"))).collect();
     let begun = Instant::now();
-    // Several looks at silent connections fall into this time.
+    // Several checks for silent connections run during this time.
     while begun.elapsed() < Duration::from_secs(3) {
         let come: Vec<_> = (0..50).map(|i| broker.client(&ua, Version::V311, &format!("come{i}"))).collect();
         come.into_iter().for_each(Client::cut);
@@ -285,8 +285,8 @@ fn one_thread_is_enough_for_many_sessions_that_come_and_go() {
     assert!(kept.iter_mut().all(|client| client.ping()));
 }
 
-/// The engine puts a session into its table before it writes CONNACK; where that write failed, the session stayed there for
-/// ever, deaf, and its routes were inherited by whoever had the client id next.
+/// The engine adds a session to its table before it writes CONNACK. If that write failed, the session used to stay
+/// there forever, and the next client with that id inherited its routes.
 #[test]
 fn a_session_whose_connack_could_not_be_written_goes_offline() {
     let options = BrokerOptions::new().set("auth.cache_ttl_secs", 0).set("auth.argon2.m_cost", 8192);
@@ -307,7 +307,7 @@ fn a_session_whose_connack_could_not_be_written_goes_offline() {
             // Closed with a reset, while the password is being hashed.
             client.stream.reset();
         }
-        // Two looks find those that are there; whoever comes meanwhile would take them over.
+        // Wait for two periodic checks to find these sessions. A login in the meantime would take them over.
         let looked = Instant::now() + Duration::from_millis(11_000);
         while Instant::now() < looked && broker.rest.metric("ciqadamq_auth_sessions_revived_total", &[]) < 2.0 {
             thread::sleep(Duration::from_millis(50));

@@ -18,7 +18,7 @@ fn a_drain_tells_clients_closes_and_ends_in_order() {
         }
     }
     broker.signal(Signal::Term);
-    // While it drains it says so; it may be gone before it is asked.
+    // `/ready` returns 503 during the drain, but the broker may exit before the request.
     for _ in 0..100 {
         match request(broker.rest.addr, "GET", "/ready", &[], None) {
             Ok(response) if response.status == 503 => break,
@@ -104,11 +104,11 @@ fn garbage_on_the_ports_bothers_nobody() {
 }
 
 #[test]
-fn a_node_alone_that_stood_still_misses_nothing_and_lets_clients_in_at_once() {
+fn a_single_node_accepts_logins_right_after_a_pause() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     broker.signal(Signal::Stop);
-    // In a cluster the others would have given it up.
+    // Long enough that the other nodes of a cluster would mark it down.
     std::thread::sleep(Duration::from_millis(1500));
     broker.signal(Signal::Continue);
     let since = Instant::now();

@@ -1,4 +1,4 @@
-//! What one client may use up.
+//! Limits on the resources of one client or user.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ fn limited(key: &str, value: i64) -> Broker {
 }
 
 #[test]
-fn a_user_has_so_many_sessions_and_keeps_those_there_are() {
+fn the_session_limit_refuses_new_sessions_and_keeps_existing_ones() {
     let broker = limited("sessions_per_user", 2);
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     let mut backend = broker.client(&broker.superuser("backend"), Version::V5, "sender");
@@ -22,7 +22,7 @@ fn a_user_has_so_many_sessions_and_keeps_those_there_are() {
         second.subscribe(&["chat/ua/x"]);
         second.disconnect();
         broker.rest.wait_offline("two");
-        // An empty offline session would give way.
+        // Queue a message, because an empty offline session would be evicted.
         backend.publish_ok("chat/ua/x", "waits", 1);
         for link in ciqadamq_tests::Link::both() {
             let mut third = ua.connect(version, "three");
@@ -30,7 +30,7 @@ fn a_user_has_so_many_sessions_and_keeps_those_there_are() {
             assert_eq!(broker.connect(&third).refused(), version.pick(QUOTA, 3), "{version:?}");
         }
         assert!(first.ping());
-        // Its own sessions, a takeover and somebody else's are no third one.
+        // Resuming a session, a takeover and another user's session do not count as a third session.
         broker.client(&ub, version, "three").disconnect();
         let (second, connack) = broker.connect(&ua.connect(version, "two").persistent(600)).accepted();
         assert!(connack.session_present);
@@ -46,7 +46,7 @@ fn a_user_has_so_many_sessions_and_keeps_those_there_are() {
         }
     }
     assert!(broker.rest.metric("ciqadamq_auth_too_many_sessions_total", &[]) >= 4.0);
-    // A backend has no such bound.
+    // The limit does not apply to a superuser.
     let root = broker.superuser("root");
     let all: Vec<_> = (0..5).map(|i| broker.client(&root, Version::V5, &format!("root{i}"))).collect();
     all.into_iter().for_each(ciqadamq_tests::Client::disconnect);
@@ -64,9 +64,10 @@ fn a_client_that_comes_back_under_another_client_id_does_not_count_twice() {
     }
 }
 
-/// Each takes a hundred bytes of the broker's memory and five of the packet: a login or a message with 200,000 would take 13 MB, for as long as it waits.
+/// A User Property takes five bytes in a packet and about a hundred in memory. Without the limit, a login or a message
+/// with 200,000 of them would hold 13 MB while it waits.
 #[test]
-fn a_packet_has_so_many_user_properties() {
+fn user_properties_per_packet_are_limited() {
     const MAX: usize = 128;
     let broker = Broker::start(BrokerOptions::new().set("acl.on_deny", "drop"));
     let ua = broker.user("ua");
@@ -84,23 +85,23 @@ fn a_packet_has_so_many_user_properties() {
     }
 }
 
-/// The Retained Messages come again with each, so one small packet could keep a processor busy for a minute.
+/// Each repeated subscription resends the Retained Messages, so one small packet could keep a CPU busy for a minute.
 #[test]
-fn subscriptions_are_renewed_so_many_times() {
+fn repeated_subscriptions_are_rate_limited() {
     let broker = Broker::start_default();
     let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
     phone.subscribe(&["fanout/#"]);
-    // Whoever is back may renew all that a session may have.
+    // A reconnecting client may renew as many subscriptions as a session can have.
     assert_eq!(phone.try_subscribe(&[("fanout/#", 1); 1000]), [1; 1000]);
     let codes = phone.try_subscribe(&[("fanout/#", 1); 4000]);
     let refused = codes.iter().filter(|code| **code == QUOTA).count();
     assert!(refused > 2000, "{refused}");
-    // A moment later it may again.
+    // The allowance recovers after a moment.
     eventually("it may renew one", || (phone.try_subscribe(&[("fanout/#", 1)]) == [1]).then_some(()));
 }
 
 #[test]
-fn a_session_has_so_many_subscriptions() {
+fn subscriptions_per_session_are_limited() {
     let broker = limited("subscriptions_per_session", 3);
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -130,7 +131,7 @@ fn a_session_has_so_many_subscriptions() {
 }
 
 #[test]
-fn a_session_has_so_many_bytes_of_filters() {
+fn filter_bytes_per_session_are_limited() {
     let broker = limited("subscription_bytes_per_session", 1000);
     let ua = broker.user("ua");
     let long = |name: &str| format!("chat/ua/{name}{}", "x".repeat(391));
@@ -175,7 +176,7 @@ fn deep_topics_and_filters_are_refused() {
     client.expect(&deep, "deep");
 }
 
-/// The widest setting must not bring the engine's recursion to its end either, in a build without optimisation.
+/// The highest setting must not overflow the stack in the engine's recursion, even in an unoptimised build.
 #[test]
 fn as_many_levels_as_can_be_configured_are_handled() {
     let broker = limited("topic_levels", 512);
@@ -194,7 +195,7 @@ fn as_many_levels_as_can_be_configured_are_handled() {
 }
 
 #[test]
-fn who_publishes_too_fast_is_slowed_down_and_loses_nothing() {
+fn a_fast_publisher_is_throttled_and_loses_nothing() {
     const RATE: u32 = 50;
     const COUNT: u32 = 250;
     let broker = limited("publish_messages_per_sec", RATE.into());
@@ -277,7 +278,7 @@ fn a_slow_reader_loses_its_own_messages_and_nobody_elses() {
     if let Some(resident) = broker.resident_kb() {
         println!("{sent} messages of 20 KB, resident {resident} KB");
     }
-    // It finds its session, with the newest that fit.
+    // The slow reader resumes its session, with the newest messages that fit the queue.
     drop(slow);
     let (mut slow, connack) = broker.connect(&ua.connect(Version::V5, "slow").persistent(600)).accepted();
     assert!(connack.session_present);
@@ -286,7 +287,7 @@ fn a_slow_reader_loses_its_own_messages_and_nobody_elses() {
 }
 
 #[test]
-fn more_on_the_way_than_receive_maximum_ends_the_connection() {
+fn exceeding_receive_maximum_closes_the_connection() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_inflight", 5));
     let ua = broker.user("ua");
     let mut client = broker.client(&ua, Version::V5, "sender");
@@ -317,15 +318,15 @@ fn a_connection_that_ends_is_told_why() {
         connect.link = link.clone();
         let (mut silent, _) = broker.connect(&connect).accepted();
         assert_eq!(silent.expect_closed(), Some(0x8D), "{link:?}");
-        // A packet that is none.
+        // An invalid packet.
         let mut odd = client("odd");
         odd.send(&[0xF0, 0x01, 0x00]);
         assert!(matches!(odd.expect_closed(), Some(0x80..=0x82)), "{link:?}");
-        // A CONNECT where none is due.
+        // A second CONNECT.
         let mut twice = client("twice");
         twice.send(&ua.connect(Version::V5, "twice").encode());
         assert_eq!(twice.expect_closed(), Some(0x82), "{link:?}");
-        // What may not be published.
+        // A publish that the ACL refuses.
         let mut sender = client("sender");
         sender.send_publish(&Publish::new("chat/ub/x", "forged", 1));
         assert_eq!(sender.expect_closed(), Some(0x87), "{link:?}");
@@ -348,7 +349,8 @@ fn a_user_leaves_so_many_retained_messages() {
         assert!(matches!(retain(&mut client, topic, "mine"), Outcome::Acked(0 | 0x10)));
     }
     assert_eq!(retain(&mut client, "dev/one", "one too many"), Outcome::Acked(QUOTA));
-    // Not retained it passes; and one that is cleared, or replaced by somebody else, makes room.
+    // The message is accepted without RETAIN. Clearing a retained message frees quota, as does its replacement by
+    // another user.
     assert!(matches!(client.publish(&Publish::new("dev/one", "x", 1)), Outcome::Acked(0 | 0x10)));
     assert!(matches!(retain(&mut client, "updates", ""), Outcome::Acked(0 | 0x10)));
     assert!(matches!(retain(&mut client, "dev/one", "now"), Outcome::Acked(0 | 0x10)));
@@ -372,7 +374,7 @@ fn a_user_leaves_so_many_retained_messages() {
 }
 
 #[test]
-fn a_connection_that_is_refused_its_place_costs_nobody_else_anything() {
+fn logins_refused_by_the_session_limit_do_not_affect_other_clients() {
     let broker = limited("sessions_per_user", 1);
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     let mut kept = broker.client(&ua, Version::V5, "kept");
@@ -413,7 +415,7 @@ fn a_message_larger_than_its_client_takes_is_left_out_and_does_not_come_back() {
     phone.disconnect();
     assert_eq!(broker.rest.metric("ciqadamq_delivery_too_large_total", &[]), 4.0);
 
-    // Nothing is owed any more, to a client that would take it either.
+    // The skipped messages are no longer queued, even for a connection that would accept their size.
     broker.rest.wait_offline("phone");
     broker.restart();
     let (mut phone, connack) = broker.connect(&ua.connect(Version::V5, "phone").persistent(600)).accepted();

@@ -45,7 +45,7 @@ fn anything_else_a_device_tries_is_refused() {
                 assert!(!device.may_subscribe(filter), "{filter}");
             }
             device.subscribe(&["chat/u1/m/all"]);
-            // Nothing of what was refused arrives: the allowed message is the first one.
+            // The refused subscriptions deliver nothing, so the allowed message arrives first.
             watcher.publish("chat/u2/m/all", "for somebody else");
             watcher.publish("chatsync", "for the backend");
             watcher.publish("chat/u1/m/all", "for u1");

@@ -77,7 +77,7 @@ fn properties_that_would_cost_a_strict_subscriber_its_connection_are_not_passed_
             assert!(!broker.connect(&connect).is_accepted(), "{value:?}");
         }
     }
-    // Said to be UTF-8, and is not.
+    // The payload is declared as UTF-8, but is not.
     let properties = Properties::new().with(id::PAYLOAD_FORMAT, Value::Byte(1));
     let bad = Publish { properties, ..Publish::new("chatsync", b"\xff\xfe", 1) };
     let mut client = open(&broker, &ua, Version::V5, &Link::Tcp);
@@ -130,7 +130,7 @@ fn names_of_65535_bytes_are_handled() {
             client.expect(&filter, "long");
             client.send_publish(&Publish::new(long("chatsync"), "refused", 1));
             client.expect_closed();
-            // A Client Identifier has its own bound.
+            // A Client Identifier has its own limit.
             let connect = Connect::new(version, link.clone(), long("c")).login(&ua.username, &ua.password);
             assert!(!broker.connect(&connect).is_accepted());
             let connect = Connect::new(version, link.clone(), "odd").login(long("u"), &ua.password);
@@ -196,7 +196,7 @@ fn packets_out_of_place_end_only_their_own_connection() {
     }
 }
 
-/// Servers alone send them: subscribers dispatch by theirs.
+/// Only a server may put them in a PUBLISH, and subscribers dispatch messages by them.
 #[test]
 fn a_publisher_cannot_choose_the_subscription_identifiers_of_others() {
     let broker = Broker::start_default();

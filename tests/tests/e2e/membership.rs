@@ -1,4 +1,4 @@
-//! Who is a member, and so has a vote on the routes; what a node that is none does; and gaps that last.
+//! Cluster membership: which nodes vote on the routes, how non-members behave, and long outages.
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,7 +18,7 @@ fn wait_voters(cluster: &Cluster, nodes: &[u8], voters: &[u8]) {
     });
 }
 
-/// Someone gets in on a node and subscribes, which both take a majority of the voters.
+/// Logs in on a node and subscribes. Both need a majority of the voters.
 #[track_caller]
 fn serves(cluster: &Cluster, node: u8) {
     let user = cluster[node].user(&format!("at{node}"));
@@ -27,7 +27,7 @@ fn serves(cluster: &Cluster, node: u8) {
 }
 
 #[test]
-fn a_node_that_was_taken_out_while_it_was_down_has_no_vote_on_the_routes() {
+fn a_node_removed_while_down_has_no_vote_on_the_routes() {
     let mut cluster = Cluster::start(4, |_| BrokerOptions::new());
     wait_voters(&cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]);
     let users = &cluster[1].rest.get("/api/v1/cluster").json()["nodes"][0]["rafts"];
@@ -37,7 +37,7 @@ fn a_node_that_was_taken_out_while_it_was_down_has_no_vote_on_the_routes() {
     cluster.order(1, &["cluster", "remove", "4"]);
     wait_voters(&cluster, &[1, 2, 3], &[1, 2, 3]);
     cluster.wait_session_voters(&[1, 2, 3]);
-    // Two of three are enough, which two of four were not.
+    // Two of three voters are a majority, whereas two of four would not be.
     let away = cluster.routes_leader(1).unwrap();
     cluster.kill(away);
     for node in (1..=3).filter(|node| *node != away) {
@@ -48,9 +48,9 @@ fn a_node_that_was_taken_out_while_it_was_down_has_no_vote_on_the_routes() {
     wait_voters(&cluster, &[1, 2, 3], &[1, 2, 3]);
 }
 
-/// As `docs/operating/cluster.md` has it. The sessions of its clients stay.
+/// Follows the procedure in `docs/operating/cluster.md`. The sessions of the removed node's clients survive.
 #[test]
-fn nothing_is_sent_to_a_node_that_was_taken_out_for_good() {
+fn nothing_is_sent_to_a_removed_node() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let (mut phone, _) = cluster[3].connect(&ua.connect(Version::V5, "phone").persistent(600)).accepted();
@@ -84,7 +84,7 @@ fn nothing_is_sent_to_a_node_that_was_taken_out_for_good() {
 }
 
 #[test]
-fn a_node_that_leads_the_routes_and_is_taken_out_leaves_them_in_order() {
+fn removing_the_leader_of_the_routes_leaves_a_working_cluster() {
     let mut cluster = Cluster::start(4, |_| BrokerOptions::new());
     let leader = cluster.routes_leader(1).unwrap();
     let rest: Vec<u8> = cluster.ids().filter(|node| *node != leader).collect();
@@ -94,7 +94,7 @@ fn a_node_that_leads_the_routes_and_is_taken_out_leaves_them_in_order() {
         eventually("they have another leader", || cluster.routes_leader(*node).filter(|new| *new != leader));
         serves(&cluster, *node);
     }
-    // It starts anew, by itself, and takes no part.
+    // The removed node restarts by itself and does not rejoin.
     cluster.wait_why(leader, "this node will join once it is a member");
     cluster.wait_why(leader, "this node was removed from the cluster");
     wait_voters(&cluster, &rest, &rest);
@@ -162,9 +162,9 @@ fn a_node_with_another_replication_token_says_so_and_does_not_look_for_a_quorum(
     cluster.wait_ready();
 }
 
-/// The others tell of a node that is away: the raft's own word for every message to it is left out.
+/// The other nodes log once that a node is down, and suppress Raft's error for each failed message.
 #[test]
-fn a_node_that_is_gone_costs_the_others_a_line_and_not_a_line_each_heartbeat() {
+fn a_dead_node_is_not_logged_at_every_heartbeat() {
     let mut cluster = Cluster::start_default();
     let leader = cluster.routes_leader(1).unwrap();
     let away = leader % 3 + 1;
@@ -180,7 +180,7 @@ fn a_node_that_is_gone_costs_the_others_a_line_and_not_a_line_each_heartbeat() {
 
 #[test]
 #[ignore = "takes more than a minute"]
-fn a_node_that_stood_still_for_a_minute_has_what_was_retained_meanwhile() {
+fn a_node_paused_for_a_minute_catches_up_on_retained_messages() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let leader = cluster.routes_leader(1).unwrap();
@@ -240,9 +240,9 @@ fn nodes_that_were_cut_from_each_other_for_more_than_a_minute_are_one_cluster_ag
     assert!(leaders[0].is_some() && leaders.iter().all(|leader| *leader == leaders[0]), "split: {leaders:?}");
 }
 
-/// A user directory that was damaged, say: the node begins with an empty one, and has its sessions.
+/// As after damage to its user store, the node starts with no users but still has its sessions.
 #[test]
-fn what_is_published_for_sessions_of_a_node_that_waits_to_be_taken_in_again_reaches_them() {
+fn messages_reach_the_sessions_of_a_node_that_waits_to_be_added_again() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let connect = ua.connect(Version::V5, "phone").persistent(600);

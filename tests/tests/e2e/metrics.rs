@@ -69,7 +69,7 @@ fn listed() -> BTreeSet<String> {
     rows.map(|row| format!("ciqadamq_{}", row.split(['`', '{']).next().unwrap())).collect()
 }
 
-/// Whether the sources name it: what has labels is shown only when something has happened.
+/// Whether the source code names this metric. A metric with labels is exported only after its first event.
 fn in_the_sources(name: &str, dir: &Path) -> bool {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
         true => in_the_sources(name, &path),
@@ -81,7 +81,7 @@ fn in_the_sources(name: &str, dir: &Path) -> bool {
 }
 
 #[test]
-fn every_metric_is_in_the_operators_list_and_what_is_there_is_a_metric() {
+fn the_documented_metrics_match_the_exported_ones() {
     let secrets = tempfile::TempDir::new().unwrap();
     let cluster = Cluster::start(2, |_| {
         BrokerOptions::new()
@@ -98,7 +98,7 @@ fn every_metric_is_in_the_operators_list_and_what_is_there_is_a_metric() {
     node.connect(&ua.connect(Version::V5, "x").login("nobody", "guess")).refused();
     assert_eq!(ciqadamq_tests::request(node.rest.addr, "GET", "/metrics", &[], None).unwrap().status, 401);
 
-    // A node alone has parts that one of several has not, and the other way round.
+    // A single node and a cluster node each have metrics that the other lacks.
     let alone = Broker::start_default();
     let shown = node.rest.get("/metrics").text() + &alone.rest.get("/metrics").text();
     let types = shown.lines().filter_map(|line| line.strip_prefix("# TYPE "));

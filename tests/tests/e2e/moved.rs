@@ -19,7 +19,7 @@ fn a_session_that_moved_survives_a_crash_of_the_node_it_came_to() {
         let (mut phone, _) = cluster[1].connect(&connect).accepted();
         assert_eq!(phone.try_subscribe(&[(TOPIC, 2)]), [2]);
         phone.auto_ack = false;
-        // One of which only the end is owed, two that were sent, and twenty that wait.
+        // One message awaits only PUBCOMP, two are sent but unacknowledged, and twenty are queued.
         let mut sent = Vec::new();
         for n in 0..3 {
             publisher.publish_ok(TOPIC, &n.to_string(), if n == 2 { 1 } else { 2 });
@@ -34,7 +34,7 @@ fn a_session_that_moved_survives_a_crash_of_the_node_it_came_to() {
         for n in 3..23 {
             publisher.publish_ok(TOPIC, &n.to_string(), 1 + (n % 2) as u8);
         }
-        // The other node, which is killed as soon as the client is in.
+        // Move to another node, and kill that node as soon as the client is connected.
         let (phone, connack) = cluster[2].connect(&connect).accepted();
         assert!(connack.session_present);
         cluster.kill(2);
@@ -73,7 +73,7 @@ fn a_session_that_moved_survives_a_crash_of_the_node_it_came_to() {
 }
 
 #[test]
-fn what_a_killed_node_had_sent_comes_from_another_one_under_the_same_packet_identifier() {
+fn another_node_resends_a_killed_nodes_messages_with_the_same_packet_identifiers() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[3].client(&root, Version::V5, "backend");
@@ -141,8 +141,8 @@ fn after_a_start_of_all_nodes_a_session_is_found_wherever_its_client_comes_first
     }
     [1, 2, 3].into_iter().for_each(|node| cluster.kill(node));
     [1, 3, 2].into_iter().for_each(|node| cluster[node].spawn());
-    // Nobody waits for the cluster to be ready: in as soon as somebody lets them. A node that begins anew with the others keeps a client waiting
-    // until these have their sessions back.
+    // The clients connect as soon as a node accepts them, without waiting for the cluster. A restarted node must hold a
+    // client until the sessions are restored.
     for (n, (name, connect)) in names.iter().zip(&connects).enumerate() {
         let (mut phone, connack) = cluster[[1, 3][n % 2]].connect_when_available(connect);
         assert!(connack.session_present, "{name}");

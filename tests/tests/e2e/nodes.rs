@@ -1,4 +1,4 @@
-//! What nodes say of each other, and how they are taken out and in.
+//! The status that nodes report about each other, and adding and removing nodes.
 
 use ciqadamq_tests::{BrokerOptions, Cluster, Version, eventually};
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ fn every_node_shows_all_nodes_and_says_which_one_is_gone() {
 }
 
 #[test]
-fn a_node_is_taken_out_and_in_again_and_the_audit_says_by_whom() {
+fn removing_and_adding_a_node_is_audited() {
     let mut cluster = Cluster::start(3, |_| BrokerOptions::new().args(&["--log-format", "json"]));
     cluster[1].user("ua");
     cluster.kill(3);

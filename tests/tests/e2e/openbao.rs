@@ -119,7 +119,7 @@ fn both_kv_engines_namespaces_and_templates_are_read() {
 }
 
 #[test]
-fn only_the_authority_that_was_named_is_believed() {
+fn only_the_configured_ca_is_trusted() {
     let bao = OpenBao::start_tls();
     let dir = tempfile::TempDir::new().unwrap();
     let (url, ca) = (bao.url(), bao.ca_file().display().to_string());
@@ -234,7 +234,7 @@ fn a_pod_logs_in_with_its_service_account() {
     }
 }
 
-/// A service account's token, as far as anybody looks into it here: the cluster is asked whether it is genuine.
+/// A service account token with only the claims that the vault reads. The vault asks Kubernetes whether it is genuine.
 fn service_account(name: &str) -> String {
     use base64::Engine as _;
     let encode = |value: serde_json::Value| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(value.to_string());
@@ -244,7 +244,7 @@ fn service_account(name: &str) -> String {
     format!("{}.{}.c2lnbmF0dXJl", encode(json!({"alg": "RS256", "typ": "JWT"})), encode(claims))
 }
 
-/// The part of a Kubernetes API that says whose token something is. Its thread ends with the test's process.
+/// A mock of Kubernetes' TokenReview API. Its thread ends with the test's process.
 fn reviewer() -> std::net::SocketAddr {
     let listener = TcpListener::bind(free_addresses::<1>()[0]).unwrap();
     let addr = listener.local_addr().unwrap();

@@ -88,13 +88,13 @@ fn the_same_person_may_take_over_with_another_token() {
     assert_eq!(second.expect_closed(), Some(reason::ADMINISTRATIVE));
 }
 
-/// In a storm of logins a client gives up and comes again; its first CONNECT may be done with last.
+/// During a login storm, a client gives up and reconnects. Its first CONNECT may finish authentication last.
 #[test]
 fn of_two_connections_of_a_client_the_later_one_stays_whichever_is_let_in_last() {
     let options = BrokerOptions::new().set("auth.argon2.m_cost", 131_072).set("auth.argon2.t_cost", 4);
     let broker = Broker::start(options);
     let quick = broker.create("quick", "ua", false, false);
-    // It was here before, and its password need not be hashed.
+    // This login caches the password, so later ones need no hash.
     broker.client(&quick, Version::V5, "before").disconnect();
     for version in Version::COMMON {
         for persistent in [false, true] {
@@ -159,7 +159,7 @@ fn connections_are_bounded() {
                 _ => None,
             });
         }
-        // Who takes an own session over is no further connection.
+        // Taking over one's own session does not count as another connection.
         let mut again = broker.client(&ua, version, "client0");
         assert!(again.ping() && clients[1..].iter_mut().all(Client::ping));
         drop((again, clients));
@@ -169,7 +169,7 @@ fn connections_are_bounded() {
     }
 }
 
-/// A phone is given to somebody else: its client id is the same.
+/// A phone passes to another user, and keeps its client id.
 fn nothing_is_left_for_the_next_one(
     broker: &Broker,
     watcher: &mut Watcher,
@@ -179,7 +179,7 @@ fn nothing_is_left_for_the_next_one(
 ) {
     let (mut first, _) = broker.connect(before).accepted();
     first.subscribe(&["chat/ua/#"]);
-    // It has a good deal of what it has asked for still before it.
+    // Many of the messages for this subscription are still undelivered.
     first.disconnect();
     let client_id = String::from_utf8_lossy(&before.client_id).into_owned();
     let mut second =
@@ -195,7 +195,7 @@ fn nothing_is_left_for_the_next_one(
 }
 
 #[test]
-fn who_has_a_client_id_next_gets_nothing_that_was_for_the_one_before() {
+fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
     let broker = Broker::start_default();
     let (root, ua, ub) = (broker.superuser("root"), broker.user("ua"), broker.user("ub"));
     let (mut backend, mut watcher) = (broker.client(&root, Version::V5, "backend"), broker.watch());

@@ -12,7 +12,7 @@ fn active(broker: &Broker, name: &str) -> bool {
 }
 
 #[test]
-fn a_retained_message_is_given_to_who_comes_later_and_can_be_cleared() {
+fn a_retained_message_reaches_later_subscribers_and_can_be_cleared() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -123,7 +123,7 @@ fn an_official_plugin_that_is_on_does_not_widen_the_access_rule() {
         }
         assert!(client.ping());
     }
-    // Longer than the delay that was asked for: a delayed message of somebody who may send it comes after.
+    // This allowed message has a longer delay than the forged ones, so it would arrive after them.
     watcher.client().publish(&Publish::new("$delayed/2/end/ub", "end", 1));
     let got: Vec<_> = victim.until("end/ub", "end").into_iter().map(|message| message.topic).collect();
     assert_eq!(got, Vec::<String>::new());

@@ -61,7 +61,7 @@ pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(clust
         again(version, &connect, cluster, 3, 1..4).cut();
         let mut phone = again(version, &connect, cluster, 1, 1..4);
         (1..4).for_each(|id| release(&mut phone, id));
-        // What is released may be used again.
+        // A released packet identifier can be reused.
         publish_and_hold(&mut phone, version, &message(1), 1);
         release(&mut phone, 1);
         all_get(cluster, &root, &mut readers, version, &["1", "2", "3", "1"]);

@@ -46,7 +46,7 @@ fn a_qos_2_message_sent_twice_is_delivered_once() {
 }
 
 #[test]
-fn what_was_not_acknowledged_is_sent_again() {
+fn unacknowledged_messages_are_sent_again() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -125,12 +125,12 @@ fn burst(qos: u8, count: u32) {
             }
         }
     });
-    // What is on its way when a reader leaves counts as dropped too, for another reason.
+    // Count only `queue_full`: messages in transit when a reader leaves are also dropped, with another reason.
     let dropped = broker.rest.metric("ciqadamq_messages_dropped_total", &["queue_full"]);
     assert!(dropped < 0.5, "{dropped} dropped");
 }
 
-/// Plays the acknowledgements of several messages to their end.
+/// Completes the acknowledgement flows of several messages.
 fn finish(publisher: &mut Client, qos: u8, ids: &[u16]) {
     let mut open = ids.len();
     while open > 0 {

@@ -56,7 +56,8 @@ fn an_offline_client_gets_the_newest_in_order_and_the_loss_is_counted() {
     }
 }
 
-/// Comes back to 900 waiting messages and acknowledges nothing while 700 more are sent, and for a while after; gives what it got.
+/// Reconnects to 900 queued messages, and acknowledges nothing while 700 more are published and for `silent`
+/// afterwards. Returns the numbers received.
 fn come_back(look_first: bool, silent: Duration) -> Vec<u32> {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -99,7 +100,7 @@ fn a_client_that_is_back_and_does_not_read_keeps_the_order() {
 }
 
 #[test]
-fn what_is_sent_during_the_return_comes_after_what_waited() {
+fn messages_published_during_a_reconnect_follow_the_queued_ones() {
     in_order(&come_back(false, Duration::ZERO));
 }
 

@@ -16,7 +16,7 @@ fn by_default_a_refused_publish_closes_the_connection() {
         for qos in 0..=2 {
             let mut client = broker.client(&ua, version, "sender");
             client.send_publish(&Publish::new("chat/ub/x", "forged", qos));
-            // Whatever was sent behind it is not looked at any more.
+            // Packets after the refused one are not processed.
             client.send_publish(&Publish::new("chatsync", "behind", 0));
             assert_eq!(client.expect_closed(), version.pick(Some(0x87), None));
             let seen = watcher.seen();
@@ -25,9 +25,10 @@ fn by_default_a_refused_publish_closes_the_connection() {
     }
 }
 
-/// Clients send what was not acknowledged again, and first, after each reconnect: they would get to nothing else.
+/// Clients resend unacknowledged messages first after each reconnect. Closing the connection again would block them
+/// forever.
 #[test]
-fn one_that_is_sent_again_is_acknowledged_and_dropped() {
+fn a_refused_publish_that_is_resent_is_acknowledged_and_dropped() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -126,7 +127,7 @@ fn a_flood_of_refused_publishes_costs_neither_memory_nor_log() {
         assert!(after < before + 16 * 1024, "{before} KB grew to {after} KB");
     }
     let lines = broker.log().lines().count();
-    // So many a second, and a slow machine takes its time.
+    // The log is limited per second, so a slow machine writes more lines.
     assert!(lines < FLOOD as usize / 20, "{lines} lines of log");
     assert!(broker.rest.metric("ciqadamq_acl_publish_refused_total", &[]) >= f64::from(FLOOD));
 }

@@ -116,7 +116,7 @@ fn an_access_check_says_what_the_broker_would_do_and_by_which_rule() {
 }
 
 #[test]
-fn without_a_configured_token_one_is_made_for_the_owner_alone() {
+fn without_a_configured_token_one_is_generated_in_a_private_file() {
     let mut broker = Broker::start(BrokerOptions::new().own_token());
     let path = broker.dir().join("data/api-token");
     let token = fs::read_to_string(&path).unwrap();
@@ -244,7 +244,7 @@ fn no_secret_is_logged() {
     ] {
         assert!(!log.contains(secret), "{secret}");
     }
-    // Nor does the program tell it when it prints its configuration.
+    // The printed configuration contains no secret either.
     let config = broker.config();
     let shown = command(broker.dir())
         .args(["check-config", "--print", "--config"])

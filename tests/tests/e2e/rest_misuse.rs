@@ -132,7 +132,7 @@ fn without_the_token_nothing_is_read_and_nothing_told() {
             headers.extend(token.map(|token| ("Authorization", token)));
             let body: Option<&[u8]> = (method != "GET").then_some(b"{}");
             let response = request(broker.rest.addr, method, path, &headers, body).unwrap();
-            // After too many wrong ones it brakes, which tells nothing either.
+            // Too many wrong tokens are throttled with 429, which reveals nothing either.
             is_refused(&response, &[401, 429]);
             assert!(!response.text().contains("ua-token"));
         }
@@ -229,7 +229,7 @@ fn paths_methods_and_queries_that_do_not_exist_are_refused_in_json() {
     ] {
         is_refused(&broker.rest.get(path), &[400]);
     }
-    // Whoever asks for a trial run must not get the real one.
+    // An unknown parameter is refused, so that a request for a dry run does not make a real change.
     let body = json!({"username": "dry", "userid": "dry", "password": "p"});
     is_refused(&broker.rest.post("/api/v1/users?dry_run=true", &body), &[400]);
     is_refused(&broker.rest.get("/api/v1/users/dry"), &[404]);
@@ -238,7 +238,7 @@ fn paths_methods_and_queries_that_do_not_exist_are_refused_in_json() {
     is_refused(&broker.rest.delete(&format!("{path}?dry_run=true")), &[400]);
     is_refused(&broker.rest.get(&format!("{path}?verbose=1")), &[400]);
     assert_eq!(broker.rest.get(&path).status, 200);
-    // Load balancers add what they like.
+    // The health check accepts any query, because load balancers add their own.
     assert_eq!(broker.rest.get("/health?from=balancer").status, 200);
     for (method, path) in [("PUT", "/api/v1/users"), ("POST", "/health"), ("TRACE", "/api/v1/users"), ("FOO", "/ready")]
     {

@@ -1,4 +1,4 @@
-//! A node that has to start anew by itself.
+//! A node that must restart itself.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,23 +21,23 @@ fn a_node_that_starts_anew_is_asked_to_end(line: &str) {
 }
 
 #[test]
-fn a_node_that_drains_to_start_anew_ends_if_it_is_asked_to() {
+fn sigterm_stops_a_node_that_drains_for_a_restart() {
     a_node_that_starts_anew_is_asked_to_end("the routing cluster requires a restart of this process");
 }
 
 #[test]
-fn a_node_that_pauses_before_it_starts_anew_ends_if_it_is_asked_to() {
+fn sigterm_stops_a_node_that_pauses_before_a_restart() {
     a_node_that_starts_anew_is_asked_to_end("restarting");
 }
 
 #[test]
-fn a_node_that_waits_for_its_users_is_left_alone_by_what_becomes_of_the_routes() {
+fn a_node_that_waits_to_be_added_does_not_restart_when_the_others_do() {
     let mut cluster = Cluster::start_default();
     cluster.kill(3);
     std::fs::remove_dir_all(cluster[3].dir().join("data")).unwrap();
     let before = cluster[3].log().len();
     cluster[3].spawn();
-    // With another data directory it is not the member it was.
+    // Without its data, the node no longer counts as the member that it was.
     cluster.wait_why(3, "this node was a member and has lost its data");
     cluster.wait_why(3, "this node will join once it is a member");
     for node in [1, 2] {

@@ -1,4 +1,4 @@
-//! A session goes on where it was, whatever became of the connection before, and whatever the new one takes.
+//! A session resumes where it stopped, however the previous connection ended and whatever limits the new one has.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::thread;
@@ -9,7 +9,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Version, WAIT, even
 
 const TOPIC: &str = "chat/ua/x";
 
-/// Hashes slowly, and every password: long enough for a client to go away meanwhile.
+/// Hashes every password, slowly enough for a client to disconnect meanwhile.
 fn slow_logins() -> BrokerOptions {
     BrokerOptions::new().set("auth.cache_ttl_secs", 0).set("auth.argon2.m_cost", 8192)
 }
@@ -73,7 +73,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
     for n in 0..publisher.next {
         let message = phone.expect(TOPIC, &n.to_string());
         let again = sent.get(n as usize);
-        // A further one may have been on its way to a login that had got as far as its CONNACK.
+        // Later messages may also have DUP set, if they were sent to a login that got as far as CONNACK.
         assert!(message.dup || again.is_none(), "{n}");
         assert!(again.is_none_or(|sent| sent.packet_id == message.packet_id), "{n}");
     }
@@ -82,7 +82,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
 }
 
 #[test]
-fn what_waits_outlives_connections_that_break_before_connack() {
+fn queued_messages_survive_connections_that_break_before_connack() {
     for version in Version::COMMON {
         lost_before_connack(version, |broker, connect, publisher| {
             // Each takes the session over from the one before.
@@ -126,7 +126,7 @@ fn a_session_whose_connack_could_not_be_written_survives_a_crash() {
     phone.expect(TOPIC, "kept");
 }
 
-/// The other side of a connection with a small Receive Maximum: acknowledges only when it has to.
+/// A client with a small Receive Maximum, which acknowledges only when it must.
 struct Slow {
     client: Client,
     receive_maximum: usize,
@@ -143,7 +143,7 @@ impl Slow {
         Self { client, receive_maximum, open, releases, messages }
     }
 
-    /// Takes what comes before the answer to a PINGREQ.
+    /// Receives everything that arrives before the response to a PINGREQ.
     fn look(&mut self) {
         self.client.send(&packet(kind::PINGREQ, 0, &[]));
         loop {
@@ -161,7 +161,7 @@ impl Slow {
         assert!(on_the_way <= self.receive_maximum, "{on_the_way} after {:?}", self.texts());
     }
 
-    /// The oldest step that is due.
+    /// Sends the oldest acknowledgement that is due.
     fn acknowledge(&mut self) {
         if let Some(id) = self.releases.pop_front() {
             self.client.ack(kind::PUBCOMP, id);
@@ -231,7 +231,7 @@ fn a_session_that_resumes_with_a_smaller_receive_maximum_is_sent_no_more_at_a_ti
 }
 
 #[test]
-fn a_session_that_ends_with_its_next_connection_completes_its_exchanges_however_few_that_takes_at_a_time() {
+fn a_session_resumed_without_expiry_completes_its_exchanges_under_a_small_receive_maximum() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut publisher = broker.client(&root, Version::V5, "publisher");
@@ -262,7 +262,7 @@ fn a_session_that_ends_with_its_next_connection_completes_its_exchanges_however_
 }
 
 #[test]
-fn what_a_client_says_right_after_it_is_back_is_not_undone() {
+fn subscription_changes_right_after_a_reconnect_are_not_undone() {
     const WANTED: &str = "chat/ua/wanted";
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -309,9 +309,9 @@ fn no_local_holds_for_what_a_client_publishes_right_after_it_is_back() {
     }
 }
 
-/// The engine forgets what it could not write.
+/// The engine drops messages that it could not write.
 #[test]
-fn what_a_broken_connection_did_not_take_comes_again_also_where_nothing_is_on_a_disk() {
+fn unwritten_messages_are_resent_with_memory_durability_too() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.durability", "memory"));
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut publisher = Publisher { client: broker.client(&root, Version::V5, "publisher"), next: 0 };

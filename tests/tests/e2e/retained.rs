@@ -1,4 +1,4 @@
-//! Whose Retained Messages there are, and what becomes of them.
+//! Retained Messages: ownership, expiry, delivery and replication.
 
 use std::collections::HashMap;
 use std::thread;
@@ -29,9 +29,9 @@ fn wait_for(broker: &Broker, root: &Account, expected: &[(&str, &str)]) {
     eventually(&format!("retained are {expected:?}"), || (retained(broker, root) == expected).then_some(()));
 }
 
-/// `mqtt.message_expiry_secs` is for what waits; here 1200.
+/// `mqtt.message_expiry_secs`, here 1200, applies only to queued messages.
 #[test]
-fn a_new_subscriber_learns_how_long_a_retained_message_is_true() {
+fn a_new_subscriber_gets_the_remaining_expiry_of_a_retained_message() {
     let broker = Broker::start_default();
     let root = broker.superuser("root");
     let mut backend = broker.client(&root, Version::V5, "backend");
@@ -67,7 +67,7 @@ fn a_deleted_users_retained_messages_go_and_nobody_elses() {
     drop((a, b, backend));
     broker.restart();
     wait_for(&broker, &root, &[("chatsync", "a's"), ("news", "root's"), ("updates", "b's")]);
-    // A lock or a new password takes nothing away.
+    // Disabling a user or changing a password removes no retained message.
     broker.rest.change_user(&ub.username, &json!({"disabled": true}));
     broker.rest.delete_user(&ua.username);
     wait_for(&broker, &root, &[("news", "root's"), ("updates", "b's")]);
@@ -150,7 +150,7 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
     for version in Version::COMMON {
         let mut member = broker.client(&ua, version, "member");
         member.subscribe(&["$share/g/chat/ua/#", "end/ua"]);
-        // Not with another subscription either, but for what is that one's.
+        // A later plain subscription gets only the retained messages that match its own filter.
         member.subscribe(&["chat/ua/y"]);
         member.expect("chat/ua/y", "kept");
         backend.publish_ok("chat/ua/x", "now", 1);
@@ -199,12 +199,13 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
     }
 }
 
-/// The same, with time for all: nothing says which is the last one, and what is published meanwhile may come before them.
+/// Like `retained`, but reads until a pause. Nothing marks the last retained message, and a live message may overtake
+/// them.
 fn retained_on(node: &Broker, root: &Account) -> Vec<(String, String)> {
     let mut late = node.client(root, Version::V5, "late");
     late.subscribe(&["#"]);
     let messages = std::iter::from_fn(|| late.message_within(Duration::from_millis(500)).ok());
-    // What was published for somebody of the same name before may come, too.
+    // Ignore live messages that were meant for an earlier client with this id.
     let mut got: Vec<_> = messages.filter(|m| m.retain).map(|m| (m.topic.clone(), m.text())).collect();
     late.disconnect();
     got.sort();
@@ -222,7 +223,7 @@ fn wait_on(node: &Broker, root: &Account, expected: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_node_that_was_away_has_what_is_retained_and_brings_nothing_back_that_was_cleared() {
+fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one() {
     let mut cluster = Cluster::start_default();
     let root = cluster[1].superuser("root");
     let mut publisher = cluster[1].client(&root, Version::V5, "backend");
@@ -247,7 +248,7 @@ fn a_node_that_was_away_has_what_is_retained_and_brings_nothing_back_that_was_cl
     cluster.wait_ready();
     let after = of(&[("again", "new"), ("changed", "new"), ("further", "new"), ("kept", "as it was")]);
     assert_eq!(retained_on(&cluster[3], &root), after, "at once");
-    // Nor does anybody else have it from there, or from its own disk.
+    // The cleared messages do not return on the other nodes, from that node or from their own disks.
     for node in [1, 2] {
         cluster.kill(node);
         cluster[node].spawn();
@@ -277,7 +278,7 @@ fn a_partitioned_node_retains_nothing_and_catches_up() {
     }
 }
 
-pub(crate) fn what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere(cluster: &Cluster) {
+pub(crate) fn concurrent_retained_messages_of_two_nodes_converge(cluster: &Cluster) {
     let root = cluster[1].superuser("root");
     let publishers: Vec<_> = [1, 2]
         .map(|node| {
@@ -299,7 +300,8 @@ pub(crate) fn what_two_nodes_retain_at_the_same_moment_is_the_same_everywhere(cl
     });
 }
 
-/// A client learns who is there while that changes: all of it, and in either direction.
+/// A client subscribes to presence topics while they are all set or cleared. Its last message on each must be the
+/// current one.
 fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) {
     const TOPICS: usize = 300;
     let broker = Broker::start_default();
@@ -337,11 +339,11 @@ fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) 
 }
 
 #[test]
-fn a_retained_message_that_is_replaced_while_a_client_subscribes_is_not_the_last_it_hears() {
+fn a_new_subscriber_ends_with_the_current_retained_message() {
     nothing_old_is_the_last_that_is_heard(|user| user.connect(Version::V5, "late"));
 }
 
 #[test]
-fn nor_is_it_if_the_clients_session_is_persistent() {
+fn a_new_persistent_subscriber_ends_with_the_current_retained_message() {
     nothing_old_is_the_last_that_is_heard(|user| user.connect(Version::V311, "late").persistent(600));
 }

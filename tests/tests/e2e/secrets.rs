@@ -37,7 +37,7 @@ pub fn degraded(node: SocketAddr) -> String {
     response.json()["reasons"]["secrets"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Nothing that the broker said or shows has one of these in it.
+/// Checks that none of these secrets appears in the broker's log, command output or API responses.
 #[track_caller]
 pub fn nothing_shows(broker: &Broker, secrets: &[&str]) {
     let config = broker.config().display().to_string();
@@ -62,8 +62,8 @@ pub fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-/// Rotates the management token of three nodes that share a vault, with 100 requests a second running. The load, which
-/// goes on, knows the new one.
+/// Rotates the management token of three nodes that share a vault, under 100 requests a second. Returns the load, which
+/// keeps running with the new token.
 pub fn rotation_under_load(addrs: &[SocketAddr], old: &str, put: impl Fn(&str)) -> Load {
     let load = Load::start(addrs, old, 100, |status| status == 200);
     eventually("the load runs", || (load.sent() > 50).then_some(()));
@@ -96,15 +96,15 @@ pub fn addresses(nodes: &[Broker]) -> Vec<SocketAddr> {
     nodes.iter().map(|node| node.rest.addr).collect()
 }
 
-/// Ends the load; it has proved something.
+/// Stops the load, and checks that its rate was high enough to be meaningful.
 pub fn finish(load: Load) {
     let (sent, rate) = load.finish();
     println!("{sent} requests, {rate:.0}/s");
     assert!(rate > 50.0, "the load was too slow to prove anything: {rate:.0}/s");
 }
 
-/// Both tokens of a cluster that shares a vault are rotated, with 100 requests a second running on its nodes, which need
-/// the one for each other.
+/// Rotates both tokens of a cluster that shares a vault, under 100 requests a second. The nodes need the replication
+/// token to call each other.
 pub fn rotation_in_a_cluster(options: &BrokerOptions, old: &str, put: impl Fn(&str, &str)) {
     let (repl, pepper) = (random_token(), random_token());
     put(REPL, &repl);
@@ -119,7 +119,7 @@ pub fn rotation_in_a_cluster(options: &BrokerOptions, old: &str, put: impl Fn(&s
     for round in 0..3 {
         let next = random_token();
         put(REPL, &next);
-        // At once, when some nodes know it and some do not.
+        // Start at once, while only some nodes know the new token.
         for n in cluster.ids() {
             let user = cluster[n].user(&format!("u{round}{n}"));
             let other = n % 3 + 1;
@@ -140,7 +140,7 @@ fn options(vault: &Hyperion, token: &str) -> BrokerOptions {
     BrokerOptions::new().outside_token(token).env("VAULT_ADDR", &vault.url())
 }
 
-/// What lets a test see rotations without waiting for long.
+/// Shortens the overlap and the refresh interval, so that rotations are quick.
 fn rotating(options: &BrokerOptions) -> BrokerOptions {
     options.clone().set("api.token_overlap_secs", OVERLAP.as_secs() as i64).set("secrets.refresh_secs", 1)
 }
@@ -198,7 +198,7 @@ fn a_vault_without_a_replication_token_leaves_internal_to_the_management_token()
 }
 
 #[test]
-fn another_pepper_costs_an_argon2_and_refuses_nobody() {
+fn a_changed_pepper_costs_one_hash_and_refuses_no_login() {
     let (api, first, second) = (random_token(), random_token(), random_token());
     let vault = Hyperion::start(&[(API, &api), (PEPPER, &first)]);
     let mut broker = Broker::start(options(&vault, &api));
@@ -339,7 +339,7 @@ fn without_an_answer_and_without_a_token_the_broker_does_not_start_and_says_why(
 }
 
 #[test]
-fn a_vault_that_has_no_token_is_no_reason_to_make_one() {
+fn no_token_is_generated_when_the_vault_has_none() {
     let vault = Hyperion::start(&[(PEPPER, &random_token())]);
     let dir = tempfile::TempDir::new().unwrap();
     let output = run_to_end(dir.path(), &vault, "", &[]);

@@ -1,4 +1,4 @@
-//! What a member of a shared subscription was to do, another one does when it is gone.
+//! When a member of a shared subscription leaves, its undelivered messages go to another member.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ fn jobs(worker: &mut Client, count: usize) -> Vec<u32> {
 }
 
 #[test]
-fn what_a_member_left_when_its_session_ended_goes_to_another() {
+fn messages_of_an_ended_member_go_to_another() {
     type End = fn(&Broker, &Connect, Client);
     // Its connection breaks; its session expires; an operator ends it; its client begins anew, while it is connected and after.
     let ends: [(&str, u32, End); 5] = [
@@ -82,9 +82,9 @@ fn what_a_member_left_when_its_session_ended_goes_to_another() {
     }
 }
 
-/// MQTT-4.8.2-5: its member may have it, and nobody could tell.
+/// MQTT-4.8.2-5: the member may already have received the message, and the broker cannot know.
 #[test]
-fn a_qos_2_message_that_was_sent_is_for_nobody_else() {
+fn a_sent_qos_2_message_is_not_redistributed() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut worker = broker.connect(&root.connect(Version::V5, "idle").receive_maximum(2)).accepted().0;
@@ -100,9 +100,9 @@ fn a_qos_2_message_that_was_sent_is_for_nobody_else() {
     assert!(busy.message_within(Duration::from_secs(1)).is_err());
 }
 
-/// What a member has done, or was to have for another reason, is nobody else's.
+/// Messages that a member has acknowledged, or received through another subscription, are not redistributed.
 #[test]
-fn only_what_was_left_of_the_group_goes_to_others_and_in_its_order() {
+fn only_the_groups_undelivered_messages_are_redistributed_in_order() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut device = broker.client(&ua, Version::V5, "device");
@@ -162,9 +162,9 @@ pub(crate) fn a_member_on_another_node_inherits_as_well(cluster: &Cluster) {
     assert_eq!(jobs(&mut busy, JOBS as usize), (0..JOBS).collect::<Vec<_>>());
 }
 
-/// A worker that is started again at once, and has new jobs before anybody has looked at the old ones.
+/// A worker restarts at once, and gets new jobs before its old ones have been redistributed.
 #[test]
-fn what_a_member_left_does_not_wait_for_it_to_end_again() {
+fn messages_are_redistributed_even_if_their_member_reconnects_at_once() {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let connect = root.connect(Version::V5, "idle").receive_maximum(100);
@@ -177,7 +177,7 @@ fn what_a_member_left_does_not_wait_for_it_to_end_again() {
     assert_eq!(jobs(&mut again, JOBS as usize + 1), (0..=JOBS).collect::<Vec<_>>());
 }
 
-/// Jobs come while a member goes: none falls between two of them.
+/// Jobs that arrive while a member leaves must not be lost.
 #[test]
 fn nothing_is_lost_while_members_come_and_go() {
     let broker = Broker::start_default();
@@ -200,7 +200,7 @@ fn nothing_is_lost_while_members_come_and_go() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// It is left out for one, and nobody else is to have it either: it must not stay in memory.
+/// A message that is too large for its member is skipped and not redistributed, so it must not stay in memory.
 #[test]
 fn what_is_too_large_for_a_member_leaves_nothing() {
     const KB: u64 = 200;

@@ -1,8 +1,9 @@
-//! What is promised in numbers. Each test wants the machine for minutes, and a release build in `CIQADAMQ_BIN`:
+//! Checks the documented capacity. Each test needs the whole machine for minutes, and a release build in
+//! `CIQADAMQ_BIN`:
 //!
 //! `cargo nextest run --workspace --run-ignored only -E 'test(/^size::/)' --no-capture -j1`
 //!
-//! `CIQADAMQ_SHARE` makes everything smaller, as in `0.1`, and the limits on memory with it.
+//! `CIQADAMQ_SHARE`, such as `0.1`, scales the sizes and the memory limits.
 
 mod cluster;
 
@@ -25,7 +26,7 @@ fn share(of: usize) -> usize {
     (of as f64 * share) as usize
 }
 
-/// With as many messages as it takes; filled without an fsync for each.
+/// Long expiry times, no session limit, and no fsync per message, so that the store fills quickly.
 fn options() -> BrokerOptions {
     BrokerOptions::new()
         .set("mqtt.session_expiry_secs", i64::from(LATER_SECS))
@@ -42,7 +43,7 @@ fn name(session: usize) -> String {
     format!("session{session}")
 }
 
-/// The work of `count` is done by a few threads, each by `f(number of the thread, its part)`.
+/// Splits `0..count` among threads. Each calls `f(thread number, its items)`.
 fn shared_out(threads: usize, count: usize, f: impl Fn(usize, &mut dyn Iterator<Item = usize>) + Sync) {
     thread::scope(|scope| {
         for n in 0..threads {
@@ -91,7 +92,7 @@ fn acknowledged(publisher: &mut Client) {
     }
 }
 
-/// Most memory that the broker has had.
+/// The broker's peak resident memory.
 fn peak_kb(broker: &Broker) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -148,7 +149,7 @@ fn check_sample(broker: &Broker, ua: &Account, sessions: usize, messages: usize)
 
 #[test]
 #[ignore = "takes minutes: 10,000 offline clients with 100 messages each"]
-fn what_expired_leaves_memory_and_disk_although_nobody_comes_back() {
+fn expired_messages_free_memory_and_disk_without_a_reconnect() {
     let (sessions, messages) = (share(10_000), 100);
     let limit = Duration::from_secs(share(200) as u64 + 40);
     let broker = Broker::start(options().set("mqtt.message_expiry_secs", limit.as_secs() as i64));
@@ -163,13 +164,13 @@ fn what_expired_leaves_memory_and_disk_although_nobody_comes_back() {
     assert_eq!(metric(&broker, "owed"), (sessions * messages) as u64);
     let (memory_full, disk_full) = (broker.resident_kb().unwrap() >> 10, metric(&broker, "disk_bytes") >> 20);
     println!("memory {memory_before} MB, full {memory_full} MB; disk {disk_before} MB, full {disk_full} MB");
-    // The last one, that is.
+    // Wait until the last message has expired.
     thread::sleep(limit);
     let expired = Instant::now();
     let (mut memory, mut disk) = (memory_full, disk_full);
     // The log is kept as long as it is.
     let disk_floor = (disk_before + (disk_full - disk_before) / 3).max(150);
-    // The engine's queues keep the room that they once had.
+    // The engine's queues keep their allocated capacity, so not all memory is returned.
     while memory > memory_before + (memory_full - memory_before) / 2 || disk > disk_floor {
         assert!(expired.elapsed() < Duration::from_secs(120), "still {memory} MB of memory and {disk} MB of disk");
         thread::sleep(Duration::from_secs(1));

@@ -31,7 +31,7 @@ fn is_closed(mut socket: &TcpStream) -> bool {
     loop {
         match socket.read(&mut [0; 1024]) {
             Ok(0) => return true,
-            // What it says before it closes.
+            // Skip anything that the broker sent before closing.
             Ok(_) => {}
             Err(error) => return error.kind() != std::io::ErrorKind::WouldBlock,
         }
@@ -93,7 +93,7 @@ fn unauthenticated_connections_are_bounded_in_total_and_by_address() {
     ] {
         let broker = Broker::start(BrokerOptions::new().set(key, 20).set("mqtt.connect_timeout_secs", 60));
         let ua = broker.user("ua");
-        // Who is logged in does not count.
+        // Authenticated clients do not count.
         let mut clients: Vec<Client> =
             (0..30).map(|n| broker.client(&ua, Version::V5, &format!("client{n}"))).collect();
         for link in Link::both() {
@@ -101,7 +101,7 @@ fn unauthenticated_connections_are_bounded_in_total_and_by_address() {
             eventually("those over the bound are closed", || {
                 (sockets.iter().filter(|socket| is_closed(socket)).count() >= 30).then_some(())
             });
-            // The others stay, within their time.
+            // The others stay open until their timeout.
             let open = sockets.iter().filter(|socket| !is_closed(socket)).count();
             assert!((1..=20).contains(&open), "{open} of {link:?} are open");
         }
@@ -126,7 +126,7 @@ fn a_long_flood_of_wrong_passwords_from_200_connections_spares_a_good_login_and_
     guesses(200, 1000);
 }
 
-/// With the cost of a real password and the brakes as an operator has them.
+/// Uses the default hash cost and the default login throttling.
 fn guesses(guessers: usize, guesses_each: usize) {
     let broker = Broker::start(BrokerOptions::new().minimal());
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
@@ -166,7 +166,7 @@ fn guesses(guessers: usize, guesses_each: usize) {
     assert!(broker.rest.metric("ciqadamq_auth_logins_total", &["braked"]) > 0.0);
 }
 
-/// A client of the storm: it tries until it is in, with pauses as such clients make them.
+/// A client of the storm. It retries with pauses until it is connected.
 enum Coming {
     /// tries again then
     Away(Instant),
@@ -178,7 +178,7 @@ impl Coming {
     /// How long a client waits for CONNACK.
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// Goes on; `pause` is how long it stays away after a failure.
+    /// Advances the client by one step. `pause` is the wait after a failure.
     fn step(self, broker: &Broker, connect: &Connect, pause: Duration) -> Self {
         match self {
             Self::Away(until) if Instant::now() < until => Self::Away(until),
@@ -317,7 +317,7 @@ fn no_password_is_hashed_for_clients_that_are_gone() {
             (gone > LEAVING as f64 / 2.0).then_some(())
         });
         let for_leaving = hashing_time(&broker) - at_start;
-        // Nobody is held responsible for having left.
+        // The abandoned logins do not count against the user.
         assert!(broker.client(&ua, Version::V5, "staying").ping());
         let for_one = hashing_time(&broker) - at_start - for_leaving;
         // An idle thread may begin a hash before the broker notices that its client has left.
@@ -348,17 +348,17 @@ fn an_unknown_user_costs_as_much_time_as_a_wrong_password() {
     assert!((0.7..1.4).contains(&ratio), "unknown {unknown:?}, wrong {wrong:?}");
 }
 
-/// Two CONNECTs of two users with one client id leave as one does, two thousand times. Both lines of defence have work to
-/// do, and say so: the verdict on the CONNECT, and the guard under the lock when both were judged before either had a
-/// session.
+/// Two users send CONNECT with one client id at the same moment, two thousand times. The metrics must show that both
+/// defences acted: the check at CONNECT, and the guard under the lock, for pairs that passed that check before either
+/// had a session.
 ///
-/// Each was taken out once: without the first nobody shares a session, but it is missed here, and by what `ownership` says of
-/// refusals; without the second both are in at the first pair of nearly every team.
+/// Both were verified by removing them. Without the first, no session is shared, but this test and those in `ownership`
+/// fail. Without the second, both users connect in the first pair of nearly every team.
 #[test]
 fn two_users_who_want_one_client_id_never_share_a_session() {
     const PAIRS: u32 = 2000;
     const TEAMS: u32 = 20;
-    // Every login is hashed, and both at once: so both verdicts come at about the same moment.
+    // Both logins are hashed concurrently, so they are decided at about the same moment.
     let options = BrokerOptions::new()
         .set("auth.cache_ttl_secs", 0)
         .set("auth.hash_concurrency", 2 * i64::from(TEAMS))
@@ -367,7 +367,7 @@ fn two_users_who_want_one_client_id_never_share_a_session() {
     let root = broker.superuser("root");
     let accounts = [broker.user("ua"), broker.user("ub")];
     let won = [AtomicU32::new(0), AtomicU32::new(0)];
-    // Told what is the matter, and told to try again.
+    // Counts refusals that give the reason, and refusals that ask for a retry.
     let refused = [AtomicU32::new(0), AtomicU32::new(0)];
     thread::scope(|scope| {
         for team in 0..TEAMS {
@@ -411,7 +411,7 @@ fn two_users_who_want_one_client_id_never_share_a_session() {
                         assert!(client.ping(), "{id}: kicked");
                         // Otherwise every later message is queued for this session too.
                         client.unsubscribe(&[&format!("+/{own}/#")]);
-                        // What stays persistent is offline, and still its owner's; some are left behind.
+                        // Leave some persistent sessions offline. They must still belong to their owners.
                         if round % 10 == 1 && round % 3 != 0 {
                             client.disconnect();
                             let other = accounts[1 - at].connect(version, &id);

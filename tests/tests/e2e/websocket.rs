@@ -120,7 +120,7 @@ fn a_close_frame_ends_the_connection_and_the_will_fires() {
 }
 
 #[test]
-fn what_is_no_mqtt_over_websocket_is_refused() {
+fn traffic_other_than_mqtt_over_websocket_is_refused() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     let connect = connect(&ua, Version::V311, Link::ws());
@@ -128,7 +128,7 @@ fn what_is_no_mqtt_over_websocket_is_refused() {
     let mut client = Client::open(&connect, broker.ws).unwrap();
     client.stream.send_frame(opcode::TEXT, true, &connect.encode()).unwrap();
     assert!(matches!(client.connack(), ciqadamq_tests::mqtt::Answer::Closed));
-    // A text frame of a client that is in.
+    // A text frame from a connected client.
     let (mut client, _) = broker.connect(&connect).accepted();
     client.stream.send_frame(opcode::TEXT, true, b"hello").unwrap();
     client.expect_closed();

@@ -1,4 +1,4 @@
-//! A Last Will is a publish that nobody asks about later: it is judged at CONNECT.
+//! Will Messages. The ACL checks a Will at CONNECT, because it is published later without another check.
 
 use std::thread;
 
@@ -47,7 +47,7 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
         }
     }
     assert!(attackers.iter().all(|client_id| broker.rest.session(client_id).is_none()));
-    // A Will that is allowed, sent last: those before it would have come before it.
+    // An allowed Will comes last. Any of the refused ones would have arrived before it.
     let control = ua.connect(Version::V311, "control").will(Publish::new("updates", "control", 1));
     broker.connect(&control).accepted().0.cut();
     watcher.expect("updates", "control");
@@ -120,7 +120,7 @@ fn an_allowed_will_fires_when_the_same_user_takes_the_session_over() {
     }
 }
 
-/// MQTT-3.1.2-8: the connection before was closed, and no DISCONNECT had taken it back.
+/// MQTT-3.1.2-8: the previous connection was closed without a DISCONNECT that would discard its Will.
 #[test]
 fn a_will_fires_when_another_connection_goes_on_with_the_session_unless_it_has_a_delay() {
     let broker = Broker::start_default();
@@ -132,7 +132,7 @@ fn a_will_fires_when_another_connection_goes_on_with_the_session_unless_it_has_a
         let (mut second, connack) = broker.connect(&connect).accepted();
         assert!(connack.session_present);
         first.expect_closed();
-        // Before it is let in: whoever follows both sees the newer state last.
+        // The Will is published before the new connection is accepted, so subscribers see the newer state last.
         second.publish_ok("updates", "here", 1);
         watcher.expect("updates", "gone");
         watcher.expect("updates", "here");
@@ -150,7 +150,7 @@ fn a_will_fires_when_another_connection_goes_on_with_the_session_unless_it_has_a
 }
 
 #[test]
-fn a_will_whose_delay_is_longer_than_its_session_fires_with_the_end_of_that() {
+fn a_will_delayed_beyond_its_session_fires_when_the_session_ends() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -168,7 +168,7 @@ fn a_will_whose_delay_is_longer_than_its_session_fires_with_the_end_of_that() {
 }
 
 #[test]
-fn a_will_does_not_fire_after_a_goodbye() {
+fn a_will_does_not_fire_after_disconnect() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -180,9 +180,9 @@ fn a_will_does_not_fire_after_a_goodbye() {
     assert_eq!(watcher.seen(), []);
 }
 
-/// Many at a time: the next connection is there before the goodbye of the one before is read.
+/// With many clients at once, the next connection often arrives before the previous DISCONNECT is read.
 #[test]
-fn nor_if_the_client_is_back_before_it_was_heard() {
+fn a_will_does_not_fire_when_a_reconnect_overtakes_the_disconnect() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -203,7 +203,7 @@ fn nor_if_the_client_is_back_before_it_was_heard() {
     assert_eq!(wills, 0);
 }
 
-/// Whoever comes and goes for an hour leaves no more behind than who came once.
+/// Repeated connections of one client must not use more memory than a single one.
 #[test]
 fn a_client_that_comes_and_goes_leaves_nothing_of_its_connections() {
     const KB: u64 = 60;
@@ -229,7 +229,7 @@ fn a_client_that_comes_and_goes_leaves_nothing_of_its_connections() {
 }
 
 #[test]
-fn a_will_fires_after_a_goodbye_that_asks_for_it() {
+fn a_will_fires_after_a_disconnect_that_asks_for_it() {
     let mut broker = Broker::start_default();
     let mut watcher = broker.watch();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -254,7 +254,7 @@ fn a_will_fires_after_a_goodbye_that_asks_for_it() {
     watcher.expect("updates", "later");
     assert_eq!(watcher.seen(), []);
     back.disconnect();
-    // Nor does it end with the process.
+    // The Will also survives a crash.
     leave(&broker, "phone", delayed("after a crash", 3).retained());
     broker.kill9();
     broker.start_again();
@@ -290,7 +290,7 @@ fn a_delayed_will_of_a_user_deleted_meanwhile_is_not_sent() {
     let deleted = ua.connect(Version::V5, "phone-a").persistent(60).will(delayed("never"));
     broker.connect(&deleted).accepted().0.cut();
     broker.rest.wait_offline("phone-a");
-    // The same Will of a user who stays, a moment later: when it is there, the other one was due.
+    // A control: another user's Will with the same delay starts later. When it arrives, the first would have been due.
     let control = ub.connect(Version::V5, "phone-b").persistent(60).will(delayed("control"));
     broker.connect(&control).accepted().0.cut();
     broker.rest.delete_user(&ua.username);

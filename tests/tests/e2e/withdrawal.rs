@@ -1,4 +1,4 @@
-//! Taking a right away ends what was built on it.
+//! Revoking a right ends the connections and sessions that depend on it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;

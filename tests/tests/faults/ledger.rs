@@ -1,4 +1,4 @@
-//! What was acknowledged, and what must follow from it.
+//! Records what the cluster acknowledged, and checks the guarantees that follow from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use ciqadamq_tests::mqtt::Answer;
 use ciqadamq_tests::{Cluster, Version, eventually};
 
-/// How long before and after a fault of its node a device's or a publisher's connection proves nothing: a message may be in
-/// that node's memory, or its routes may be gone for a moment.
+/// How long before and after a fault of its node a connection may lose messages. A message may be only in that node's
+/// memory, or the node's routes may be missing for a moment.
 const UNSURE_BEFORE: Duration = Duration::from_millis(1500);
 const UNSURE_AFTER: Duration = Duration::from_secs(12);
 /// How long after its SUBACK a subscription may be unknown to other nodes; see the known limits.
@@ -16,7 +16,7 @@ const KNOWN: Duration = Duration::from_secs(1);
 /// How long a message may take to a device, an election included.
 const DELIVERY: Duration = Duration::from_secs(8);
 
-/// What a user may be, as far as its owner knows: several, if a change had no answer.
+/// The possible passwords of a user. There are several if a change got no response.
 type Possible = BTreeSet<Option<String>>;
 
 /// A message that a node acknowledged.
@@ -45,7 +45,7 @@ pub struct Ledger {
     users: Mutex<BTreeMap<String, Possible>>,
     acked: Mutex<Vec<Acked>>,
     epochs: Mutex<Vec<Epoch>>,
-    /// When something was done to a node.
+    /// The times of each node's faults.
     disturbed: Mutex<Vec<(u8, Instant)>>,
     violations: Mutex<Vec<String>>,
     /// What was asked for each user, and how it was answered.
@@ -70,7 +70,7 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// A change of a user is about to be asked for: until it is answered, the user is as before or as after.
+    /// Call this before requesting a change. Until the response, both the old and the new state are possible.
     pub fn may_become(&self, username: &str, after: Option<&str>) {
         let mut users = self.users.lock().unwrap();
         let possible = users.entry(username.into()).or_insert_with(|| BTreeSet::from([None]));
@@ -94,19 +94,19 @@ impl Ledger {
         self.epochs.lock().unwrap().push(epoch);
     }
 
-    /// Something is done to a node now.
+    /// Records a fault of a node at the current time.
     pub fn disturb(&self, node: u8) {
         self.disturbed.lock().unwrap().push((node, Instant::now()));
     }
 
-    /// Writes down what became of a request that began at `asked`.
+    /// Records the result of a request that began at `asked`.
     pub fn note(&self, username: &str, asked: Instant, what: &str) {
         let (from, to) = (asked.duration_since(self.began), self.began.elapsed());
         let line = format!("{:.3} to {:.3} s: {what}", from.as_secs_f64(), to.as_secs_f64());
         self.history.lock().unwrap().entry(username.into()).or_default().push(line);
     }
 
-    /// A user is not what it should be: what led to that, and what the nodes say.
+    /// Reports a user in the wrong state, with the latest requests for that user.
     pub fn user_violation(&self, username: &str, text: &str) {
         let history = self.history.lock().unwrap().get(username).cloned().unwrap_or_default();
         let last = history.len().saturating_sub(12);
@@ -118,7 +118,7 @@ impl Ledger {
         self.violations.lock().unwrap().push(text);
     }
 
-    /// After the end, with all nodes well.
+    /// Checks all guarantees. Call it after the run, when all nodes are healthy.
     pub fn check(&self, cluster: &Cluster) {
         self.check_users(cluster);
         self.check_messages();
@@ -129,7 +129,7 @@ impl Ledger {
         assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
     }
 
-    /// What the nodes say of the users that are not what they should be, and of the cluster.
+    /// Prints the nodes' log lines about the cluster and about the users in the violations.
     fn show_logs(&self, cluster: &Cluster, violations: &[String]) {
         let history = self.history.lock().unwrap();
         let names = history.keys().filter(|name| violations.iter().any(|text| text.contains(*name)));
@@ -164,7 +164,7 @@ impl Ledger {
                     let id = format!("check-{username}-{node}");
                     let connect = ciqadamq_tests::Connect::new(Version::V5, ciqadamq_tests::Link::Tcp, id);
                     let connect = connect.login(username, password);
-                    // A cluster that has too much to do says "server unavailable", which is no verdict on the password.
+                    // An overloaded cluster responds with "server unavailable", which says nothing about the password.
                     eventually("a verdict on a login", || match cluster[node].connect(&connect) {
                         Answer::Refused(0x88) => None,
                         answer => Some(answer.is_accepted()),

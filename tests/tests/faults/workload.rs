@@ -86,7 +86,7 @@ impl Workload {
         Self { shared, threads }
     }
 
-    /// Ends all of it; what was done.
+    /// Stops all threads, and returns a summary of their work.
     pub fn stop(self) -> String {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -100,7 +100,7 @@ impl Workload {
     }
 }
 
-/// Status of a request; `None` if nothing came back: it may have been done.
+/// The status of a request. `None` if there was no response, in which case the change may still have been applied.
 fn ask(rest: &Rest, method: &str, path: &str, body: Option<&Value>) -> Option<u16> {
     let bearer = format!("Bearer {}", rest.token);
     let body = body.map(|body| body.to_string().into_bytes());
@@ -111,7 +111,7 @@ fn ask(rest: &Rest, method: &str, path: &str, body: Option<&Value>) -> Option<u1
     Some(request(rest.addr, method, path, &headers, body.as_deref()).ok()?.status)
 }
 
-/// Each name has one owner, so what it should be is known.
+/// Only one worker changes each user, so the expected state is known.
 fn change_users(shared: &Shared, mut random: Random, worker: u64) {
     let ledger = &shared.ledger;
     for round in 0.. {
@@ -145,13 +145,13 @@ fn change_users(shared: &Shared, mut random: Random, worker: u64) {
         let was_sure = before.len() == 1;
         match status {
             Some(200 | 201 | 204) => ledger.became(&name, after),
-            // Not there, or there already: possible only if it was not sure.
+            // "Not found" and "already exists" are valid only if the user's state was uncertain.
             Some(status @ (404 | 409)) if was_sure => {
                 ledger.user_violation(&name, &format!("should be {before:?}, a change is answered with {status}"));
             }
-            // A change without an answer may be made later than one that is answered: all stays possible.
+            // An unanswered change may be applied after an answered one, so all states remain possible.
             Some(404 | 409) => {}
-            // Whether it was made is not known, also when it says so itself: both stay possible.
+            // The outcome is unknown, even after an error response, so both states remain possible.
             _ => {
                 shared.counts.refused.fetch_add(1, Ordering::Relaxed);
             }
@@ -190,7 +190,7 @@ fn contest_names(shared: &Shared, mut random: Random) {
     }
 }
 
-/// A client that is in; `None` if it was not let in, or nobody answered.
+/// Connects a client. `None` if it was refused or got no response.
 fn connect(shared: &Shared, connect: &Connect, node: u8) -> Option<(Client, bool)> {
     let mut client = Client::open(connect, shared.tcp[usize::from(node) - 1]).ok()?;
     client.send(&connect.encode());
