@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use ciqadamq_cli::LogFormat;
-use ciqadamq_config::Config;
 use ciqadamq_core::UserDirectory;
 use ciqadamq_gate::Handler;
 use tokio::runtime::{Handle, Runtime};
@@ -24,10 +23,10 @@ impl EmbeddedNode {
     ///
     /// This installs the logger, so it succeeds only once in a process.
     pub fn start(settings: &str) -> anyhow::Result<Self> {
-        let config: Config = ciqadamq_config::from_text(settings).map_err(|problems| anyhow!("{problems}"))?;
+        let config = ciqadamq_config::from_text(settings).map_err(|problems| anyhow!("{problems}"))?;
         logging::init(&config.log, LogFormat::Human)?;
         let runtime: &'static Runtime = Box::leak(Box::new(runtime()?));
-        let running: Running = runtime.block_on(Box::pin(start::start(&config)))?;
+        let running = runtime.block_on(Box::pin(start::start(&config)))?;
         Ok(Self { runtime, running })
     }
 

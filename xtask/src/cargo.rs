@@ -45,7 +45,7 @@ pub fn portable_cargo(args: &[&str]) -> anyhow::Result<Command> {
 
 /// Like [`portable_cargo`], with the toolchain in `sysroot`.
 pub fn toolchain_cargo(sysroot: &Path, args: &[&str]) -> anyhow::Result<Command> {
-    let mut command: Command = Command::new(sysroot.join("bin/cargo"));
+    let mut command = Command::new(sysroot.join("bin/cargo"));
     command.env("RUSTC", sysroot.join("bin/rustc"));
     prepare(command, args)
 }

@@ -30,7 +30,7 @@ pub struct Args {
 
 /// Runs all steps, and prints the time of each.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let phases: Phases = Phases::start("cross")?;
+    let phases = Phases::start("cross")?;
     if let Some(build) = phases.run("build for ARM", || arm::build(&args.profile, &Features::default())) {
         for (system, target) in [("macOS", MACOS), ("Windows", WINDOWS)] {
             phases.run(&format!("type-check for {system}"), || type_check::run(target, &args.profile, &build));
@@ -47,7 +47,7 @@ pub fn has_targets(sysroot: &Path) -> bool {
 }
 
 fn run_quick_start(binary: &Path) -> anyhow::Result<()> {
-    let mut test: Command = cargo(&["test", "--locked"])?;
+    let mut test = cargo(&["test", "--locked"])?;
     test.args(Selection::e2e().args()).args(["--", "--exact", QUICK_START]);
     execute(test.env("CIQADAMQ_BIN", arm::emulated(binary)?))
 }
@@ -55,8 +55,8 @@ fn run_quick_start(binary: &Path) -> anyhow::Result<()> {
 /// A cargo command on the broker for `target`. It uses the installed toolchain if that has all targets.
 fn cross_cargo(subcommand: &str, target: &str, profile: &str) -> anyhow::Result<Command> {
     let installed: PathBuf = output(Command::new("rustc").args(["--print", "sysroot"]).current_dir(root()))?.into();
-    let sysroot: PathBuf = if has_targets(&installed) { installed } else { tools::CROSS_RUST.provide()? };
-    let mut command: Command = toolchain_cargo(&sysroot, &[subcommand, "--locked", "--package=ciqadamq"])?;
+    let sysroot = if has_targets(&installed) { installed } else { tools::CROSS_RUST.provide()? };
+    let mut command = toolchain_cargo(&sysroot, &[subcommand, "--locked", "--package=ciqadamq"])?;
     command.args(["--target", target, "--profile", profile, "--target-dir"]).arg(directory()?);
     Ok(command)
 }

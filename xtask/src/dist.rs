@@ -69,12 +69,12 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         None if args.target.is_some() => arm::build("release", &args.features)?.binary,
         None => {
             ensure!(locate("cmake").is_some(), "the Kafka bridges need cmake; install it");
-            let mut build: Command = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
+            let mut build = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
             execute(build.arg(args.features.argument()))?;
             broker_binary(true)?
         }
     };
-    let runnable: PathBuf = if args.target.is_some() { arm::emulated(&binary)? } else { binary.clone() };
+    let runnable = if args.target.is_some() { arm::emulated(&binary)? } else { binary.clone() };
     let version = output(Command::new(&runnable).arg("--version"))?;
     let version = version.strip_prefix("ciqadamq ").and_then(|rest| rest.split_whitespace().next());
     let version = version.with_context(|| format!("`{}` is not a ciqadamq binary", binary.display()))?;
@@ -108,7 +108,7 @@ fn fill(tree: &Path, binary: &Path, documents: &str) -> anyhow::Result<()> {
 }
 
 fn tarball(stage: &Path, version: &str, out: &Path, args: &Args) -> anyhow::Result<()> {
-    let architecture: &str = args.target.as_deref().and_then(|target| target.split('-').next()).unwrap_or(ARCH);
+    let architecture = args.target.as_deref().and_then(|target| target.split('-').next()).unwrap_or(ARCH);
     let name = format!("ciqadamq-{version}-{architecture}-{OS}");
     let path = out.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");

@@ -6,7 +6,6 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use serde_json::Value;
 
 use crate::cargo::{cargo, metadata, output};
 use crate::dist::Features;
@@ -30,24 +29,24 @@ pub fn run(features: &Features) -> anyhow::Result<()> {
 pub fn text(features: &Features) -> anyhow::Result<String> {
     let selection: [&str; 3] = ["--locked", "--manifest-path=bin/Cargo.toml", &features.argument()];
     // OpenSSL's source is a build dependency.
-    let tree: String = output(cargo(&["tree", "--edges=normal,build", "--prefix=none"])?.args(selection))?;
+    let tree = output(cargo(&["tree", "--edges=normal,build", "--prefix=none"])?.args(selection))?;
     let used: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(" (").next()).collect();
-    let described: Value = metadata(&selection)?;
+    let described = metadata(&selection)?;
     let mut notices: String = HEADING.into();
     let mut files_by_content: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for package in described["packages"].as_array().context("cargo metadata names no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
-        let name: String = format!("{} v{}", field("name"), field("version"));
+        let name = format!("{} v{}", field("name"), field("version"));
         if package["source"].is_null() || !used.contains(name.as_str()) {
             continue;
         }
         notices += &format!("{name}: {} {}\n", field("license"), field("repository"));
-        let dir: &Path = Path::new(field("manifest_path")).parent().context("a package has no directory")?;
-        let mut files: Vec<PathBuf> = licence_files(dir, DEPTH_MAX).with_context(|| dir.display().to_string())?;
+        let dir = Path::new(field("manifest_path")).parent().context("a package has no directory")?;
+        let mut files = licence_files(dir, DEPTH_MAX).with_context(|| dir.display().to_string())?;
         files.extend(HEADERS.iter().filter(|(owner, _)| *owner == field("name")).map(|(_, path)| dir.join(path)));
         for file in files {
-            let content: String = read_licence(&file).with_context(|| file.display().to_string())?;
-            let label: String = format!("{name}: {}\n", file.strip_prefix(dir)?.display());
+            let content = read_licence(&file).with_context(|| file.display().to_string())?;
+            let label = format!("{name}: {}\n", file.strip_prefix(dir)?.display());
             files_by_content.entry(content).or_default().insert(label);
         }
     }
@@ -58,7 +57,7 @@ pub fn text(features: &Features) -> anyhow::Result<String> {
 }
 
 fn read_licence(file: &Path) -> io::Result<String> {
-    let mut text: String = String::from_utf8_lossy(&fs::read(file)?).into_owned();
+    let mut text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
     if file.extension().is_some_and(|extension| extension == "h") {
         text.truncate(text.find("\n#ifndef").unwrap_or(text.len()));
     }
@@ -66,11 +65,11 @@ fn read_licence(file: &Path) -> io::Result<String> {
 }
 
 fn licence_files(dir: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {
-    let mut files: Vec<PathBuf> = Vec::new();
+    let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
-        let entry: fs::DirEntry = entry?;
-        let name: String = entry.file_name().to_string_lossy().to_uppercase();
-        let is_licence: bool = FILE_NAMES.iter().any(|start| name.starts_with(start)) && !name.ends_with(".RS");
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().to_uppercase();
+        let is_licence = FILE_NAMES.iter().any(|start| name.starts_with(start)) && !name.ends_with(".RS");
         match entry.file_type()?.is_dir() {
             true if depth > 0 => files.extend(licence_files(&entry.path(), depth - 1)?),
             false if is_licence => files.push(entry.path()),

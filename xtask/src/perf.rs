@@ -38,7 +38,7 @@ pub fn run(task: &str, args: &Args) -> anyhow::Result<()> {
 
 /// Runs the benchmark that has the node in its own process. It shares the optimised crates with the other measurements.
 pub fn run_million(args: &Args) -> anyhow::Result<()> {
-    let mut measure: Command = cargo(&["run", "--locked", "--profile=benchmark", "--package=ciqadamq"])?;
+    let mut measure = cargo(&["run", "--locked", "--profile=benchmark", "--package=ciqadamq"])?;
     execute(measure.args(["--example=million", "--"]).args(&args.rest))
 }
 

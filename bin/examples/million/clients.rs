@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::network::{LINK_BYTES, Network, Output};
+use crate::network::{LINK_BYTES, Network};
 use crate::packets::{self, KEEP_ALIVE_SECS, PINGREQ, Packet, SERVER_UNAVAILABLE};
 use crate::site::{BACKEND, BYSTANDER, DEVICES_PER_USER, Site, private_topic, username};
 
@@ -106,7 +106,7 @@ impl Clients {
     /// Checks how many messages each device has received since the last check.
     pub fn check_received(&mut self, expected: impl Fn(usize) -> usize) -> anyhow::Result<()> {
         for (device, client) in self.all[FIRST_DEVICE..].iter_mut().enumerate() {
-            let received: usize = std::mem::take(&mut client.received) as usize;
+            let received = std::mem::take(&mut client.received) as usize;
             ensure!(received == expected(device), "device {device} got {received} of {} messages", expected(device));
         }
         Ok(())
@@ -134,10 +134,10 @@ impl Clients {
         }
         self.ping();
         sleep(STEP_PAUSE);
-        let output: Output = self.network.take_output();
+        let output = self.network.take_output();
         let mut rest: &[u8] = &output.bytes;
         for write in &output.writes {
-            let bytes: &[u8] = rest.split_off(..write.len).context("a write is incomplete")?;
+            let bytes = rest.split_off(..write.len).context("a write is incomplete")?;
             if self.network.is_current(write) {
                 self.receive(write.client, bytes).with_context(|| format!("client {}", write.client))?;
             }
@@ -151,9 +151,9 @@ impl Clients {
 
     /// The clients take turns, so that each sends one PINGREQ in its Keep Alive.
     fn ping(&mut self) {
-        let rounds: f64 = self.started.elapsed().as_secs_f64() / f64::from(KEEP_ALIVE_SECS);
+        let rounds = self.started.elapsed().as_secs_f64() / f64::from(KEEP_ALIVE_SECS);
         while self.pings < (rounds * self.all.len() as f64) as usize {
-            let client: usize = self.pings % self.all.len();
+            let client = self.pings % self.all.len();
             if self.all[client].is_online {
                 self.network.send(client, &PINGREQ);
             }
@@ -186,13 +186,13 @@ impl Clients {
     }
 
     fn on_accepted(&mut self, client: usize, has_session: bool) -> anyhow::Result<()> {
-        let is_returning: bool = self.all[client].has_session;
+        let is_returning = self.all[client].has_session;
         ensure!(has_session || !is_returning, "the session is lost");
         if is_returning || client <= CHAT_SENDER {
             self.on_ready(client);
             return Ok(());
         }
-        let private: String = private_topic(&user_of(client));
+        let private = private_topic(&user_of(client));
         let filters: &[&str] = if client == CHAT_READER { &[&private] } else { &[&private, "fanout/#"] };
         self.network.send(client, &packets::subscribe(filters));
         Ok(())

@@ -42,11 +42,11 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn run(args: &Args) -> anyhow::Result<()> {
-    let devices: usize = args.connections as usize;
-    let idle: Duration = Duration::from_secs(args.idle_secs.into());
-    let limit: Duration = Duration::from_secs(args.phase_secs_max.into());
-    let site: Site = Site::start(devices, limit)?;
-    let mut benchmark: Benchmark = Benchmark::new(&site, devices, limit)?;
+    let devices = args.connections as usize;
+    let idle = Duration::from_secs(args.idle_secs.into());
+    let limit = Duration::from_secs(args.phase_secs_max.into());
+    let site = Site::start(devices, limit)?;
+    let mut benchmark = Benchmark::new(&site, devices, limit)?;
     benchmark.first_logins()?;
     benchmark.idle(idle)?;
     benchmark.scrape(&site)?;

@@ -59,15 +59,15 @@ struct NodeEnd {
 impl Network {
     pub fn new(node: &EmbeddedNode, clients: usize) -> Self {
         let links: Vec<Mutex<Link>> = (0..clients).map(|_| Mutex::default()).collect();
-        let shared: Arc<Shared> = Arc::new(Shared { links, output: Mutex::default() });
+        let shared = Arc::new(Shared { links, output: Mutex::default() });
         Self { shared, handler: node.handler(), runtime: node.runtime() }
     }
 
     /// Hands the node a connection with its CONNECT. Each client has an address of its own.
     pub fn open(&self, client: usize, connect: Vec<u8>) {
-        let generation: u32 = self.shared.links[client].lock().generation;
-        let end: NodeEnd = NodeEnd { shared: self.shared.clone(), client: client as u32, generation };
-        let address: Ipv4Addr = Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + end.client);
+        let generation = self.shared.links[client].lock().generation;
+        let end = NodeEnd { shared: self.shared.clone(), client: client as u32, generation };
+        let address = Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + end.client);
         let _entered = self.runtime.enter();
         (self.handler)(Accepted {
             stream: Stream::without_socket(end),
@@ -101,7 +101,7 @@ impl Network {
     }
 
     fn change(&self, client: usize, change: impl FnOnce(&mut Link)) {
-        let reader: Option<Waker> = {
+        let reader = {
             let link: &mut Link = &mut self.shared.links[client].lock();
             change(link);
             link.reader.take()
@@ -130,7 +130,7 @@ impl AsyncRead for NodeEnd {
             link.reader = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let len: usize = link.input.len().min(buf.remaining());
+        let len = link.input.len().min(buf.remaining());
         buf.put_slice(&link.input[..len]);
         link.input = link.input[len..].to_vec();
         Poll::Ready(Ok(()))

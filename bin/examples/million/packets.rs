@@ -19,7 +19,7 @@ pub enum Packet {
 /// Asks for a persistent session.
 pub fn connect(client_id: &str, username: &str, password: &str) -> Vec<u8> {
     const LEVEL_AND_FLAGS: [u8; 2] = [4, 0xC0];
-    let login: Vec<u8> = [client_id, username, password].map(text).concat();
+    let login = [client_id, username, password].map(text).concat();
     frame(0x10, &[&text("MQTT"), &LEVEL_AND_FLAGS, &KEEP_ALIVE_SECS.to_be_bytes(), &login])
 }
 
@@ -38,10 +38,10 @@ pub fn publish(topic: &str, qos: u8, number: usize) -> Vec<u8> {
 
 /// Takes the first packet from `bytes`. `None` if it is incomplete or of another type.
 pub fn read(bytes: &mut &[u8]) -> Option<Packet> {
-    let header: u8 = *bytes.split_off_first()?;
-    let mut len: usize = 0;
+    let header = *bytes.split_off_first()?;
+    let mut len = 0;
     for shift in [0, 7, 14, 21] {
-        let digit: u8 = *bytes.split_off_first()?;
+        let digit = *bytes.split_off_first()?;
         len |= usize::from(digit & 0x7F) << shift;
         if digit < 0x80 {
             break;
@@ -52,7 +52,7 @@ pub fn read(bytes: &mut &[u8]) -> Option<Packet> {
         (0x30, _) => Packet::Publish { puback: None },
         (0x32 | 0x3A, [high, low, rest @ ..]) => {
             let topic_len: usize = u16::from_be_bytes([*high, *low]).into();
-            let packet_id: &[u8] = rest.get(topic_len..topic_len + 2)?;
+            let packet_id = rest.get(topic_len..topic_len + 2)?;
             Packet::Publish { puback: Some([0x40, 2, packet_id[0], packet_id[1]]) }
         }
         (0x40, _) => Packet::PubAck,
@@ -68,7 +68,7 @@ fn text(text: &str) -> Vec<u8> {
 
 fn frame(header: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut len: usize = parts.iter().map(|part| part.len()).sum();
-    let mut packet: Vec<u8> = vec![header];
+    let mut packet = vec![header];
     while len >= 0x80 {
         packet.push(len as u8 | 0x80);
         len >>= 7;

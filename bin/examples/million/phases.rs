@@ -4,10 +4,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
-use tempfile::TempDir;
 
 use crate::clients::{Clients, Counts, FIRST_DEVICE, PUBLISHERS};
-use crate::site::{Api, DEVICES_PER_USER, Site, private_topic, username};
+use crate::site::{DEVICES_PER_USER, Site, private_topic, username};
 use crate::usage::Usage;
 
 const MB: f64 = 1e6;
@@ -28,10 +27,10 @@ pub struct Benchmark {
 impl Benchmark {
     /// Connects the publishers and the chat. `limit` applies to each phase.
     pub fn new(site: &Site, devices: usize, limit: Duration) -> anyhow::Result<Self> {
-        let clients: Clients = Clients::new(site, devices);
-        let began: Usage = Usage::now()?;
-        let base_bytes: f64 = began.resident_bytes;
-        let mut this: Self = Self { clients, devices, limit, base_bytes, phase: "start".into(), began };
+        let clients = Clients::new(site, devices);
+        let began = Usage::now()?;
+        let base_bytes = began.resident_bytes;
+        let mut this = Self { clients, devices, limit, base_bytes, phase: "start".into(), began };
         this.clients.log_in(0..FIRST_DEVICE);
         this.run_until(|clients| clients.online == FIRST_DEVICE)?;
         this.print("connections", devices as f64);
@@ -54,27 +53,27 @@ impl Benchmark {
         }
         self.report(None)?;
         self.begin("quiet")?;
-        let began: Instant = Instant::now();
+        let began = Instant::now();
         self.run_beside_chat(None, |_| began.elapsed() >= period / 3)
     }
 
     pub fn scrape(&mut self, site: &Site) -> anyhow::Result<()> {
         self.begin("scrape")?;
-        let api: Api = site.api.clone();
+        let api = site.api.clone();
         let scraping: JoinHandle<anyhow::Result<Vec<usize>>> =
             thread::spawn(move || (0..SCRAPES).map(|_| api.scrape()).collect());
         self.run_beside_chat(Some(("scrapes", SCRAPES)), |_| scraping.is_finished())?;
-        let counted: Vec<usize> = join(scraping)?;
+        let counted = join(scraping)?;
         ensure!(counted == [self.clients.online; SCRAPES], "the node counts {counted:?} connections");
         Ok(())
     }
 
     /// The publishers send QoS 1 messages to the users in turn.
     pub fn private_messages(&mut self, total: usize) -> anyhow::Result<()> {
-        let users: usize = self.devices.div_ceil(DEVICES_PER_USER);
+        let users = self.devices.div_ceil(DEVICES_PER_USER);
         let expected = |device: usize| total / users + usize::from(device / DEVICES_PER_USER < total % users);
         let deliveries: usize = (0..self.devices).map(expected).sum();
-        let mut sent: usize = 0;
+        let mut sent = 0;
         self.begin("private_messages")?;
         self.run_beside_chat(Some(("deliveries", deliveries)), |clients| {
             while sent < total.min(clients.counts.acknowledged + MESSAGES_AT_ONCE) {
@@ -88,7 +87,7 @@ impl Benchmark {
 
     pub fn broadcast(&mut self, qos: u8) -> anyhow::Result<()> {
         self.begin(&format!("broadcast_qos_{qos}"))?;
-        let devices: usize = self.devices;
+        let devices = self.devices;
         self.clients.publish(0, "fanout/all", qos);
         self.run_beside_chat(Some(("deliveries", devices)), |clients| clients.counts.deliveries >= devices)?;
         self.clients.check_received(|_| 1)
@@ -104,7 +103,7 @@ impl Benchmark {
     pub fn drain(mut self, site: Site) -> anyhow::Result<()> {
         self.begin("drain")?;
         self.clients.is_draining = true;
-        let stopping: JoinHandle<anyhow::Result<TempDir>> = thread::spawn(move || site.stop());
+        let stopping = thread::spawn(move || site.stop());
         self.run_until(|_| stopping.is_finished())?;
         self.clients.step()?;
         self.report(Some(("connections", self.devices)))?;
@@ -115,7 +114,7 @@ impl Benchmark {
     }
 
     fn log_in_devices(&mut self) -> anyhow::Result<()> {
-        let all: usize = FIRST_DEVICE + self.devices;
+        let all = FIRST_DEVICE + self.devices;
         self.clients.log_in(FIRST_DEVICE..all);
         self.run_beside_chat(Some(("logins", self.devices)), |clients| clients.online == all)?;
         self.print("retried_logins", self.clients.counts.retried_logins as f64);
@@ -167,9 +166,9 @@ impl Benchmark {
 
     /// `work` names and counts what the phase has done.
     fn report(&self, work: Option<(&str, usize)>) -> anyhow::Result<()> {
-        let now: Usage = Usage::now()?;
-        let secs: f64 = (now.at - self.began.at).as_secs_f64();
-        let node_cpu_secs: f64 = (now.node_cpu_secs - self.began.node_cpu_secs).max(0.0);
+        let now = Usage::now()?;
+        let secs = (now.at - self.began.at).as_secs_f64();
+        let node_cpu_secs = (now.node_cpu_secs - self.began.node_cpu_secs).max(0.0);
         self.print("secs", secs);
         if let Some((name, count)) = work {
             self.print(&format!("{name}_per_s"), count as f64 / secs);

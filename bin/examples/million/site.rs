@@ -1,14 +1,13 @@
 //! The node, its configuration and its users.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use ciqadamq::EmbeddedNode;
 use ciqadamq_auth::{HashParams, HashPool};
-use ciqadamq_core::{Command, PasswordHash, PasswordHashing as _, Secret, UserDirectory, UserId, Username};
-use ciqadamq_tests::{Response, free_addresses, random_token, request};
+use ciqadamq_core::{Command, PasswordHashing as _, Secret, UserId, Username};
+use ciqadamq_tests::{free_addresses, random_token, request};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -39,10 +38,10 @@ pub struct Api {
 impl Site {
     /// Starts the node, and creates the users of so many devices within `limit`.
     pub fn start(devices: usize, limit: Duration) -> anyhow::Result<Self> {
-        let dir: TempDir = TempDir::new()?;
+        let dir = TempDir::new()?;
         let [mqtt, addr]: [SocketAddr; 2] = free_addresses();
-        let token: String = random_token();
-        let settings: String = format!(
+        let token = random_token();
+        let settings = format!(
             "log = 'warn'
             mqtt.tcp_addr = '{mqtt}'
             mqtt.ws_addr = ''
@@ -57,8 +56,8 @@ impl Site {
             m_cost = CHEAP_HASH.m_cost,
             t_cost = CHEAP_HASH.t_cost,
         );
-        let node: EmbeddedNode = EmbeddedNode::start(&settings)?;
-        let site: Self = Self { node, api: Api { addr, token }, password: random_token(), dir };
+        let node = EmbeddedNode::start(&settings)?;
+        let site = Self { node, api: Api { addr, token }, password: random_token(), dir };
         let creating = async { timeout(limit, site.create_users(devices.div_ceil(DEVICES_PER_USER))).await? };
         site.node.runtime().block_on(creating).context("cannot create the users")?;
         Ok(site)
@@ -71,18 +70,18 @@ impl Site {
     }
 
     async fn create_users(&self, count: usize) -> anyhow::Result<()> {
-        let pool: HashPool = HashPool::start(1, 1, Duration::from_secs(60), CHEAP_HASH)?;
-        let hash: PasswordHash = pool.hash(Secret::new(self.password.as_str())).await?;
+        let pool = HashPool::start(1, 1, Duration::from_secs(60), CHEAP_HASH)?;
+        let hash = pool.hash(Secret::new(self.password.as_str())).await?;
         let mut pending: JoinSet<anyhow::Result<()>> = JoinSet::new();
         for name in (0..count).map(username).chain([BACKEND.into(), BYSTANDER.into()]) {
-            let command: Command = Command::Create {
+            let command = Command::Create {
                 username: Username::new(&name)?,
                 userid: UserId::new(&name)?,
                 password: hash.clone(),
                 superuser: name == BACKEND,
                 admin: false,
             };
-            let users: Arc<dyn UserDirectory> = self.node.users();
+            let users = self.node.users();
             pending.spawn(async move { users.execute(command).await.map(drop).map_err(Into::into) });
             if pending.len() >= CREATIONS_AT_ONCE
                 && let Some(created) = pending.join_next().await
@@ -97,12 +96,12 @@ impl Site {
 impl Api {
     /// Reads all metrics, and returns the number of connections.
     pub fn scrape(&self) -> anyhow::Result<usize> {
-        let bearer: String = format!("Bearer {}", self.token);
-        let response: Response = request(self.addr, "GET", "/metrics", &[("Authorization", &bearer)], None)
+        let bearer = format!("Bearer {}", self.token);
+        let response = request(self.addr, "GET", "/metrics", &[("Authorization", &bearer)], None)
             .map_err(|error| anyhow!("cannot read /metrics: {error:?}"))?;
         ensure!(response.status == 200, "/metrics returned status {}", response.status);
-        let page: String = response.text();
-        let value: Option<&str> = page.lines().find_map(|line| line.strip_prefix("ciqadamq_connections "));
+        let page = response.text();
+        let value = page.lines().find_map(|line| line.strip_prefix("ciqadamq_connections "));
         Ok(value.context("/metrics has no ciqadamq_connections")?.parse()?)
     }
 }

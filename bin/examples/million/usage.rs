@@ -24,8 +24,8 @@ impl Usage {
     }
 
     fn read() -> Option<Self> {
-        let clients_cpu_secs: f64 = cpu_secs("/proc/thread-self/stat")?;
-        let status: String = fs::read_to_string("/proc/self/status").ok()?;
+        let clients_cpu_secs = cpu_secs("/proc/thread-self/stat")?;
+        let status = fs::read_to_string("/proc/self/status").ok()?;
         let bytes = |field: &str| Some(number(status.split_once(field)?.1, 0)? * 1024.0);
         Some(Self {
             at: Instant::now(),
@@ -40,8 +40,8 @@ impl Usage {
 fn cpu_secs(file: &str) -> Option<f64> {
     const USER_TIME: usize = 11;
     const SYSTEM_TIME: usize = 12;
-    let stat: String = fs::read_to_string(file).ok()?;
-    let after_name: &str = stat.rsplit_once(')')?.1;
+    let stat = fs::read_to_string(file).ok()?;
+    let after_name = stat.rsplit_once(')')?.1;
     Some((number(after_name, USER_TIME)? + number(after_name, SYSTEM_TIME)?) / TICKS_PER_SEC)
 }
 

@@ -8,7 +8,6 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::NodeId;
 use rustix::net::{getpeername, sockopt};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -30,7 +29,7 @@ pub(crate) async fn watch(member: Arc<Member>) {
     while !member.liveness.own().is_detached() {
         sleep(CHECK_EVERY).await;
         if !is_leader_agreed(&member) {
-            let addrs: Vec<SocketAddr> = guard.raft_addrs().await;
+            let addrs = guard.raft_addrs().await;
             let search = spawn_blocking(move || limit_connections_to(&addrs));
             sleep(search.await.unwrap_or_default() * SEARCH_COST_RATIO).await;
         }
@@ -45,14 +44,14 @@ pub(crate) fn limit_silence(socket: impl AsFd, limit: Duration) {
 }
 
 fn is_leader_agreed(member: &Member) -> bool {
-    let leader: NodeId = member.liveness.own().leader;
+    let leader = member.liveness.own().leader;
     let agrees = |view: &View| view.alive().is_none_or(|state| state.phase != Phase::Running || state.leader == leader);
     member.has_leader() && member.liveness.views().values().all(agrees)
 }
 
 /// Returns how long it took.
 fn limit_connections_to(addrs: &[SocketAddr]) -> Duration {
-    let start: Instant = Instant::now();
+    let start = Instant::now();
     let peer = |socket: BorrowedFd<'_>| SocketAddr::try_from(getpeername(socket).ok()??).ok();
     for socket in ciqadamq_sockets::own(|socket| peer(socket).is_some_and(|peer| addrs.contains(&peer))) {
         limit_silence(socket, RAFT_SILENCE);

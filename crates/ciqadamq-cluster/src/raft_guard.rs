@@ -121,7 +121,7 @@ impl RaftGuard {
     async fn is_introduced(&self, ip: IpAddr) -> bool {
         self.unknown_callers.send_replace(());
         let Ok(_waiting) = self.waiting.try_acquire() else { return false };
-        let mut sources: watch::Receiver<Sources> = self.sources.subscribe();
+        let mut sources = self.sources.subscribe();
         matches!(timeout(INTRODUCTION_WAIT, sources.wait_for(|sources| sources.allows(ip, &[]))).await, Ok(Ok(_)))
     }
 

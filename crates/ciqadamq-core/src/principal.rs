@@ -317,8 +317,7 @@ impl Principals {
     pub fn follow(&self, change: &UserChange) -> Vec<Arc<Principal>> {
         let mut all = self.by_user.lock().names.get(change.username.as_str()).cloned().unwrap_or_default();
         if let Some(user) = change.after.as_ref().filter(|user| user.disabled) {
-            let external: Vec<Arc<Principal>> =
-                self.by_user.lock().external.get(&user.userid).cloned().unwrap_or_default();
+            let external = self.by_user.lock().external.get(&user.userid).cloned().unwrap_or_default();
             all.extend(external.into_iter().filter(|principal| principal.username != user.username.as_str()));
         }
         let account = change.after.clone().map(Account::new);

@@ -29,7 +29,7 @@ pub fn limits() -> Option<Limits> {
 
 /// The number of open files at which the process refuses this caller.
 pub fn allowed(limit: u64, caller: Caller) -> u64 {
-    let reserve: u64 = (limit / 16).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 2);
+    let reserve = (limit / 16).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 2);
     let eighths_kept: u64 = match caller {
         Caller::Client => 8,
         Caller::Management => 7,
@@ -41,7 +41,7 @@ pub fn allowed(limit: u64, caller: Caller) -> u64 {
 
 /// Counts the open files. Before Linux 6.2, which gives the count as a size, this takes time for each file.
 pub fn count() -> Option<u64> {
-    let counted: Option<u64> = fs::metadata("/proc/self/fd").ok().map(|dir| dir.len()).filter(|count| *count > 0);
+    let counted = fs::metadata("/proc/self/fd").ok().map(|dir| dir.len()).filter(|count| *count > 0);
     counted.or_else(|| Some(fs::read_dir("/dev/fd").ok()?.count() as u64))
 }
 
@@ -49,7 +49,7 @@ pub fn count() -> Option<u64> {
 /// therefore keeps a reserve without counting, whichever part of the process has opened the others.
 #[cfg(unix)]
 pub(crate) fn is_reserved(socket: &TcpStream, caller: Caller) -> bool {
-    let number: u64 = std::os::fd::AsRawFd::as_raw_fd(socket) as u64;
+    let number = std::os::fd::AsRawFd::as_raw_fd(socket) as u64;
     limits().is_some_and(|limits| number >= allowed(limits.soft, caller))
 }
 

@@ -32,7 +32,7 @@ impl Cli {
 
     #[track_caller]
     fn run(&self, args: &[&str], code: i32) -> String {
-        let mut all: Vec<&str> = args.to_vec();
+        let mut all = args.to_vec();
         all.extend(self.api.iter().map(String::as_str));
         let output = self.broker.run(&all);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {}", text(&output));

@@ -1,7 +1,7 @@
 //! Names that look like patterns stay names.
 
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, subscribe};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Outcome, Version, WAIT};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, WAIT};
 use serde_json::json;
 
 #[test]
@@ -97,7 +97,7 @@ fn connect_and_subscribe_in_one_segment_get_the_same_verdict_every_time() {
 fn quick_reconnects_of_one_client_id_never_lose_a_right() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
-    let ub: Account = broker.user("ub");
+    let ub = broker.user("ub");
     for round in 0..200 {
         let mut client = broker.client(&ub, Version::COMMON[round % 2], "restless");
         client.subscribe(&["chat/ub/#"]);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Link, Version, command, random_token, request};
+use ciqadamq_tests::{Broker, BrokerOptions, Link, Version, command, random_token, request};
 use serde_json::{Value, json};
 
 #[test]
@@ -227,7 +227,7 @@ fn health_and_ready_need_no_token() {
 fn no_secret_is_logged() {
     let mut broker =
         Broker::start(BrokerOptions::new().set("log", "trace").env("AUTH_PEPPER", "a pepper of some length"));
-    let ua: Account = broker.user("ua");
+    let ua = broker.user("ua");
     broker.client(&ua, Version::V5, "phone").disconnect();
     let wrong = ciqadamq_tests::Connect::new(Version::V5, Link::Tcp, "x").login(&ua.username, "the wrong password");
     broker.connect(&wrong).refused();

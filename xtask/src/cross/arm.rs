@@ -1,7 +1,6 @@
 //! Builds the broker for 64-bit ARM Linux with Debian's cross compiler, and runs it with qemu-user.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -27,21 +26,21 @@ pub struct Build {
 /// Builds the binary of the packages.
 pub fn build(profile: &str, features: &Features) -> anyhow::Result<Build> {
     require(&["aarch64-linux-gnu-g++", "cmake", EMULATOR])?;
-    let mut cargo: Command = cross_cargo("build", TARGET, profile)?;
+    let mut cargo = cross_cargo("build", TARGET, profile)?;
     cargo.args([&features.argument(), "--message-format=json-render-diagnostics"]);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     // This machine's OpenSSL is for another processor.
     cargo.env_remove("OPENSSL_NO_VENDOR");
     let messages: Vec<Value> = output(&mut cargo)?.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
-    let binary: Option<&str> = messages.iter().find_map(|message| message["executable"].as_str());
+    let binary = messages.iter().find_map(|message| message["executable"].as_str());
     Ok(Build { binary: binary.context("cargo names no binary")?.into(), messages })
 }
 
 /// Writes a script that runs `binary` on this machine, and returns its path.
 pub fn emulated(binary: &Path) -> anyhow::Result<PathBuf> {
     require(&[EMULATOR])?;
-    let script: PathBuf = directory()?.join("emulated/ciqadamq");
-    let quoted: String = binary.to_string_lossy().replace('\'', r"'\''");
+    let script = directory()?.join("emulated/ciqadamq");
+    let quoted = binary.to_string_lossy().replace('\'', r"'\''");
     write_script(&script, &format!("exec {EMULATOR} -L {LIBRARIES} '{quoted}' \"$@\""))?;
     Ok(script)
 }

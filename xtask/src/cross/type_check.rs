@@ -4,8 +4,7 @@
 //! from the Linux build instead of running the scripts.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -22,27 +21,27 @@ const PCRE2_DESCRIPTION: &str = "Name: libpcre2-8\nDescription: for a type check
 
 /// Checks the default features.
 pub(super) fn run(target: &str, profile: &str, linux: &Build) -> anyhow::Result<()> {
-    let dir: PathBuf = directory()?;
-    let config: PathBuf = dir.join(format!("{target}.toml"));
+    let dir = directory()?;
+    let config = dir.join(format!("{target}.toml"));
     fs::write(&config, overrides(target, linux)?.to_string()).with_context(|| config.display().to_string())?;
     fs::write(dir.join("libpcre2-8.pc"), PCRE2_DESCRIPTION).with_context(|| dir.display().to_string())?;
 
-    let mut check: Command = cross_cargo("check", target, profile)?;
+    let mut check = cross_cargo("check", target, profile)?;
     check.arg("--keep-going").arg("--config").arg(config);
     check.env("PCRE2_SYS_STATIC", "0").env("PKG_CONFIG_ALLOW_CROSS", "1").env("PKG_CONFIG_PATH", dir);
     execute(&mut check)
 }
 
 fn overrides(target: &str, linux: &Build) -> anyhow::Result<DocumentMut> {
-    let described: Value = metadata(&["--locked"])?;
+    let described = metadata(&["--locked"])?;
     let packages: &[Value] = described["packages"].as_array().context("cargo metadata names no packages")?;
-    let mut config: DocumentMut = DocumentMut::new();
+    let mut config = DocumentMut::new();
     for package in packages.iter().filter(|package| BINDINGS.iter().any(|name| package["name"] == *name)) {
         let mut messages = linux.messages.iter().filter(|message| message["package_id"] == package["id"]);
-        let out_dir: Option<&str> = messages.find_map(|message| message["out_dir"].as_str());
+        let out_dir = messages.find_map(|message| message["out_dir"].as_str());
         let Some((out_dir, links)) = out_dir.zip(package["links"].as_str()) else { continue };
-        let path: PathBuf = Path::new(out_dir).with_file_name("output");
-        let printed: String = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+        let path = Path::new(out_dir).with_file_name("output");
+        let printed = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         config["target"][target][links] = value(settings(&printed));
     }
     Ok(config)
@@ -50,10 +49,10 @@ fn overrides(target: &str, linux: &Build) -> anyhow::Result<DocumentMut> {
 
 /// The `cfg` flags that a build script has printed, and its values for the scripts of other crates.
 fn settings(printed: &str) -> InlineTable {
-    let mut settings: InlineTable = InlineTable::new();
-    let mut flags: Array = Array::new();
+    let mut settings = InlineTable::new();
+    let mut flags = Array::new();
     for (key, text) in printed.lines().filter_map(|line| line.strip_prefix("cargo:")?.split_once('=')) {
-        let is_instruction: bool = [":", "rustc-", "rerun-", "warning"].iter().any(|start| key.starts_with(start));
+        let is_instruction = [":", "rustc-", "rerun-", "warning"].iter().any(|start| key.starts_with(start));
         if key == "rustc-cfg" {
             flags.push(text);
         } else if !is_instruction {

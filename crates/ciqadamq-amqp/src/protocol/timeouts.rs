@@ -21,10 +21,10 @@ impl Connection {
         for (id, channel) in &mut self.channels {
             for delivery in channel.unacknowledged.values_mut() {
                 // The first check may follow the delivery at once, so it counts no time.
-                let waited: Duration = TIMEOUT_CHECK_PERIOD * delivery.checks;
+                let waited = TIMEOUT_CHECK_PERIOD * delivery.checks;
                 delivery.checks = delivery.checks.saturating_add(1);
                 let of_queue = || *by_queue.entry(delivery.queue).or_insert_with(|| timeout_of(delivery.queue));
-                let timeout: Option<u64> = delivery.timeout_millis.or_else(of_queue);
+                let timeout = delivery.timeout_millis.or_else(of_queue);
                 if let Some(millis) = timeout.filter(|millis| waited >= Duration::from_millis(*millis)) {
                     overdue.push((*id, millis));
                     break;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::{AUDIT, User, UserDirectory, UserQuery};
-use ciqadamq_session_log::{CapturedPayloads, Payload};
-use ciqadamq_session_state::{Blob, Millis, Owner, Saved, SavedExtra, State};
+use ciqadamq_session_log::CapturedPayloads;
+use ciqadamq_session_state::{Millis, Owner, Saved, SavedExtra, State};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tracing::info;
@@ -99,8 +99,8 @@ impl Backup {
             Ok(Record::User(SavedUser { username, userid, password: password.portable(), superuser, admin, disabled }))
         });
         let contents = sizes.into_iter().map(move |(id, size)| {
-            let payload: Payload = payloads.get(id).context("a stored message is missing")?;
-            let content: Blob = payload.read().or_else(|_| Handle::current().block_on(payload.repaired()))?;
+            let payload = payloads.get(id).context("a stored message is missing")?;
+            let content = payload.read().or_else(|_| Handle::current().block_on(payload.repaired()))?;
             anyhow::Ok(Record::Item(Saved::Content(id, size, content)))
         });
         let items = items.iter().zip(is_kept).filter_map(|(item, is_kept)| is_kept.then_some(Record::Item(item)));

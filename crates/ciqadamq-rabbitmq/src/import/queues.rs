@@ -194,6 +194,6 @@ impl fmt::Display for QueueReport {
 /// The pattern of a policy that sets a TTL or a length limit.
 fn limiting_pattern(PolicyEntry { body, .. }: &PolicyEntry) -> Option<Pattern> {
     let keys: [&str; 4] = ["message-ttl", "max-length", "max-length-bytes", "expires"];
-    let has_limit: bool = keys.iter().any(|key| !body["definition"][key].is_null());
+    let has_limit = keys.iter().any(|key| !body["definition"][key].is_null());
     Pattern::new(body["pattern"].as_str().filter(|_| has_limit)?).ok()
 }

@@ -68,13 +68,13 @@ impl Call {
             bindings.extend(self.app.bindings_to(destination).iter().map(|one| placed(binding_row(destination, one))));
             consume_budget().await;
         }
-        let mut policies: Vec<Value> = Vec::new();
+        let mut policies = Vec::new();
         for (name, policy) in self.app.policies(false) {
-            let mut row: Value = policy_body(&policy);
+            let mut row = policy_body(&policy);
             row["name"] = Value::from(&*name);
             policies.push(placed(row));
         }
-        let mut parameters: Vec<Value> = Vec::new();
+        let mut parameters = Vec::new();
         for (name, policy) in self.app.policies(true) {
             parameters
                 .push(placed(json!({"component": OPERATOR_COMPONENT, "name": name, "value": policy_body(&policy)})));
@@ -127,10 +127,10 @@ impl Call {
                 try_join_all(batch.iter().map(|update| self.merge(order, update))).await?;
                 yield_now().await;
             }
-            let of_exchanges: Vec<String> = self.merge_exchanges(order, &layout).await?;
-            let of_queues: Vec<String> = self.merge_queues(order, &layout).await?;
+            let of_exchanges = self.merge_exchanges(order, &layout).await?;
+            let of_queues = self.merge_queues(order, &layout).await?;
             self.merge_bindings(order, &layout).await?;
-            let of_policies: Vec<String> = self.merge_policies(order, &layout).await?;
+            let of_policies = self.merge_policies(order, &layout).await?;
             if !dry_run {
                 left_out.extend([of_exchanges, of_queues, of_policies].concat());
             }
@@ -169,7 +169,7 @@ impl Call {
     }
 
     async fn merge_policies(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
-        let mut notes: Vec<String> = layout.policy_notes.clone();
+        let mut notes = layout.policy_notes.clone();
         for entry in &layout.policies {
             match self.app.merge_policy(order, entry).await {
                 Ok(_) => {}

@@ -49,7 +49,7 @@ impl Call {
 
     /// Typed clients need every field. Those that describe Erlang are 0 or empty.
     pub(super) fn node(&self) -> Value {
-        let usage: Usage = Usage::current();
+        let usage = Usage::current();
         json!({
             "name": name(self.app.scx.node.id()), "type": "disc", "running": true, "being_drained": false, "partitions": [],
             "uptime": self.app.started.elapsed().as_millis() as u64,
@@ -161,14 +161,14 @@ impl Call {
 
     /// Each unmet condition of `/ready` is an alarm, and so is each resource that is nearly used up.
     fn alarm_check(&self) -> Response {
-        let usage: Usage = Usage::current();
+        let usage = Usage::current();
         let resources: [(&str, bool); 3] = [
             ("memory", usage.has_memory_alarm),
             ("disk", self.has_disk_alarm()),
             ("file descriptors", usage.has_file_alarm()),
         ];
         let short = resources.into_iter().filter(|(_, is_short)| *is_short);
-        let mut unmet: Vec<(String, String)> = self.unmet_conditions();
+        let mut unmet = self.unmet_conditions();
         unmet.extend(short.map(|(resource, _)| (resource.into(), "nearly used up".into())));
         let Some((first, reason)) = unmet.first() else { return passed() };
         let node = name(self.app.scx.node.id());

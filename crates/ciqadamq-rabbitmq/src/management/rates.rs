@@ -33,7 +33,7 @@ struct Sample {
 impl Rates {
     /// Adds a queue's present counts and its last rates to its row.
     pub(super) fn describe(&self, queue: &QueueStatus, row: &mut Value) {
-        let sample: Sample = self.0.borrow().get(&queue.id).copied().unwrap_or_default();
+        let sample = self.0.borrow().get(&queue.id).copied().unwrap_or_default();
         for (at, count) in counts(queue).into_iter().enumerate() {
             let parent: &mut Value = if at < LENGTHS { &mut *row } else { &mut row["message_stats"] };
             parent[FIELDS[at]] = count.into();
@@ -44,8 +44,8 @@ impl Rates {
     /// A queue's first sample has no rates, because its counts may be older than this process.
     fn record(&self, queues: &[QueueStatus], elapsed: Duration) {
         let sample = |queue: &QueueStatus| {
-            let counts: Counts = counts(queue);
-            let before: Counts = self.0.borrow().get(&queue.id).map_or(counts, |sample| sample.counts);
+            let counts = counts(queue);
+            let before = self.0.borrow().get(&queue.id).map_or(counts, |sample| sample.counts);
             let rate = |at: usize| (counts[at] as f64 - before[at] as f64) / elapsed.as_secs_f64();
             (queue.id, Sample { counts, per_sec: std::array::from_fn(|at| (rate(at) * 10.0).round() / 10.0) })
         };
@@ -58,7 +58,7 @@ pub(crate) async fn measure_rates(app: Arc<App>) {
     let mut last = Instant::now();
     loop {
         sleep(SAMPLE_PERIOD).await;
-        let elapsed: Duration = last.elapsed();
+        let elapsed = last.elapsed();
         last += elapsed;
         app.rates.record(&app.queues().await, elapsed);
     }

@@ -1,6 +1,5 @@
 //! A real Kubernetes control plane on loopback ports. Its machines exist only as objects, and the test is their kubelet.
 
-use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -81,7 +80,7 @@ impl ControlPlane {
     /// A command that finds `kubectl` and reaches only this control plane.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
         let path = env::split_paths(&env::var_os("PATH").unwrap()).collect::<Vec<_>>();
-        let path: OsString = env::join_paths(programs::kubernetes_dir().into_iter().chain(path)).unwrap();
+        let path = env::join_paths(programs::kubernetes_dir().into_iter().chain(path)).unwrap();
         let mut command = Command::new(program.as_ref());
         command.env_clear().env("PATH", path).env("HOME", self.dir.path()).current_dir(&self.dir);
         command.env("KUBECONFIG", self.dir.path().join("kubeconfig"));

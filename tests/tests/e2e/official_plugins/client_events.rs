@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Version, WAIT, eventually};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version, WAIT, eventually};
 use serde_json::Value;
 
 use super::{start, start_cluster};
@@ -86,7 +86,7 @@ fn the_last_event_is_true_after_a_reconnect_to_another_node() {
 
 #[test]
 fn a_paused_node_does_not_report_the_end_of_a_client_that_has_moved_on() {
-    let cluster: Cluster = start_cluster(&BrokerOptions::new(), PLUGIN, SETTINGS);
+    let cluster = start_cluster(&BrokerOptions::new(), PLUGIN, SETTINGS);
     let ua = cluster[1].user("ua");
     let mut backend = follow(&cluster[3], &cluster[3].superuser("root"), 0);
     let connect = ua.connect(Version::V5, "phone").persistent(600);

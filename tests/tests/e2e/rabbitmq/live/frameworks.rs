@@ -1,6 +1,5 @@
 //! Runs the programs in `tests/clients/frameworks` against both brokers.
 
-use std::fs::File;
 use std::io::{Seek as _, read_to_string};
 use std::process::Command;
 use std::time::Duration;
@@ -109,7 +108,7 @@ fn run_all(site: &Site) {
 
 /// The error has the output of a program that fails or does not end.
 fn run(program: &mut Command) -> Result<(), String> {
-    let mut output: File = tempfile::tempfile().unwrap();
+    let mut output = tempfile::tempfile().unwrap();
     let mut child = program.stdout(output.try_clone().unwrap()).stderr(output.try_clone().unwrap()).spawn().unwrap();
     if !happens_within(PROGRAM_WAIT, || child.try_wait().unwrap().is_some()) {
         child.kill().unwrap();
