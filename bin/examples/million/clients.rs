@@ -30,7 +30,7 @@ pub struct Clients {
     pub is_draining: bool,
     network: Network,
     password: String,
-    all: Vec<Client>,
+    all: Vec<ClientState>,
     waiting_logins: Range<usize>,
     running_logins: usize,
     started: Instant,
@@ -51,7 +51,7 @@ pub struct Counts {
 }
 
 #[derive(Clone, Default)]
-struct Client {
+struct ClientState {
     is_online: bool,
     has_session: bool,
     received: u32,
@@ -71,7 +71,7 @@ impl Clients {
             is_draining: false,
             network: Network::new(&site.node, FIRST_DEVICE + devices),
             password: site.password.clone(),
-            all: vec![Client::default(); FIRST_DEVICE + devices],
+            all: vec![ClientState::default(); FIRST_DEVICE + devices],
             waiting_logins: 0..0,
             running_logins: 0,
             started: Instant::now(),
@@ -83,7 +83,7 @@ impl Clients {
 
     /// Their memory while nothing is in transit.
     pub fn bytes(&self) -> usize {
-        self.all.len() * (size_of::<Client>() + LINK_BYTES)
+        self.all.len() * (size_of::<ClientState>() + LINK_BYTES)
     }
 
     /// The next steps log these clients in.

@@ -19,12 +19,12 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
-struct Client {
+struct ClientEnd {
     io: Box<dyn Io>,
     websocket: bool,
 }
 
-impl Client {
+impl ClientEnd {
     async fn send(&mut self, bytes: &[u8]) {
         let bytes = if self.websocket { &frame(0x82, bytes) } else { bytes };
         self.io.write_all(bytes).await.unwrap();
@@ -46,7 +46,7 @@ impl Client {
 }
 
 /// A gate and a client that has not sent its CONNECT. `prepare` sets the client's socket options.
-async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Site, Client) {
+async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Site, ClientEnd) {
     let files = Files::new();
     let door = GateListener { tls: Some(files.server(false)), ..listener("door", transport, proxy) };
     let site = site_with(GateConfig::new(vec![door]));
@@ -60,10 +60,10 @@ async fn open(transport: Transport, proxy: bool, prepare: fn(&TcpStream)) -> (Si
     if transport.is_websocket() {
         upgrade(&mut io).await;
     }
-    (site, Client { io, websocket: transport.is_websocket() })
+    (site, ClientEnd { io, websocket: transport.is_websocket() })
 }
 
-async fn established(transport: Transport, proxy: bool) -> (Site, Client, Accepted) {
+async fn established(transport: Transport, proxy: bool) -> (Site, ClientEnd, Accepted) {
     let (site, mut client) = open(transport, proxy, |_| {}).await;
     client.send(CONNECT).await;
     let accepted = site.accepted().await;

@@ -109,7 +109,7 @@ fn measure(position: usize, inject: fn(&mut Scene)) -> Round {
     let queue = Queue::create(&site.cluster[faulty]);
     Queue::publish(&mut queue.backend(&site.cluster[faulty]), 0..1);
     queue.checkpoint(&site.cluster[faulty], 0);
-    let routes = [(first, second), (second, first)].map(|(from, to)| Route::open(&site, &queue, from, to));
+    let routes = [(first, second), (second, first)].map(|(from, to)| MeasuredPath::open(&site, &queue, from, to));
     let mut scene = Scene { site, queue, faulty, healthy: [first, second], partition: None };
 
     let fault_at = Instant::now() + WARM_UP + SAMPLE;
@@ -154,7 +154,7 @@ fn longest_gap(times: &[Instant], period: Range<Instant>) -> Duration {
 }
 
 /// A publisher on one node, and its persistent subscriber on another. Both reconnect to the same node.
-struct Route {
+struct MeasuredPath {
     topic: String,
     publisher: Connect,
     publisher_node: SocketAddr,
@@ -162,7 +162,7 @@ struct Route {
     subscriber_node: SocketAddr,
 }
 
-impl Route {
+impl MeasuredPath {
     fn open(site: &Site, queue: &Queue, from: u8, to: u8) -> Self {
         let topic = format!("measured/{from}");
         let publisher = queue.root.connect(Version::V5, &format!("publisher-{from}"));
