@@ -1,5 +1,7 @@
 //! Messages that wait for the end of a delay.
 
+mod changes;
+
 use std::ops::Bound::{Excluded, Unbounded};
 
 use serde::{Deserialize, Serialize};

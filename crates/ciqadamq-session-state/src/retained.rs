@@ -5,8 +5,12 @@ use std::ops::Bound::{Excluded, Included};
 use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
 
-use crate::table::Table;
-use crate::{Delivery, Owner};
+use crate::apply::Apply;
+use crate::collections::Table;
+use crate::state::Timer;
+use crate::store::Quota;
+use crate::types::after;
+use crate::{Delivery, Message, Millis, Owner, Refusal, Retain};
 
 /// The Retained Message of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,4 +75,51 @@ fn next_candidate(filter: &str, topic: &str) -> Option<String> {
         }
     }
     Some([topic, "\0"].concat())
+}
+
+impl Apply<'_> {
+    pub(crate) fn retain(&mut self, message: &Message, delivery: &Delivery, since: Millis) {
+        let Retain::Set { expiry_secs, owner } = &message.retain else { return };
+        self.clear_retained(&message.topic);
+        let retained = Retained {
+            delivery: Delivery { expires_at: after(since, *expiry_secs), ..delivery.clone() },
+            queue_expiry_secs: self.session_expiry_secs(message),
+            owner: owner.clone().map(Box::new),
+        };
+        self.index.add_retained(&message.topic, &retained);
+        self.data.retained.insert(message.topic.clone(), retained);
+    }
+
+    pub(crate) fn clear_retained(&mut self, topic: &str) {
+        let Some(Retained { delivery, owner, .. }) = self.data.retained.remove(topic) else { return };
+        self.index.retained_owned -= usize::from(owner.is_some());
+        self.out.unused.push(delivery.payload);
+        self.index.timers.remove(&(delivery.expires_at, Timer::Retained(topic.into())));
+        let Some(owner) = owner else { return };
+        self.index.disown(&owner.username, delivery.size);
+        if let Some(topics) = self.index.retained_by_user.get_mut(&owner.username)
+            && topics.remove(topic)
+            && topics.is_empty()
+        {
+            self.index.retained_by_user.remove(&owner.username);
+        }
+    }
+
+    /// Applies the limits of a user's Retained Messages.
+    pub(crate) fn check_retained(&self, message: &Message, quota: Quota) -> Result<(), Refusal> {
+        let Retain::Set { owner: Some(owner), .. } = &message.retain else { return Ok(()) };
+        if !self.data.rules.limits_delayed_retained && matches!(quota, Quota::Delayed { .. }) {
+            return Ok(());
+        }
+        let count_max = self.limits.retained_per_user as usize;
+        let topics = self.index.retained_by_user.get(&owner.username);
+        let is_own = topics.is_some_and(|topics| topics.contains(&message.topic));
+        let replaced = self.data.retained.get(&message.topic).filter(|_| is_own);
+        let is_counted_out = !is_own && count_max > 0 && topics.is_some_and(|topics| topics.len() >= count_max);
+        let grows = replaced.is_none_or(|replaced| replaced.delivery.size < message.size.get());
+        if is_counted_out || grows && self.owns_too_much(&owner.username) {
+            return Err(Refusal::TooManyRetained);
+        }
+        Ok(())
+    }
 }

@@ -1,35 +1,34 @@
 //! One replica and the queries on it.
 
+mod invariants;
+mod listing;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::accounts::{Accounts, Creation, Payer, Resource, RoutingHeaders};
-use crate::dead_letters::{DeadLetters, Outgoing};
+pub use self::invariants::Violation;
+pub use self::listing::{QueueHolder, QueueSummary};
+use self::listing::{owner_key, username_key, with_hash_of};
+use crate::amqp::{Bindings, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
+use crate::collections::{Set, Table, Tracked};
 use crate::delayed::DelayedMessage;
-use crate::event::{EventTopic, Loss, Watch, WatchKey};
-use crate::exchange::{ExchangeIndex, Exchanges};
-use crate::import::Migration;
-use crate::input::Input;
-use crate::named_queue::Bindings;
-use crate::payloads::{COPY_BYTES, Payloads};
-use crate::presence::{Absence, PresenceIndex};
+use crate::entry::History;
+use crate::events::{Absence, EventTopic, Loss, PresenceIndex, Watch, WatchKey};
 use crate::queue::Backlog;
-use crate::queue_policies::Policies;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::session::{Scheduled, Share};
-use crate::stream::{Readers, Streams};
-use crate::table::{Set, Table};
-use crate::totals::Counts;
-use crate::tracked::Tracked;
-use crate::versioned::History;
+use crate::sessions::{Scheduled, Share};
+use crate::store::{Accounts, COPY_BYTES, Counts, Creation, Input, Payer, Payloads, Resource};
+use crate::streams::{Readers, Streams};
+use crate::transfer::Migration;
 use crate::{
     AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator,
     GroupSummary, Handle, ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient,
-    RestoreProgress, Retained, Route, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage, listing, retained,
+    RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage,
+    retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -147,9 +146,9 @@ pub(crate) struct Departure {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     pub(crate) clients: BTreeMap<Box<str>, SessionId>,
-    /// See [`listing::user_key`].
+    /// See [`username_key`].
     pub(crate) users: BTreeSet<(u64, SessionId)>,
-    /// See [`listing::owner_key`].
+    /// See [`owner_key`].
     pub(crate) owners: BTreeSet<(u64, SessionId)>,
     pub(crate) shares: BTreeMap<SubscriptionKey, ShareId>,
     /// Named queues by name, by binding key, and by the sessions that are their members.
@@ -543,8 +542,8 @@ impl Index {
 
     pub(crate) fn list_session(&mut self, session: &Session) {
         self.clients.insert(session.client_id.clone(), session.id);
-        self.owners.insert(listing::owner_key(session));
-        self.users.extend(listing::user_key(session));
+        self.owners.insert(owner_key(session));
+        self.users.extend(username_key(session));
         self.connections.extend(session.connection().map(|(process, _)| ((process, session.epoch), session.id)));
     }
 
@@ -565,14 +564,14 @@ impl Index {
 
     pub(crate) fn remove_session(&mut self, session: &mut Session) {
         self.clients.remove(&session.client_id);
-        self.owners.remove(&listing::owner_key(session));
-        listing::user_key(session).inspect(|key| _ = self.users.remove(key));
+        self.owners.remove(&owner_key(session));
+        username_key(session).inspect(|key| _ = self.users.remove(key));
         self.schedule_at(session, Millis::MAX);
     }
 
     /// Oldest first.
     pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
-        let candidates = listing::with_hash_of(&self.users, username).filter_map(|id| data.sessions.get(&id));
+        let candidates = with_hash_of(&self.users, username).filter_map(|id| data.sessions.get(&id));
         candidates.filter(move |session| *session.owner.username == *username)
     }
 

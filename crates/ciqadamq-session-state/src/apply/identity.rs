@@ -4,13 +4,13 @@ use super::Apply;
 use crate::{Attach, Audience, Command, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity};
 
 impl Apply<'_> {
-    pub(super) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
+    pub(crate) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || self.named_session(command))
             || differs(meant.addressee, || self.named_addressee(command));
         self.refuse_if(is_mismatch, matches!(command, Command::Attach(_)))
     }
 
-    pub(super) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
+    pub(crate) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || match operation {
             Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
             other => self.current(other.handle()?),
@@ -25,7 +25,7 @@ impl Apply<'_> {
         self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))
     }
 
-    fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {
+    pub(crate) fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {
         if !is_mismatch {
             return Ok(());
         }
@@ -33,13 +33,13 @@ impl Apply<'_> {
         Err(if is_login { Refusal::Conflict } else { Refusal::Stale })
     }
 
-    fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
+    pub(crate) fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
         let (epoch, _) = attach.claim?;
         self.holder(&attach.client_id).filter(|holder| holder.attach_epoch == epoch)
     }
 
     /// The session that the command would change or take over.
-    fn named_session(&self, command: &Command) -> Option<&Session> {
+    pub(crate) fn named_session(&self, command: &Command) -> Option<&Session> {
         match command {
             Command::Session(handle, _) => self.current(*handle),
             Command::Attach(attach) => self.claimed_session(attach),
@@ -47,7 +47,7 @@ impl Apply<'_> {
         }
     }
 
-    fn named_addressee(&self, command: &Command) -> Option<&Session> {
+    pub(crate) fn named_addressee(&self, command: &Command) -> Option<&Session> {
         let message: &Message = match command {
             Command::Publish(message) | Command::Session(_, Request::Publish(message, _)) => message,
             Command::PublishWill { message, .. } => message.as_deref()?,
@@ -56,7 +56,7 @@ impl Apply<'_> {
         self.addressee_of(message)
     }
 
-    fn addressee_of(&self, message: &Message) -> Option<&Session> {
+    pub(crate) fn addressee_of(&self, message: &Message) -> Option<&Session> {
         let Audience::Direct(session, _) = &message.audience else { return None };
         self.data.sessions.get(session)
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::Apply;
-use crate::accounts::Cost;
+use crate::store::Cost;
 use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
-    pub(super) fn drop_unreadable(&mut self, payloads: &[PayloadId]) {
+    pub(crate) fn drop_unreadable(&mut self, payloads: &[PayloadId]) {
         let lost: BTreeSet<PayloadId> = payloads.iter().copied().collect();
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
 
@@ -50,7 +50,7 @@ impl Apply<'_> {
     }
 
     /// A message that has lost its stub still causes its receipt.
-    fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
+    pub(crate) fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
         let all = self.data.dead_letters.iter_mut().chain([&mut self.data.referred]);
         for (payer, letter) in all.flat_map(|outgoing| outgoing.extract(is_lost)) {
@@ -67,7 +67,7 @@ impl Apply<'_> {
         }
     }
 
-    fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {
+    pub(crate) fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
         let will = session.will.take_if(|will| lost.contains(&will.payload));

@@ -3,9 +3,12 @@
 use std::num::NonZeroU16;
 use std::sync::PoisonError;
 
+use super::Connection;
 use super::outbox::Unproposed;
-use super::{Connection, Node, Outbound, Outbox, OutboxGuard, Urgency};
-use crate::{ConnectionId, Decline, Delivery, Operation, PayloadId, QoS, Request, State};
+use crate::{
+    ConnectionId, Decline, Delivery, Node, Operation, Outbound, Outbox, OutboxGuard, PayloadId, QoS, Request, State,
+    Urgency,
+};
 
 impl Node {
     /// The outbox of a connection that has its session.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
-use crate::stream::next_in;
+use crate::streams::next_in;
 use crate::{
     Ack, ConnectionId, Decline, Delivery, Handle, PayloadId, Process, QoS, QueueFlow, Request, Session, State,
 };

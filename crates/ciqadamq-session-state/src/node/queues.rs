@@ -2,11 +2,11 @@
 
 use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, QueueRequest, Settlement};
 
+use super::Connection;
 use super::proposer::Purpose;
-use super::{Connection, Node, ProposeError};
 use crate::{
-    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Operation, QueueCommand, QueueFlow,
-    RoutedMessage, SessionIdentity, ShareId, State,
+    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Node, Operation, ProposeError,
+    QueueCommand, QueueFlow, RoutedMessage, SessionIdentity, ShareId, State,
 };
 
 impl Node {

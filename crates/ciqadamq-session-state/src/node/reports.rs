@@ -1,8 +1,7 @@
 //! What a connection tells the log for the sake of events. Before version 4 these calls do nothing.
 
-use super::Node;
-use crate::event::EventTopic;
-use crate::{ConnectionId, LossReason, Operation, State};
+use crate::events::EventTopic;
+use crate::{ConnectionId, LossReason, Node, Operation, State};
 
 impl Node {
     /// Says how long ago the client sent its last packet. Call it just before [`Node::detach`].

@@ -1,0 +1,100 @@
+//! Dead-lettering without `Rules::budgets_dead_letters`: all in the change that removes the messages.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ciqadamq_core::DeathReason;
+
+use super::trail::Trail;
+use crate::apply::Apply;
+use crate::store::{Demand, Quota};
+use crate::{Delivery, DropReason, PayloadId, ShareId};
+
+/// The most entries of `x-death`.
+const DEATHS_MAX: usize = 16;
+
+/// The most queues and exchanges that the overflowing messages of one change are routed to. Further ones are dropped.
+///
+/// Only an overflow can cause another death within the same change.
+const OVERFLOW_WORK_MAX: usize = 100_000;
+
+/// The dead letters of the current change.
+#[derive(Default)]
+pub(crate) struct LegacyDeadLetters {
+    waiting: VecDeque<LegacyLetter>,
+    overflow_work: usize,
+}
+
+struct LegacyLetter {
+    /// It holds a reference to its payload.
+    delivery: Delivery,
+    trail: Trail,
+    reason: DeathReason,
+}
+
+impl LegacyDeadLetters {
+    pub(crate) fn end_change(&mut self) {
+        self.overflow_work = 0;
+    }
+}
+
+impl Apply<'_> {
+    pub(crate) fn give_up_within_change(&mut self, id: ShareId, delivery: Delivery, reason: DeathReason) {
+        match self.trail_after_death(id, &delivery, reason, DEATHS_MAX) {
+            Some(trail) => self.legacy_dead_letters.waiting.push_back(LegacyLetter { delivery, trail, reason }),
+            None => self.discard_dead(delivery, reason),
+        }
+    }
+
+    /// Returns whether there were any.
+    pub(crate) fn publish_legacy_dead_letters(&mut self) -> bool {
+        let has_any = !self.legacy_dead_letters.waiting.is_empty();
+        while let Some(letter) = self.legacy_dead_letters.waiting.pop_front() {
+            self.publish_dead_letter(letter);
+        }
+        has_any
+    }
+
+    pub(crate) fn publish_dead_letter(&mut self, LegacyLetter { delivery, mut trail, reason }: LegacyLetter) {
+        let mut queues = self.dead_letter_queues(&trail, reason);
+        if queues.is_empty() {
+            return self.discard_dead(delivery, reason);
+        }
+        // The first copy takes the place of the message, so even a full store has room for it.
+        if self.admit(&Demand::of_copies(queues.len() - 1, Quota::Stored)).is_err() {
+            for _ in queues.drain(1..) {
+                self.out.report_dropped(None, delivery.clone(), DropReason::QueueFull, None);
+            }
+        }
+        trail.place = Some((PayloadId(self.data.next_id()), 0));
+        let letter = delivery.with_trail(Some(Arc::new(trail)));
+        let room = self.room(Quota::Stored);
+        for id in queues {
+            self.enqueue_named(id, &letter, None, &room);
+        }
+        self.out.unused.push(letter.payload);
+        // The next admission must see that this reference is gone.
+        self.settle();
+    }
+
+    pub(crate) fn dead_letter_queues(&mut self, trail: &Trail, reason: DeathReason) -> Vec<ShareId> {
+        let is_overflow = reason == DeathReason::Overflowed;
+        let has_run_out = is_overflow && self.legacy_dead_letters.overflow_work >= OVERFLOW_WORK_MAX;
+        let Some(address) = trail.address.as_ref().filter(|_| !has_run_out) else { return Vec::new() };
+        let reach = self.index.reach(address, false);
+        let work = reach.queues.len() + reach.exchanges;
+        self.spend(work);
+        self.legacy_dead_letters.overflow_work += if is_overflow { work } else { 0 };
+        let is_open =
+            |id: &ShareId| self.data.shares.get(id).is_some_and(|to| !trail.would_circle(&to.key.filter, DEATHS_MAX));
+        reach.queues.into_keys().filter(is_open).collect()
+    }
+
+    /// Without `Rules::routes_through_exchanges`.
+    pub(crate) fn queues_without_exchanges(&self, key: &str, is_direct: bool) -> Vec<ShareId> {
+        match is_direct {
+            true => self.index.queues.get(key).copied().into_iter().collect(),
+            false => self.index.bindings.matching(key.split('.')),
+        }
+    }
+}

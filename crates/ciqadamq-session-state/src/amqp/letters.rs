@@ -1,0 +1,172 @@
+//! The dead letters that wait for an entry's budget, for the driver or for a route.
+//!
+//! The order of fields is part of the format.
+
+use std::ops::Bound::Excluded;
+
+use serde::{Deserialize, Serialize};
+
+use crate::collections::Table;
+use crate::queue::Backlog;
+use crate::state::Data;
+use crate::store::{Payer, Resource};
+use crate::{Creator, Delivery, Millis, ShareId, Ticket};
+
+/// Those of the backend's queues, and those of users. Each kind has a budget of its own.
+pub(crate) type DeadLetters = [Outgoing; 2];
+
+/// The queues take turns, and each keeps its order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outgoing {
+    /// By the queue that has given them up, which may have ended. None is empty.
+    by_queue: Table<ShareId, Letters>,
+    last_served: ShareId,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Letters {
+    pub(crate) giver: Giver,
+    /// Each holds a reference to its payload.
+    pub(crate) waiting: Backlog,
+}
+
+/// A dead letter that is being routed. It holds a reference to its payload, and counts in no account.
+pub(crate) struct DeadLetter {
+    /// The queue that has given it up.
+    pub(crate) queue: ShareId,
+    pub(crate) giver: Giver,
+    pub(crate) delivery: Delivery,
+}
+
+/// What a dead letter must know about its queue, which can end before it is routed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Giver {
+    pub(crate) creator: Creator,
+    /// `None` if the creator is trusted.
+    pub(crate) payer: Option<Payer>,
+}
+
+/// The dead letters that a queue with `at-least-once` keeps until their exchange takes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Held {
+    pub(crate) payer: Option<Payer>,
+    /// Each holds a reference to its payload.
+    pub(crate) letters: Backlog,
+    pub(crate) retry_at: Millis,
+}
+
+/// Some of the dead letters of one queue, in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedLetters {
+    /// The queue's identifier at the time of the backup.
+    pub(crate) id: ShareId,
+    /// `None` if the queue has ended.
+    pub(crate) name: Option<Box<str>>,
+    pub(crate) giver: Giver,
+    pub(crate) letters: Vec<Delivery>,
+}
+
+impl Held {
+    pub(crate) fn deadline(&self) -> Millis {
+        if self.letters.items().is_empty() { Millis::MAX } else { self.retry_at }
+    }
+}
+
+impl Data {
+    pub(crate) fn giver(&self, id: ShareId) -> Giver {
+        let Some((share, queue)) = self.shares.get(&id).zip(self.queue(id)) else { return Giver::default() };
+        let creation = queue.user.and_then(|_| self.creations.get(&Resource::Queue(share.key.filter.clone())));
+        Giver { creator: queue.extension.creator.clone(), payer: creation.and_then(|creation| creation.payer.clone()) }
+    }
+
+    /// The number of a queue's dead letters that wait for the budget or for the driver.
+    pub(crate) fn unrouted_letters(&self, id: ShareId) -> usize {
+        self.dead_letters.iter().chain([&self.referred]).map(|outgoing| outgoing.len_of(id)).sum()
+    }
+
+    /// All dead letters that are in no queue's backlog, with their payers.
+    pub(crate) fn waiting_letters(&self) -> impl Iterator<Item = (Option<&Payer>, Delivery)> {
+        let held = self.queues().map(|(_, queue)| &queue.extension.held);
+        let held = held.flat_map(|held| held.letters.items().iter().map(|letter| (held.payer.as_ref(), letter)));
+        self.dead_letters.iter().chain([&self.referred]).flat_map(Outgoing::iter).chain(held)
+    }
+
+    /// The held and the referred letters, in parts of this length.
+    pub(crate) fn save_letters(&self, len_max: usize) -> Vec<SavedLetters> {
+        let held = self.queues().map(|(id, queue)| (id, self.giver(id), &queue.extension.held.letters));
+        let referred =
+            self.referred.by_queue.iter().map(|(id, letters)| (*id, letters.giver.clone(), &letters.waiting));
+        let mut parts: Vec<SavedLetters> = Vec::new();
+        for (id, giver, backlog) in held.chain(referred) {
+            for part in backlog.items().iter().collect::<Vec<Delivery>>().chunks(len_max) {
+                let name: Option<Box<str>> = self.shares.get(&id).map(|share| share.key.filter.clone());
+                parts.push(SavedLetters { id, name, giver: giver.clone(), letters: part.to_vec() });
+            }
+        }
+        parts
+    }
+}
+
+impl Outgoing {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_queue.is_empty()
+    }
+
+    pub(crate) fn len_of(&self, queue: ShareId) -> usize {
+        self.by_queue.get(&queue).map_or(0, |letters| letters.waiting.items().len())
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<&Payer>, Delivery)> {
+        let all = self.by_queue.values();
+        all.flat_map(|letters| letters.waiting.items().iter().map(|letter| (letters.giver.payer.as_ref(), letter)))
+    }
+
+    /// Returns who pays for the letter. That is the same for all waiting letters of a queue.
+    pub(crate) fn push(&mut self, queue: ShareId, giver: Giver, letter: Delivery) -> Option<&Payer> {
+        if !self.by_queue.contains_key(&queue) {
+            self.by_queue.insert(queue, Letters { giver, waiting: Backlog::default() });
+        }
+        let letters = self.by_queue.get_mut(&queue)?;
+        letters.waiting.insert(usize::MAX, letter);
+        letters.giver.payer.as_ref()
+    }
+
+    /// The queue whose turn follows `last`.
+    pub(crate) fn next_after(&self, last: ShareId) -> Option<(ShareId, &Letters)> {
+        let later = self.by_queue.range_from(Excluded(&last));
+        later.chain(self.by_queue.iter()).next().map(|(queue, letters)| (*queue, letters))
+    }
+
+    /// Whose letter this is. `None` unless it is the first of its queue.
+    pub(crate) fn giver_of(&self, ticket: Ticket) -> Option<&Giver> {
+        let letters: &Letters = self.by_queue.get(&ticket.queue)?;
+        (letters.waiting.items().front()?.place().0 == ticket.number).then_some(&letters.giver)
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<DeadLetter> {
+        self.last_served = self.next_after(self.last_served)?.0;
+        self.pop_from(self.last_served)
+    }
+
+    pub(crate) fn pop_from(&mut self, queue: ShareId) -> Option<DeadLetter> {
+        let letters = self.by_queue.get_mut(&queue)?;
+        let next = letters.waiting.pop().map(|delivery| DeadLetter { queue, giver: letters.giver.clone(), delivery });
+        if letters.waiting.items().is_empty() {
+            self.by_queue.remove(&queue);
+        }
+        next
+    }
+
+    /// Removes the letters that meet a condition.
+    pub(crate) fn extract(&mut self, condition: impl Fn(&Delivery) -> bool) -> Vec<(Option<Payer>, Delivery)> {
+        let mut removed = Vec::new();
+        for (queue, mut letters) in std::mem::take(&mut self.by_queue).into_entries() {
+            removed
+                .extend(letters.waiting.extract(&condition).into_iter().map(|one| (letters.giver.payer.clone(), one)));
+            if !letters.waiting.items().is_empty() {
+                self.by_queue.insert(queue, letters);
+            }
+        }
+        removed
+    }
+}

@@ -1,0 +1,269 @@
+//! Named queues, from version 3 on. A queue is a group that has a name and bindings in place of a filter, and that
+//! exists without members. The order of fields and variants is part of the format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use ciqadamq_core::{
+    ConsumerRank, DeadLettering, DeathReason, Destination, QueueDeclaration, QueueError, QueueOptions, QueueRequest,
+    QueueSettings, QueueStatus, QueueTraffic,
+};
+use serde::{Deserialize, Serialize};
+
+use super::letters::Held;
+use super::policies::Governed;
+use super::turns::Turns;
+use crate::queue::Backlog;
+use crate::state::Data;
+use crate::{Creator, Handle, Message, Operation, Refusal, Reply, SessionId, ShareId, State};
+
+/// A request about a queue. [`queue_result`] explains its result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueCommand {
+    /// `None` for an administrator, to whom no queue is locked.
+    pub session: Option<Handle>,
+    /// The queue.
+    pub name: Box<str>,
+    /// The request.
+    pub request: QueueRequest,
+}
+
+/// A message that has a routing key of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedMessage {
+    /// Its topic matters only if it reaches sessions.
+    pub message: Message,
+    /// Whether it also goes to the subscribers of its topic.
+    pub reaches_sessions: bool,
+    /// The routing key.
+    pub key: Box<str>,
+    /// The key is the name of a queue, and no binding applies.
+    pub is_direct: bool,
+    /// How long it may wait in a queue.
+    pub expiry_millis: Option<u64>,
+}
+
+/// What a connection has done with the messages of its queues, by window position. [`crate::Node`] proposes this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flow {
+    pub(crate) removed: Vec<u64>,
+    /// With whether the client may have seen the message.
+    pub(crate) returned: Vec<(u64, bool)>,
+    /// See [`Consumption::limit`].
+    pub(crate) limits: BTreeMap<ShareId, u64>,
+}
+
+/// [`Flow`] with what version 4 adds. [`crate::Node`] proposes this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueFlow {
+    pub(crate) basic: Flow,
+    /// Removed messages that their queues may dead-letter.
+    pub(crate) given_up: Vec<(u64, DeathReason)>,
+    pub(crate) ranks: BTreeMap<ShareId, ConsumerRank>,
+}
+
+impl QueueFlow {
+    /// The operation of the lowest version that can carry it.
+    pub(crate) fn into_operation(self: Box<Self>, handle: Handle) -> Operation {
+        if self.given_up.is_empty() && self.ranks.is_empty() {
+            Operation::Flow(handle, Box::new(self.basic))
+        } else {
+            Operation::QueueFlow(handle, self)
+        }
+    }
+}
+
+/// The part of a queue that a group does not have. Its arguments are those in force, with its policies applied.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NamedQueue {
+    pub(crate) settings: QueueSettings,
+    pub(crate) bindings: BTreeSet<Box<str>>,
+    /// The session of an exclusive queue.
+    pub(crate) owner: Option<SessionId>,
+    /// The online sessions that own it, or have asked for its messages.
+    pub(crate) members: BTreeMap<SessionId, Consumption>,
+    pub(crate) has_exclusive_consumer: bool,
+    /// Version 4 encodes this and the next field apart from the others.
+    #[serde(skip)]
+    pub(crate) dead_lettering: Option<DeadLettering>,
+    #[serde(skip)]
+    pub(crate) turns: Turns,
+    /// The key of its creator, unless that is trusted. It is derived from [`Data::creations`].
+    #[serde(skip)]
+    pub(crate) user: Option<u64>,
+    /// Version 5 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) extension: Extension,
+}
+
+/// The part of a [`NamedQueue`] that version 5 adds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    pub(crate) options: QueueOptions,
+    /// `None` while no policy applies.
+    pub(crate) governed: Option<Box<Governed>>,
+    pub(crate) creator: Creator,
+    pub(crate) held: Held,
+    pub(crate) traffic: QueueTraffic,
+}
+
+/// One session's use of a queue.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Consumption {
+    pub(crate) consumers: u32,
+    /// All messages that the session has been given.
+    pub(crate) assigned: u64,
+    /// It gets more while `assigned` is below this. A total stays right while messages are on their way.
+    pub(crate) limit: u64,
+    pub(crate) unsettled: u64,
+}
+
+impl NamedQueue {
+    /// What it was declared with.
+    pub(crate) fn declaration(&self) -> QueueDeclaration {
+        match &self.extension.governed {
+            Some(governed) => governed.declared.clone().with_options(governed.options),
+            None => QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone())
+                .with_options(self.extension.options),
+        }
+    }
+
+    /// Whether it keeps the dead letters that nothing takes. As in RabbitMQ, only a quorum queue that rejects at its limit does.
+    pub(crate) fn holds_dead_letters(&self) -> bool {
+        let QueueSettings { is_quorum, rejects_publish, is_exclusive, is_auto_delete, .. } = self.settings;
+        let is_wanted = self.extension.options.is_at_least_once == Some(true) && self.dead_lettering.is_some();
+        is_wanted && is_quorum && rejects_publish && !is_exclusive && !is_auto_delete
+    }
+
+    pub(crate) fn delivery_limit(&self, quorum_default: Option<u64>) -> Option<u64> {
+        let has_default = self.settings.is_quorum && !self.extension.options.has_no_delivery_limit;
+        self.settings.delivery_limit.or(quorum_default.filter(|_| has_default))
+    }
+
+    pub(crate) fn consumers(&self) -> u32 {
+        self.members.values().map(|member| member.consumers).sum()
+    }
+
+    pub(crate) fn has_credit(&self, session: SessionId) -> bool {
+        self.members.get(&session).is_some_and(|member| member.assigned < member.limit)
+    }
+
+    /// Whether a backlog would be over its limits with so many further messages and bytes.
+    pub(crate) fn overflows(&self, backlog: &Backlog, messages: u64, bytes: u64) -> bool {
+        self.settings.messages_max.is_some_and(|max| backlog.items().len() as u64 + messages > max)
+            || self.settings.bytes_max.is_some_and(|max| backlog.body_bytes() + bytes > max)
+    }
+}
+
+/// The result of a [`QueueCommand`]: the number of discarded messages after a purge or a deletion, and otherwise 0.
+///
+/// [`Reply`] and [`Refusal`] cannot gain variants, so the request decides what a refusal means.
+pub fn queue_result(
+    request: &QueueRequest,
+    existing: Option<&QueueSettings>,
+    outcome: Result<Reply, Refusal>,
+) -> Result<u64, QueueError> {
+    Err(match (outcome, request) {
+        (Ok(Reply::Published(count)), _) => return Ok(count as u64),
+        (Ok(Reply::Existed(false)), _) => QueueError::NotFound,
+        (Ok(_), _) => return Ok(0),
+        (Err(Refusal::NotOwner), _) => QueueError::Locked,
+        (Err(Refusal::Conflict), QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..)) => {
+            QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"))
+        }
+        (Err(Refusal::Conflict), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
+            existing.and_then(|existing| existing.difference(&wanted.settings)).unwrap_or("arguments"),
+        ),
+        (Err(Refusal::OutOfOrder), QueueRequest::BindTo(binding)) => {
+            QueueError::NoExchange(binding.source.as_str().into())
+        }
+        (Err(Refusal::Conflict), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
+        (Err(Refusal::Conflict), _) => QueueError::InUse,
+        (Err(Refusal::NotEmpty), _) => QueueError::NotEmpty,
+        (Err(Refusal::TooManySubscribers), _) => QueueError::TooMany,
+        (Err(Refusal::Invalid), _) => {
+            QueueError::Invalid("a name must have 1 to 255 bytes, and only a connection can own or consume".into())
+        }
+        (Err(other), _) => QueueError::Unavailable(other.to_string()),
+    })
+}
+
+impl State {
+    /// A queue and its counts.
+    pub fn queue(&self, name: &str) -> Option<QueueStatus> {
+        self.queue_status(*self.index.queues.get(name)?)
+    }
+
+    /// The queues whose names sort after this one, in order. The empty string lists all.
+    pub fn queues_after(&self, name: &str) -> impl Iterator<Item = QueueStatus> {
+        let ids = self.index.queues.range::<str, _>((Excluded(name), Unbounded));
+        ids.filter_map(|(_, id)| self.queue_status(*id))
+    }
+
+    /// The keys of a queue's [plain](ciqadamq_core::Binding::is_plain) bindings, in order.
+    pub fn queue_bindings(&self, name: &str) -> impl Iterator<Item = &str> {
+        let queue = self.index.queues.get(name).and_then(|id| self.data.queue(*id));
+        queue.into_iter().flat_map(|queue| &queue.bindings).map(|key| &**key)
+    }
+
+    /// The names of a session's exclusive queues.
+    pub fn exclusive_queues(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        let memberships = self.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));
+        let shares = memberships.filter_map(|(_, id)| self.data.shares.get(id));
+        let owned = shares.filter(move |share| share.queue.as_ref().is_some_and(|queue| queue.owner == Some(session)));
+        owned.map(|share| &*share.key.filter)
+    }
+
+    /// Whether a binding matches this routing key.
+    pub fn has_bound_queue(&self, key: &str) -> bool {
+        !self.index.bindings.matching(key.split('.')).is_empty()
+    }
+
+    /// Whether a session has asked for the messages of a queue that still exists.
+    pub fn is_queue_member(&self, session: SessionId, queue: ShareId) -> bool {
+        self.index.memberships.contains(&(session, queue))
+    }
+
+    /// How long a consumer may keep a message of this queue, by its argument and its policy.
+    pub fn consumer_timeout_millis(&self, queue: ShareId) -> Option<u64> {
+        self.data.queue(queue)?.extension.options.consumer_timeout_millis
+    }
+
+    fn queue_status(&self, id: ShareId) -> Option<QueueStatus> {
+        let share = self.data.shares.get(&id)?;
+        let queue = share.queue.as_ref()?;
+        let mut status = QueueStatus::default();
+        status.id = id.0;
+        status.name = share.key.filter.to_string();
+        let declared: QueueDeclaration = queue.declaration();
+        status.settings = declared.settings;
+        status.ready = share.backlog.items().len() as u64;
+        status.ready_bytes = share.backlog.bytes();
+        status.unacknowledged = queue.members.values().map(|member| member.unsettled).sum();
+        status.consumers = queue.consumers();
+        let other_bindings = self.data.exchanges.bindings.get(&Destination::Queue(share.key.filter.clone()));
+        status.bindings = queue.bindings.len() + other_bindings.map_or(0, BTreeSet::len);
+        status.dead_lettering = declared.dead_lettering;
+        status.options = declared.options;
+        status.held = queue.extension.held.letters.items().len() as u64;
+        status.traffic = queue.extension.traffic;
+        if let Some(governed) = &queue.extension.governed {
+            status.policies = self.data.queue_policies.combine(&governed.choice);
+        }
+        Some(status)
+    }
+}
+
+impl Data {
+    pub(crate) fn queue(&self, id: ShareId) -> Option<&NamedQueue> {
+        self.shares.get(&id)?.queue.as_deref()
+    }
+
+    pub(crate) fn queue_mut(&mut self, id: ShareId) -> Option<&mut NamedQueue> {
+        self.shares.get_mut(&id)?.queue.as_deref_mut()
+    }
+
+    pub(crate) fn queues(&self) -> impl Iterator<Item = (ShareId, &NamedQueue)> {
+        self.shares.iter().filter_map(|(id, share)| Some((*id, share.queue.as_deref()?)))
+    }
+}

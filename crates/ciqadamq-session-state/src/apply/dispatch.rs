@@ -1,0 +1,173 @@
+//! Checks the order and the epoch of each proposal, and passes it to the owner of the table that it changes.
+
+use super::{Apply, Outcome};
+use crate::sessions::Role;
+use crate::state::{Member, Timer};
+use crate::store::Quota;
+use crate::{
+    Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
+    Request,
+};
+
+impl Apply<'_> {
+    pub(crate) fn operation(&mut self, sequence: u64, operation: &Operation) -> Outcome {
+        if let Some(handle) = operation.handle() {
+            self.current(handle).ok_or(Refusal::Stale)?;
+            self.requester = Some(handle.session);
+        }
+        let connection = ConnectionId(sequence);
+        match operation {
+            Operation::Attach(attach, receive_max) => {
+                return self.attach(connection, attach, Some(*receive_max), Role::Unknown);
+            }
+            Operation::Connect(attach, client) => {
+                let role = if client.is_superuser { Role::Superuser } else { Role::User };
+                return self.attach(connection, attach, Some(client.receive_max), role);
+            }
+            Operation::Purge(handle) => return Ok(Reply::Published(self.purge(handle.session))),
+            Operation::PurgeGroup(key) => return self.purge_group(key),
+            Operation::Delay(delay) => return self.delay(delay),
+            Operation::PublishDelayed(delayed, message) => return self.publish_delayed(*delayed, message.as_deref()),
+            Operation::Restore(restore) => return self.restore_extra(restore.0, restore.1, &restore.2),
+            Operation::Queue(command) => return self.queue_command(command, None),
+            Operation::QueueFor(command, user) => return self.queue_command(command, Some(user)),
+            Operation::Resolve(ticket, resolution) => return Ok(self.resolve(*ticket, resolution)),
+            Operation::SetPolicy(..) if self.data.is_restoring() => return Err(Refusal::Restoring),
+            Operation::SetPolicy(name, policy) => return self.change_policy(name, policy.as_deref()),
+            Operation::PublishKeyed(_, keyed) => return self.publish_keyed(keyed),
+            Operation::Exchange(command) => return self.exchange_command(command),
+            Operation::PublishRouted(_, routed) => return self.publish_routed(routed, 0),
+            Operation::PublishWithPriority(_, routed, priority) => return self.publish_routed(routed, *priority),
+            Operation::QueueFlow(handle, flow) => self.apply_queue_flow(handle.session, flow),
+            Operation::Yield(handle, detach, unsent) => {
+                let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };
+                self.detach(handle.session, leave);
+            }
+            Operation::Leave(handle, leave) => self.detach(handle.session, *leave),
+            Operation::Flow(handle, flow) => self.apply_flow(handle.session, flow),
+            Operation::Decline(handle, declined) => self.decline(handle.session, declined),
+            Operation::ReportLoss(handle, reason) => self.note_loss(handle.session, *reason),
+            Operation::Suspend(handle, is_suspended) => self.suspend(handle.session, *is_suspended),
+            Operation::ForgetPresence(userid) => self.forget_presence(userid),
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn record(&mut self, record: &Record, identities: Identities) {
+        match *record {
+            Record::Join { process, replaces } => {
+                let current = self.data.members.get(&process.node).map(|member| member.boot);
+                if current == replaces && current != Some(process.boot) {
+                    self.out.origin = process;
+                    if let Some(boot) = current {
+                        self.node_down(Process { boot, ..process });
+                    }
+                    self.data.members.insert(
+                        process.node,
+                        Member { boot: process.boot, sequence: 0, is_down: false, seen: self.now },
+                    );
+                    if process == self.leader {
+                        self.renew_queues_after_start();
+                    }
+                }
+            }
+            Record::Proposal { process, sequence, ref command } => self.proposal(process, sequence, |apply| {
+                apply.check_identities(command, identities)?;
+                apply.command(sequence, command)
+            }),
+            Record::NodeDown(process) => self.node_down(process),
+            Record::Expire(limit) => self.expire(limit),
+        }
+    }
+
+    /// Applies a proposal if it is the next one of a registered process.
+    pub(crate) fn proposal(&mut self, process: Process, sequence: u64, apply: impl FnOnce(&mut Self) -> Outcome) {
+        if let Some(member) = self.data.member_mut(process).filter(|member| sequence == member.sequence + 1) {
+            (member.sequence, member.seen) = (sequence, self.now);
+            self.out.origin = process;
+            self.out.sequence = sequence;
+            let outcome = apply(self);
+            self.out.tell(Effect::Reply(sequence, outcome));
+        }
+    }
+
+    pub(crate) fn command(&mut self, sequence: u64, command: &Command) -> Outcome {
+        match command {
+            Command::Rejoin => {
+                self.data.member_mut(self.out.origin).ok_or(Refusal::NodeDown)?.is_down = false;
+                Ok(Reply::Done)
+            }
+            Command::Attach(attach) => self.attach(ConnectionId(sequence), attach, None, Role::Unknown),
+            Command::Session(handle, request) => self.request(*handle, request),
+            Command::Publish(message) => self.publish(message, Quota::Plugin),
+            Command::Beat => Ok(Reply::Done),
+            Command::PublishWill { client_id, epoch, message } => {
+                self.publish_will(client_id, *epoch, message.as_deref())
+            }
+            Command::Revoke { username, before, clear_retained } => {
+                self.revoke(username, *before, *clear_retained);
+                Ok(Reply::Done)
+            }
+            Command::Import(step) => self.import(step),
+            Command::Restore(restore) => self.restore(restore.0, &restore.1),
+        }
+    }
+
+    pub(crate) fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
+        let id = handle.session;
+        self.current(handle).ok_or(Refusal::Stale)?;
+        self.requester = Some(id);
+        match request {
+            Request::Publish(message, None) => return self.publish(message, Quota::Client),
+            Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
+            Request::Release(packet_id) => {
+                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
+                return Ok(Reply::Existed(session.inbound.remove(packet_id).is_some()));
+            }
+            Request::Subscribe(subscription) => return self.subscribe(id, subscription),
+            Request::Unsubscribe(key) => return Ok(Reply::Existed(self.unsubscribe(id, key))),
+            Request::End { publish_will } => self.end(id, EndReason::Deleted, *publish_will),
+            Request::Acknowledge(acks) => self.acknowledge(id, acks),
+            Request::Bind(position) => {
+                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
+                let link = session.link.as_mut().ok_or(Refusal::Stale)?;
+                link.bound = link.bound.max(*position);
+                self.out.wake(session);
+            }
+            Request::Widen(window) => {
+                let window = self.limit_window(*window);
+                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
+                session.link.as_mut().ok_or(Refusal::Stale)?.window = window;
+                self.refill(id);
+            }
+            Request::Detach(detach, unsent) => {
+                self.detach(id, Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 });
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn expire(&mut self, limit: u32) {
+        let due = self.index.timers.iter().take_while(|(at, _)| *at <= self.now).take(limit as usize);
+        for key in due.cloned().collect::<Vec<_>>() {
+            if self.budget == 0 && self.data.rules.budgets_deadlines {
+                break;
+            }
+            self.spend(if let Timer::Session(id) = key.1 { self.cost_of(id) } else { 1 });
+            match &key.1 {
+                Timer::Stream(filter) => self.expire_stream(filter),
+                Timer::Absence(userid) => self.check_absence(userid),
+                Timer::Watch(key) => self.push_overdue(*key),
+                Timer::Session(id) => self.check_deadlines(*id),
+                Timer::Share(id) if self.data.queue(*id).is_some() => self.expire_queue(*id),
+                Timer::Share(id) => self.expire_share(*id),
+                Timer::Retained(topic) => self.clear_retained(topic),
+                Timer::Will(client_id) => self.ask_for_will(client_id),
+                Timer::Revocation(username) => {
+                    self.data.revocations.remove(username);
+                    self.index.timers.remove(&key);
+                }
+            }
+        }
+    }
+}

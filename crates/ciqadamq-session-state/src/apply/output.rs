@@ -1,0 +1,109 @@
+//! Collects the effects of an entry.
+
+use std::collections::BTreeSet;
+
+use crate::events::Losses;
+use crate::{
+    ConnectionId, Delivery, Discard, DiscardCause, DropReason, Effect, Effects, HolderKind, LossReason, Notice,
+    OfflineNotices, PayloadId, Process, Session, StreamNotice,
+};
+
+pub(crate) struct Output {
+    /// The process that fires the hooks for the current record.
+    pub(crate) origin: Process,
+    /// The sequence number of the current proposal.
+    pub(crate) sequence: u64,
+    pub(crate) effects: Effects,
+    pub(crate) woken: BTreeSet<(Process, ConnectionId)>,
+    /// Payload references that end with the current record.
+    pub(crate) unused: Vec<PayloadId>,
+    pub(crate) mismatches: Vec<Process>,
+    pub(crate) stream_notices: Vec<(Process, StreamNotice)>,
+    /// `None` while nobody subscribes to their events.
+    pub(crate) losses: Option<Losses>,
+    pub(crate) offline_notices: OfflineNotices,
+    pub(crate) traces_discards: bool,
+    pub(crate) counts_traffic: bool,
+    /// The messages that a full queue or a full store has dropped in the current change.
+    pub(crate) dropped: Vec<PayloadId>,
+}
+
+impl Output {
+    pub(crate) fn tell(&mut self, effect: Effect) {
+        self.effects.addressed.push((self.origin, effect));
+    }
+
+    pub(crate) fn wake(&mut self, session: &Session) {
+        self.woken.extend(session.connection());
+    }
+
+    pub(crate) fn discard(
+        &mut self,
+        client_id: Option<&str>,
+        all: impl IntoIterator<Item = Delivery>,
+        reason: DropReason,
+    ) {
+        let loss = match reason {
+            DropReason::QueueFull => Some(LossReason::QueueFull),
+            DropReason::Expired => Some(LossReason::Expired),
+            DropReason::Ended => None,
+        };
+        for delivery in all {
+            self.unused.push(delivery.payload);
+            self.report_dropped(client_id, delivery, reason, loss);
+        }
+    }
+
+    /// The caller gives up the reference, if it has one.
+    pub(crate) fn report_dropped(
+        &mut self,
+        client_id: Option<&str>,
+        delivery: Delivery,
+        reason: DropReason,
+        loss: Option<LossReason>,
+    ) {
+        if let (Some(losses), Some(client_id), Some(loss)) = (&mut self.losses, client_id, loss) {
+            losses.of_session(client_id, delivery.qos, loss);
+        }
+        if self.traces_discards {
+            self.dropped.extend((reason == DropReason::QueueFull).then_some(delivery.payload));
+            client_id.inspect(|client_id| self.trace(HolderKind::Session, client_id, cause_of(loss), 1));
+        }
+        self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+    }
+
+    pub(crate) fn trace(&mut self, holder: HolderKind, name: &str, cause: DiscardCause, count: u64) {
+        if !self.traces_discards {
+            return;
+        }
+        if let Some((origin, StreamNotice::Discarded(last))) = self.stream_notices.last_mut()
+            && (*origin, last.holder, last.cause, &*last.name) == (self.origin, holder, cause, name)
+        {
+            last.count += count;
+            return;
+        }
+        self.notify(StreamNotice::Discarded(Discard { holder, name: name.into(), cause, count }));
+    }
+
+    /// Tells the operator which limit has refused a request.
+    pub(crate) fn refuse(&mut self, holder: HolderKind, name: &str, cause: DiscardCause) {
+        if self.traces_discards {
+            let limit = Discard { holder, name: name.into(), cause, count: 1 };
+            self.notify(StreamNotice::Refused(self.sequence, limit));
+        }
+    }
+
+    pub(crate) fn notify(&mut self, notice: StreamNotice) {
+        self.stream_notices.push((self.origin, notice));
+    }
+}
+
+/// `None` stands for the end of a session.
+pub(crate) fn cause_of(loss: Option<LossReason>) -> DiscardCause {
+    match loss {
+        Some(LossReason::StoreFull) => DiscardCause::StoreFull,
+        Some(LossReason::Expired) => DiscardCause::Expired,
+        Some(LossReason::QueueFull | LossReason::TooLarge) => DiscardCause::QueueFull,
+        Some(LossReason::SessionExpired) | None => DiscardCause::Ended,
+    }
+}

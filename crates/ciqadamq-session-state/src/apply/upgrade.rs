@@ -1,0 +1,55 @@
+//! Puts a higher version in force, and adapts the data that earlier rules have left.
+
+use super::Apply;
+use crate::entry::History;
+use crate::rules::Rules;
+use crate::store::Counts;
+use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry};
+
+impl State {
+    /// Returns the rules that the entry's version has superseded, if it is higher.
+    pub(crate) fn raise_version(
+        &mut self,
+        entry: &VersionedEntry,
+        group: RaftGroupId,
+    ) -> Result<Option<Rules>, EncodingError> {
+        let Some(rules) = self.data.rules.raised_to(entry.version) else { return Ok(None) };
+        if rules.has_history && self.data.history.is_none() {
+            // Replicas may have diverged under version 1, so the digest starts from the whole state.
+            let digest = crc32fast::hash(&self.encode(group)?).into();
+            self.data.history = Some(History { digest, time: entry.time });
+        }
+        Ok(Some(std::mem::replace(&mut self.data.rules, rules)))
+    }
+}
+
+impl Apply<'_> {
+    pub(crate) fn upgrade_from(&mut self, superseded: Rules) {
+        if self.data.rules.has_streams && !superseded.has_streams {
+            self.prepare_restored_cursors();
+            self.open_all_streams();
+        }
+        if self.data.rules.keeps_backend_input && !superseded.keeps_backend_input {
+            self.index.counts.update(self.data);
+            self.index.counts = Counts::of(self.data);
+        }
+    }
+
+    /// Gives the sessions that an earlier version has restored the cursors that version 3 would have given them.
+    pub(crate) fn prepare_restored_cursors(&mut self) {
+        let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
+        for id in restored.copied().collect::<Vec<_>>() {
+            if let Some(session) = self.data.sessions.get_mut(&id) {
+                session.cursor = PayloadId(id.0);
+            }
+        }
+    }
+
+    /// Gives streams to the filters that became wide under an earlier version.
+    pub(crate) fn open_all_streams(&mut self) {
+        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
+        for filter in self.index.routes.filters_with(threshold) {
+            self.open_stream(&filter);
+        }
+    }
+}

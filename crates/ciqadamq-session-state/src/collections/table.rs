@@ -1,0 +1,131 @@
+//! The collections of the state. Their copies share all that has not changed since.
+
+use std::borrow::Borrow;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use serde::ser::SerializeSeq as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::paged::PagedMap;
+
+/// Copies share each value until one of them changes it. The encoding is that of a `BTreeMap`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Table<K: Ord, V>(PagedMap<K, Arc<V>>);
+
+impl<K: Ord, V> Default for Table<K, V> {
+    fn default() -> Self {
+        Self(PagedMap::default())
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Table<K, V> {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+
+    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key).is_some()
+    }
+
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key).map(Arc::as_ref)
+    }
+
+    pub(crate) fn get_entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get_entry(key).map(|(key, value)| (key, &**value))
+    }
+
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get_mut(key).map(Arc::make_mut)
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        self.0.insert(key, Arc::new(value));
+    }
+
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.remove(key).map(Arc::unwrap_or_clone)
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
+        self.0.iter().map(|(key, value)| (key, &**value))
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.0.iter().map(|(key, _)| key)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.0.values().map(Arc::as_ref)
+    }
+
+    pub(crate) fn range_from<'a, Q: Ord + ?Sized>(
+        &'a self,
+        start: Bound<&Q>,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.range_from(start).map(|(key, value)| (key, &**value))
+    }
+
+    /// Visits the values in order.
+    pub(crate) fn for_each_mut(&mut self, mut visit: impl FnMut(&K, &mut V)) {
+        self.0.iter_mut().for_each(|(key, value)| visit(key, Arc::make_mut(value)));
+    }
+
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
+        self.0.into_entries().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
+    }
+}
+
+impl<K: Ord + Serialize, V: Serialize> Serialize for Table<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
+}
+
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for Table<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        PagedMap::deserialize(deserializer).map(Self)
+    }
+}
+
+/// The same for a set of small values. The encoding is that of a sequence.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Set<T: Ord>(pub(crate) OrdSet<T>);
+
+impl<T: Ord + Serialize> Serialize for Set<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut all = serializer.serialize_seq(Some(self.0.len()))?;
+        self.0.iter().try_for_each(|value| all.serialize_element(value))?;
+        all.end()
+    }
+}
+
+impl<'de, T: Ord + Clone + Deserialize<'de>> Deserialize<'de> for Set<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::<T>::deserialize(deserializer).map(|all| Self(all.into_iter().collect()))
+    }
+}

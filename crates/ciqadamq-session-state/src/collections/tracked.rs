@@ -1,0 +1,141 @@
+//! A table that notes which values may have changed, so that the counts over it cannot miss a change.
+
+use std::borrow::Borrow;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::ops::Deref;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::table::Table;
+
+pub(crate) trait Counted: Clone {
+    /// A value's part of the counts.
+    type Tally: Debug + Clone + Eq;
+
+    fn tally(&self) -> Self::Tally;
+}
+
+/// The encoding is that of the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Tracked<K: Ord, V: Counted> {
+    table: Table<K, V>,
+    changed: Changed<K, V::Tally>,
+}
+
+/// A list of this many keys is searched without an index.
+const FEW_MAX: usize = 8;
+
+/// What each changed value was last counted as.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Changed<K, T> {
+    tallies: Vec<(K, Option<T>)>,
+    /// The keys after the first [`FEW_MAX`].
+    later: BTreeSet<K>,
+}
+
+impl<K, T> Default for Changed<K, T> {
+    fn default() -> Self {
+        Self { tallies: Vec::new(), later: BTreeSet::new() }
+    }
+}
+
+impl<K: Ord + Clone, T> Changed<K, T> {
+    /// Only the first call for a key counts.
+    fn note<Q>(&mut self, key: &Q, tally: impl FnOnce() -> Option<T>)
+    where
+        K: Borrow<Q>,
+        Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
+    {
+        if self.tallies.iter().take(FEW_MAX).any(|(known, _)| known.borrow() == key) || self.later.contains(key) {
+            return;
+        }
+        let key: K = key.to_owned().into();
+        if self.tallies.len() >= FEW_MAX {
+            self.later.insert(key.clone());
+        }
+        self.tallies.push((key, tally()));
+    }
+}
+
+/// A value's tally before and after a change. `None` if it did not exist.
+pub(crate) struct Difference<K, T> {
+    pub(crate) key: K,
+    pub(crate) before: Option<T>,
+    pub(crate) after: Option<T>,
+}
+
+impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
+    pub(crate) fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+        Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
+    {
+        let value = self.table.get_mut(key)?;
+        self.changed.note(key, || Some(value.tally()));
+        Some(value)
+    }
+
+    /// Adds a value that is not in the table.
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        self.changed.note::<K>(&key, || None);
+        self.table.insert(key, value);
+    }
+
+    pub(crate) fn remove<Q>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+        Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
+    {
+        let value = self.table.remove(key)?;
+        self.changed.note(key, || Some(value.tally()));
+        Some(value)
+    }
+
+    /// For a state whose counts are not built yet, or no longer needed.
+    pub(crate) fn uncounted(&mut self) -> &mut Table<K, V> {
+        &mut self.table
+    }
+
+    /// Visits the values whose tallies have changed since the last call, in no order. The caller corrects the counts.
+    pub(crate) fn take_differences(&mut self, mut visit: impl FnMut(Difference<K, V::Tally>)) {
+        if self.changed.tallies.is_empty() {
+            return;
+        }
+        for (key, before) in self.changed.tallies.drain(..) {
+            let after = self.table.get(&key).map(Counted::tally);
+            if before != after {
+                visit(Difference { key, before, after });
+            }
+        }
+        if !self.changed.later.is_empty() {
+            self.changed = Changed::default();
+        }
+    }
+}
+
+impl<K: Ord, V: Counted> Default for Tracked<K, V> {
+    fn default() -> Self {
+        Self { table: Table::default(), changed: Changed::default() }
+    }
+}
+
+impl<K: Ord, V: Counted> Deref for Tracked<K, V> {
+    type Target = Table<K, V>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.table
+    }
+}
+
+impl<K: Ord + Serialize, V: Counted + Serialize> Serialize for Tracked<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.table.serialize(serializer)
+    }
+}
+
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Counted + Deserialize<'de>> Deserialize<'de> for Tracked<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Table::deserialize(deserializer).map(|table| Self { table, changed: Changed::default() })
+    }
+}

@@ -1,0 +1,20 @@
+//! The contents of the log, and the results of applying them.
+
+mod command;
+mod discard;
+mod effect;
+mod identity;
+mod operation;
+mod policy;
+mod versioned;
+
+pub use self::command::{
+    Ack, Attach, Audience, Claim, Command, Detach, Entry, Inbound, Limits, Message, Record, Request, Retain, Will,
+};
+pub use self::discard::{Discard, DiscardCause, HolderKind};
+pub use self::effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
+pub use self::identity::{Identities, SessionIdentity};
+pub use self::operation::{Client, Decline, Delay, Leave, Operation};
+pub use self::policy::{AccountPolicy, Affinity, DeliveryPolicy, Overflow, Policy};
+pub(crate) use self::versioned::History;
+pub use self::versioned::{Applied, Change, LATEST_VERSION, OfflineNotices, VersionedEntry};

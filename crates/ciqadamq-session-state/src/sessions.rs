@@ -1,0 +1,20 @@
+//! Sessions, groups, Wills and the nodes that they are connected to.
+
+mod attach;
+mod delivery;
+mod discards;
+mod eviction;
+mod groups;
+mod lifecycle;
+mod node_loss;
+mod session;
+mod share;
+mod subscribe;
+mod wills;
+
+pub(crate) use self::delivery::reading_work;
+pub use self::session::Session;
+pub(crate) use self::session::{Role, Scheduled, Standing};
+pub use self::share::GroupSummary;
+pub(crate) use self::share::Share;
+pub use self::wills::DueWill;

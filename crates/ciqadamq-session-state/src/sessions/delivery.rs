@@ -1,0 +1,238 @@
+//! Moves messages between backlogs and windows.
+//!
+//! After every record, a session with room in its window has an empty backlog. So have all its groups, unless its
+//! Receive Maximum holds them back. The exception is a session that waits for its turn to read a stream.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::num::NonZeroU16;
+
+use super::share::Share;
+use crate::apply::{Apply, Output};
+use crate::rules::Rules;
+use crate::state::Timer;
+use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
+use crate::streams::{Streams, interleave, next_in};
+use crate::{
+    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Session,
+    SessionId, ShareId,
+};
+
+impl Apply<'_> {
+    pub(crate) fn enqueue(&mut self, id: SessionId, delivery: Delivery, room: &Room) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        self.index.payloads.hold(delivery.payload, delivery.size);
+        let has_room = session.has_room();
+        if has_room && !is_behind(&self.data.streams, session) {
+            return self.out.offer(session, delivery, self.now);
+        }
+        if session.link.is_none() {
+            self.out.note_offline(session, &delivery);
+        } else if session.backlog.items().is_empty() {
+            // The node may widen the window.
+            self.out.wake(session);
+        }
+        let kind = session.kind();
+        // A worker's queue keeps the messages of the backend's groups, so it cannot make room for its own.
+        let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
+        let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
+        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        self.index.schedule(session);
+        if has_room {
+            self.refill(id);
+        }
+    }
+
+    pub(crate) fn acknowledge(&mut self, id: SessionId, acks: &[(u64, Ack)]) {
+        if self.awaits_acknowledgements() {
+            acks.iter().for_each(|(position, _)| self.note_acknowledgement(id, *position));
+        }
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        for &(position, ack) in acks {
+            match ack {
+                Ack::Received => {
+                    session.window.mark_received(position);
+                    self.out.wake(session);
+                }
+                Ack::Settled => self.out.unused.extend(session.window.settle(position).map(|sent| sent.payload)),
+            }
+        }
+        self.refill(id);
+    }
+
+    pub(crate) fn decline(&mut self, id: SessionId, declined: &[(u64, Decline)]) {
+        for &(position, decline) in declined {
+            let window = self.data.sessions.get_mut(&id).map(|session| &mut session.window);
+            match window.and_then(|window| window.settle(position)) {
+                Some(delivery) if decline == Decline::Return => self.give_back(delivery, false),
+                Some(delivery) => {
+                    self.push_discarded(id, delivery.payload);
+                    self.out.unused.push(delivery.payload);
+                }
+                None => {}
+            }
+        }
+        self.refill(id);
+    }
+
+    /// A window has at most a fair share of the store.
+    pub(crate) fn limit_window(&self, window: NonZeroU16) -> NonZeroU16 {
+        let max = u16::try_from(window_max(&self.limits).messages).ok().and_then(NonZeroU16::new);
+        max.filter(|_| self.data.rules.limits_windows).map_or(window, |max| window.min(max))
+    }
+
+    /// Fills a window from the session's backlog, streams and groups. The oldest message goes first, so none starves.
+    pub(crate) fn refill(&mut self, id: SessionId) {
+        self.check_stream_loss(id);
+        let streams = &self.data.streams;
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let lanes = if session.has_room() { streams.unread_lanes(session) } else { Vec::new() };
+        let before = session.reader();
+        let mut is_postponed = false;
+        let groups = session.shares.iter().take_while(|_| session.has_room_for_shared());
+        let mut fronts: BinaryHeap<_> = groups.filter_map(|id| front_of(*id, self.data.shares.get(id)?)).collect();
+        let reading_work = reading_work(self.data.rules, session);
+        while session.has_room() && !is_postponed {
+            let shared = fronts.peek().filter(|_| session.has_room_for_shared());
+            let shared = shared.map(|Reverse((payload, id))| (*payload, Next::Share(*id))).into_iter();
+            let own = session.backlog.items().front().map(|delivery| (delivery.payload, Next::Own));
+            let broadcast = next_in(&lanes, session.cursor);
+            let unread = broadcast.map(|broadcast| (broadcast.delivery.payload, Next::Stream));
+            match (shared.chain(own).chain(unread).min(), broadcast) {
+                (Some((_, Next::Own)), _) => {
+                    let Some(delivery) = session.backlog.pop() else { break };
+                    self.out.offer(session, delivery, self.now);
+                }
+                (Some((_, Next::Share(id))), _) => {
+                    let Some(share) = self.data.shares.get_mut(&id) else { break };
+                    self.out.offer_shared(session, id, share, self.now);
+                    self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+                    fronts.pop();
+                    fronts.extend(front_of(id, share));
+                }
+                (Some(_), Some(_)) if self.budget == 0 => is_postponed = true,
+                (Some((payload, _)), Some(broadcast)) => {
+                    self.budget = self.budget.saturating_sub(reading_work);
+                    session.cursor = payload;
+                    // Direct messages may wait behind it, even if the session gets no copy.
+                    self.out.wake(session);
+                    let mut ahead = 0;
+                    for copy in session.copies_of(broadcast) {
+                        self.index.payloads.hold(copy.payload, copy.size);
+                        if session.has_room() {
+                            self.out.offer(session, copy, self.now);
+                        } else {
+                            session.backlog.insert(ahead, copy);
+                            ahead += 1;
+                        }
+                    }
+                }
+                _ => {
+                    // This spares later calls the search for its streams.
+                    session.cursor = session.cursor.max(streams.newest);
+                    break;
+                }
+            }
+        }
+        self.index.schedule(session);
+        let waits_for_member = |id: &&ShareId| {
+            let first = self.data.shares.get(*id).and_then(|share| share.backlog.items().front());
+            first.is_some_and(|first| first.affinity().is_some())
+        };
+        self.changed_shares.extend(session.shares.iter().filter(waits_for_member));
+        let has_moved = !lanes.is_empty() && session.cursor != before.cursor;
+        let first_stream =
+            is_postponed.then(|| streams.of(session).first().map(|(filter, _)| Box::<str>::from(*filter)));
+        if let Some(filter) = first_stream.flatten() {
+            self.data.streams.request_round(&filter);
+        }
+        if has_moved {
+            self.move_reader(id, before);
+        }
+    }
+
+    /// The new copies drop nothing from other queues. Those that do not fit into the store are lost.
+    pub(crate) fn take_unread(&mut self, id: SessionId, unread: Vec<Delivery>, room: &Room) {
+        let used = self.index.charged(self.data);
+        let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
+        let ceiling = with_reserve(self.limits.store_bytes, reserve_tenths);
+        let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
+        let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let before = session.backlog.load();
+        unread.iter().for_each(|copy| self.index.payloads.hold(copy.payload, copy.size));
+        for delivery in interleave(session.backlog.truncate(0), unread) {
+            session.backlog.insert(session.queued(), delivery);
+        }
+        // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
+        let kind = QueueKind { is_online: true, ..session.kind() };
+        let mut dropped = room.trim(&mut session.backlog, before, kind);
+        let len_max = if room.keeps_all(kind) { u64::MAX } else { before.messages.saturating_add(copies_max) };
+        dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
+        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        self.index.schedule(session);
+    }
+}
+
+/// The queue that holds a session's oldest message.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Next {
+    Own,
+    Stream,
+    Share(ShareId),
+}
+
+/// The first message of a group, if any member may take it. The oldest is the greatest.
+fn front_of(id: ShareId, group: &Share) -> Option<Reverse<(PayloadId, ShareId)>> {
+    let first = group.backlog.items().front()?;
+    first.affinity().is_none().then_some(Reverse((first.payload, id)))
+}
+
+/// The work of reading one message of a stream, which is compared with each subscription.
+pub(crate) fn reading_work(rules: Rules, session: &Session) -> usize {
+    const SUBSCRIPTIONS_PER_WORK: usize = 8;
+    1 + if rules.weighs_readers { session.subscriptions.len() / SUBSCRIPTIONS_PER_WORK } else { 0 }
+}
+
+/// Whether older messages must enter the session's window first.
+pub(super) fn is_behind(streams: &Streams, session: &Session) -> bool {
+    !streams.unread_lanes(session).is_empty()
+}
+
+impl Output {
+    pub(crate) fn note_offline(&mut self, session: &Session, delivery: &Delivery) {
+        if self.offline_notices == OfflineNotices::Report {
+            self.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
+        }
+    }
+
+    pub(crate) fn offer(&mut self, session: &mut Session, delivery: Delivery, now: Millis) {
+        if delivery.expires_at <= now {
+            return self.discard(Some(&session.client_id), [delivery], DropReason::Expired);
+        }
+        session.window.push(delivery);
+        self.wake(session);
+    }
+
+    pub(crate) fn offer_shared(&mut self, session: &mut Session, id: ShareId, share: &mut Share, now: Millis) {
+        let Some(delivery) = share.backlog.pop() else { return };
+        if let Some(queue) = share.queue.as_mut().filter(|_| self.counts_traffic && delivery.expires_at > now) {
+            queue.extension.traffic.delivered += 1;
+            queue.extension.traffic.redelivered += u64::from(delivery.deliveries() > 0);
+        }
+        let copy = match share.queue.as_mut().and_then(|queue| queue.members.get_mut(&session.id)) {
+            Some(member) => {
+                let count = u64::from(delivery.expires_at > now);
+                member.assigned += count;
+                member.unsettled += count;
+                delivery.for_consumer(id)
+            }
+            None => {
+                let Some(options) = share.members.get(&session.id) else { return };
+                delivery.copy_for_member(id, &Recipient::new(session.id, options))
+            }
+        };
+        share.last_served = session.id;
+        self.offer(session, copy, now);
+    }
+}

@@ -1,0 +1,72 @@
+//! Takes messages from sessions and groups for a full store.
+
+use crate::apply::Apply;
+use crate::queue::Class;
+use crate::state::Timer;
+use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId};
+
+impl Apply<'_> {
+    pub(crate) fn evict_from_session(&mut self, id: SessionId) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        // Messages in the window are older than the waiting ones of their class.
+        let sent = session.window.oldest_message().filter(|_| session.may_drop_sent());
+        let sent = sent.map(|slot| (slot.position, slot.delivery.class()));
+        let class_max = match sent {
+            None => Class::Private,
+            Some((_, Class::Private)) => Class::Fanout,
+            Some(_) => Class::AtMostOnce,
+        };
+        if let Some(dropped) = session.backlog.drop_one(class_max) {
+            self.index.schedule(session);
+            // Direct messages may wait behind it.
+            self.out.wake(session);
+            self.out.unused.push(dropped.payload);
+            self.out.report_dropped(
+                Some(&session.client_id),
+                dropped,
+                DropReason::QueueFull,
+                Some(LossReason::StoreFull),
+            );
+            self.data.evicted += 1;
+        } else if let Some((position, _)) = sent {
+            self.evict_sent(id, position);
+        } else {
+            // The connections of one user hold more than a fair share, and only their end frees their windows.
+            self.close(id, CloseReason::Snapshot);
+            self.check_deadlines(id);
+        }
+    }
+
+    pub(crate) fn evict_sent(&mut self, id: SessionId, position: u64) {
+        let slot = self.data.sessions.get(&id).and_then(|session| session.window.get(position));
+        let Some(slot) = slot.cloned() else { return };
+        // The client may hold the Packet Identifier of a QoS 2 message, so that exchange still needs its PUBREL.
+        let empty = (slot.delivery.qos == QoS::ExactlyOnce).then(|| self.store(&Blob::default(), 0));
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        match empty {
+            Some(empty) => drop(session.window.skip_to_release(position, empty)),
+            None => drop(session.window.settle(position)),
+        }
+        self.out.unused.push(slot.delivery.payload);
+        if !slot.is_received {
+            let loss = Some(LossReason::StoreFull);
+            self.out.report_dropped(Some(&session.client_id), slot.delivery, DropReason::QueueFull, loss);
+            self.data.evicted += 1;
+        }
+    }
+
+    pub(crate) fn evict_from_share(&mut self, id: ShareId) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let dropped = share.backlog.drop_one(Class::Private);
+        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+        self.discard_shared(id, dropped, DiscardCause::StoreFull);
+        self.data.evicted += 1;
+    }
+
+    pub(crate) fn drop_events(&mut self, id: ShareId, position: usize, count: usize, cause: DiscardCause) {
+        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let dropped: Vec<_> = (0..count).filter_map(|_| share.backlog.remove(position)).collect();
+        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+        self.discard_shared(id, dropped, cause);
+    }
+}

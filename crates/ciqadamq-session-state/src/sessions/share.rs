@@ -1,0 +1,137 @@
+//! The group of a Shared Subscription, which is also the base of a named queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::session::Role;
+use crate::amqp::NamedQueue;
+use crate::queue::Backlog;
+use crate::store::QueueKind;
+use crate::{Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage};
+
+/// The group of a Shared Subscription, or a named queue. The filter in a queue's key is its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Share {
+    pub(crate) key: SubscriptionKey,
+    /// By priority, and then in the order of publication.
+    pub(crate) backlog: Backlog,
+    pub(crate) last_served: SessionId,
+    /// `Millis::MAX` while it has members.
+    pub(crate) ends_at: Millis,
+    /// Version 3 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) queue: Option<Box<NamedQueue>>,
+    /// Empty for a queue.
+    #[serde(skip)]
+    pub(crate) members: BTreeMap<SessionId, Options>,
+    /// The connected members, or the sessions that have consumers.
+    #[serde(skip)]
+    pub(crate) online: BTreeSet<SessionId>,
+    /// The members that are known to be ordinary users, or such an owner of a queue, with [`Session::limited_user`].
+    #[serde(skip)]
+    pub(crate) users: BTreeMap<SessionId, Option<u64>>,
+    /// By affinity key: the member that took the key's messages from the backlog, and the last one that it got.
+    /// Version 4 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) pins: BTreeMap<u32, (SessionId, PayloadId)>,
+    #[serde(skip)]
+    pub(crate) timer: Option<Millis>,
+}
+
+impl Share {
+    pub(crate) fn new(key: SubscriptionKey) -> Self {
+        Self {
+            key,
+            backlog: Backlog::default(),
+            last_served: SessionId::default(),
+            ends_at: Millis::MAX,
+            queue: None,
+            members: BTreeMap::new(),
+            online: BTreeSet::new(),
+            users: BTreeMap::new(),
+            pins: BTreeMap::new(),
+            timer: None,
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: ShareId, session: &mut Session, options: Options) {
+        self.members.insert(session.id, options);
+        self.note_login(session);
+        session.shares.insert(id);
+    }
+
+    /// Follows a member's connection and role.
+    pub(crate) fn note_login(&mut self, member: &Session) {
+        self.online.extend(member.link.as_ref().map(|_| member.id));
+        self.note_role(member);
+    }
+
+    pub(crate) fn note_role(&mut self, session: &Session) {
+        if session.standing.role == Role::User {
+            self.users.insert(session.id, session.limited_user());
+        } else {
+            self.users.remove(&session.id);
+        }
+    }
+
+    pub(crate) fn kind(&self) -> QueueKind {
+        let is_online = !self.online.is_empty();
+        match self.queue.as_deref() {
+            Some(NamedQueue { settings, user, .. }) => {
+                let outlives_consumers = !settings.is_exclusive && (settings.is_durable || !settings.is_auto_delete);
+                QueueKind { lengths: None, is_online, is_backend: outlives_consumers && user.is_none() }
+            }
+            // A group holds as many messages as its members could hold separately. One without members is about to
+            // end, or to get a restarted worker back.
+            None => {
+                let is_backend = self.users.len() < self.members.len() || self.members.is_empty();
+                QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend }
+            }
+        }
+    }
+
+    /// The key of the user who has created this queue, unless that user is trusted.
+    pub(crate) fn creator(&self) -> Option<u64> {
+        self.queue.as_ref()?.user
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        let expiry = match self.queue {
+            Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
+            None => self.backlog.deadline(),
+        };
+        let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
+        self.ends_at.min(expiry).min(retry)
+    }
+
+    /// The dead letters that it keeps, if it is one of the backend's queues. Those of a user count in its account.
+    pub(crate) fn held_for_backend(&self) -> Option<&Backlog> {
+        let held: &Backlog = &self.queue.as_ref()?.extension.held.letters;
+        (!held.items().is_empty() && self.kind().is_backend).then_some(held)
+    }
+
+    /// Its part of the store.
+    pub(crate) fn load(&self) -> Usage {
+        self.backlog.load() + self.held_for_backend().map(Backlog::load).unwrap_or_default()
+    }
+
+    /// Whether it takes back the messages of a lost connection.
+    pub(crate) fn takes_back(&self) -> bool {
+        self.queue.is_some() || !self.members.is_empty()
+    }
+}
+
+/// A group of a Shared Subscription, for listings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupSummary<'a> {
+    /// Its filter and Share Name.
+    pub key: &'a SubscriptionKey,
+    /// Its members.
+    pub members: usize,
+    /// The connected ones.
+    pub online: usize,
+    /// Messages that wait for a member.
+    pub backlog: usize,
+}

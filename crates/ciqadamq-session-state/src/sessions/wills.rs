@@ -1,0 +1,73 @@
+//! Keeps a Will from the time that it is due until a node has published it.
+
+use serde::{Deserialize, Serialize};
+
+use super::session::StoredWill;
+use crate::apply::{Apply, Outcome};
+use crate::state::Timer;
+use crate::store::Quota;
+use crate::types::after;
+use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will};
+
+/// How long a process has to publish a Will before the leader is asked too.
+const WILL_RETRY_SECS: u32 = 2;
+
+/// A Will that waits for [`crate::Command::PublishWill`]. It outlives its session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DueWill {
+    /// The attach epoch of its connection.
+    pub epoch: Epoch,
+    /// The login, which the driver checks against the user directory.
+    pub owner: Owner,
+    /// [`crate::Will::content`].
+    pub payload: PayloadId,
+    /// When the leader takes over from the process that was asked to publish it.
+    pub(crate) retry_at: Millis,
+}
+
+impl Apply<'_> {
+    /// A Will that the store refuses is cleared too, because it would otherwise lock its client out.
+    pub(crate) fn publish_will(&mut self, client_id: &str, epoch: Epoch, message: Option<&Message>) -> Outcome {
+        let Some(will) = self.data.wills.get(client_id).filter(|will| will.epoch == epoch) else {
+            return Ok(Reply::Duplicate);
+        };
+        self.deferred_sender = self.data.deferred_senders.get(&will.payload).cloned();
+        self.clear_will(client_id);
+        let Some(message) = message else { return Ok(Reply::Done) };
+        self.data.last_will_index = self.data.applied;
+        self.out.effects.wills.push(message.clone());
+        self.publish(message, Quota::Will)
+    }
+
+    pub(crate) fn make_will_due(&mut self, id: SessionId) {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let Some(payload) = session.will.take().map(|will| will.payload) else { return };
+        self.index.schedule(session);
+        let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: self.now };
+        let client_id = session.client_id.clone();
+        let payer = session.payer();
+        self.defer_sender(payload, payer);
+        self.data.wills.insert(client_id.clone(), will);
+        self.ask_for_will(&client_id);
+    }
+
+    pub(crate) fn ask_for_will(&mut self, client_id: &str) {
+        let Some(will) = self.data.wills.get_mut(client_id) else { return };
+        self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        will.retry_at = after(self.now, WILL_RETRY_SECS);
+        self.index.timers.insert((will.retry_at, Timer::Will(client_id.into())));
+        self.out.tell(Effect::WillDue(client_id.into()));
+    }
+
+    pub(crate) fn clear_will(&mut self, client_id: &str) {
+        let Some(will) = self.data.wills.remove(client_id) else { return };
+        self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        self.data.deferred_senders.remove(&will.payload);
+        self.out.unused.push(will.payload);
+        self.out.woken.extend(self.holder(client_id).and_then(Session::connection));
+    }
+
+    pub(crate) fn store_will(&mut self, will: &Will) -> Box<StoredWill> {
+        Box::new(StoredWill { payload: self.store(&will.content, 0), delay_secs: will.delay_secs })
+    }
+}

@@ -1,0 +1,106 @@
+//! The accounts as an operator sees them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
+use super::accounts::user_key;
+use super::cost::{Cost, Object};
+use super::payloads::WHOLE;
+use crate::{Limits, State, Usage};
+
+/// What one user holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Account {
+    /// The user.
+    pub userid: Box<str>,
+    /// What counts against [`crate::AccountPolicy::account_bytes`].
+    pub memory_bytes: u64,
+    /// The named queues that it has created.
+    pub queues: usize,
+    /// The same for exchanges.
+    pub exchanges: usize,
+    /// The same for bindings.
+    pub bindings: usize,
+    /// Its messages that wait in the backend's queues.
+    pub input: Usage,
+    /// The messages that wait in its own sessions, groups and queues.
+    pub queued: Usage,
+}
+
+impl State {
+    /// The account of a userid. It is empty for a user that holds nothing.
+    pub fn account(&self, userid: &str) -> Account {
+        let user = user_key(userid);
+        let objects = self.index.accounts.others.get(&user).map(|sums| sums.objects).unwrap_or_default();
+        Account {
+            userid: userid.into(),
+            memory_bytes: self.index.account_bytes(user),
+            queues: objects[Object::Queue],
+            exchanges: objects[Object::Exchange],
+            bindings: objects[Object::Binding],
+            input: self.data.input.load_of(user),
+            queued: self.index.counts.ranking.user_load(user),
+        }
+    }
+
+    /// At most `limit` accounts, the one that is nearest to a limit first. It visits every user once.
+    pub fn largest_accounts(&self, limit: usize) -> Vec<Account> {
+        let Some(limits) = self.data.limits.as_ref().filter(|_| limit > 0) else { return Vec::new() };
+        let accounts = &self.index.accounts;
+        let with_resources = accounts.others.keys().map(|user| (self.index.account_bytes(*user), *user));
+        let mut users = BTreeSet::new();
+        users.extend(largest(accounts.subscription_bytes.iter().map(|(user, bytes)| (*bytes, *user)), limit));
+        users.extend(largest(with_resources, limit));
+        users.extend(largest(self.data.input.loads().map(|(user, load)| (load.weight(), user)), limit));
+        // The streams count as one more user.
+        let queued = self.index.counts.ranking.user_loads().map(|(user, load)| (load.weight(), user));
+        users.extend(largest(queued, limit.saturating_add(1)));
+        let mut all: Vec<_> = users.into_iter().filter_map(|user| Some(self.account(self.userid_of(user)?))).collect();
+        all.sort_by_key(|account| Reverse((self.fullness(account, limits), account.memory_bytes)));
+        all.truncate(limit);
+        all
+    }
+
+    /// Whether the account of a session's user has room for so many further bytes of subscriptions.
+    pub fn has_room_in_account(&self, session: &crate::Session, bytes: u64) -> bool {
+        session.limited_user().is_none_or(|user| self.index.can_afford(&self.data, user, &Cost::of_bytes(bytes)))
+    }
+
+    /// The most messages and bytes that one user may have waiting in the backend's queues. 0 means no limit.
+    pub fn input_quota(&self) -> Usage {
+        self.data.limits.map(|limits| self.data.account_policy.input_quota(&limits)).unwrap_or_default()
+    }
+
+    /// The largest part that an account has of one of its limits.
+    fn fullness(&self, account: &Account, limits: &Limits) -> u64 {
+        let part = |used: u64, limit: u64| used.saturating_mul(WHOLE).checked_div(limit).unwrap_or(0);
+        let quota = self.input_quota();
+        let parts = [
+            part(account.memory_bytes, self.data.account_policy.account_bytes),
+            part(account.input.messages, quota.messages),
+            part(account.input.bytes, quota.bytes),
+            account.queued.share(limits),
+        ];
+        parts.into_iter().max().unwrap_or(0)
+    }
+
+    fn userid_of(&self, user: u64) -> Option<&str> {
+        let of_resources = self.index.accounts.others.get(&user).map(|sums| &*sums.userid);
+        let of_session = || self.sessions_with_key(user).find_map(|session| session.owner.userid.as_deref());
+        of_resources.or_else(|| self.data.input.userid_of(user)).or_else(of_session)
+    }
+}
+
+/// The users with the largest values.
+fn largest(all: impl Iterator<Item = (u64, u64)>, limit: usize) -> impl Iterator<Item = u64> {
+    let mut kept = BinaryHeap::new();
+    for entry in all {
+        if kept.len() < limit {
+            kept.push(Reverse(entry));
+        } else if let Some(mut smallest) = kept.peek_mut().filter(|smallest| smallest.0 < entry) {
+            *smallest = Reverse(entry);
+        }
+    }
+    kept.into_iter().map(|Reverse((_, user))| user)
+}

@@ -1,0 +1,140 @@
+//! Decides whether the store takes something.
+
+use super::legacy::LegacyRoom;
+use super::payloads::{COPY_BYTES, WHOLE};
+use super::room::{Budget, Closed, FAIR_SHARE, Room};
+use crate::apply::Apply;
+use crate::{Blob, Overflow, PayloadId, QoS, Refusal, Usage};
+
+/// The source of a [`Demand`], which decides the reserve that it may use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Quota {
+    /// A client, which learns of a refusal and can try again.
+    Client,
+    /// The API or a plugin, which may have no publisher that could.
+    Plugin,
+    Will,
+    Event,
+    /// A delayed message that is due. It replaces its stored form, which has this size.
+    Delayed {
+        size: u32,
+    },
+    /// Further copies of stored messages, and the content of a backup.
+    Stored,
+}
+
+/// What something adds to the store.
+pub(crate) struct Demand {
+    pub(crate) usage: Usage,
+    pub(crate) quota: Quota,
+    pub(crate) qos: QoS,
+    /// It will not stay long, so it may use a second tenth of reserve that nothing else can fill.
+    pub(crate) is_for_online: bool,
+}
+
+impl Quota {
+    /// Whether a publisher waits for the result.
+    pub(crate) fn has_publisher(self) -> bool {
+        matches!(self, Self::Client | Self::Plugin)
+    }
+}
+
+impl Demand {
+    pub(crate) fn new(usage: Usage, quota: Quota) -> Self {
+        Self { usage, quota, qos: QoS::AtLeastOnce, is_for_online: false }
+    }
+
+    /// So many more queues hold a stored message.
+    pub(crate) fn of_copies(copies: usize, quota: Quota) -> Self {
+        Self::new(Usage { messages: 0, bytes: copies as u64 * COPY_BYTES }, quota)
+    }
+
+    /// How far it may take the store over its limits.
+    pub(crate) fn reserve_tenths(&self) -> u64 {
+        match self.quota {
+            _ if self.is_for_online => 2,
+            Quota::Delayed { .. } | Quota::Stored => 2,
+            Quota::Plugin | Quota::Will | Quota::Event if self.qos != QoS::AtMostOnce => 1,
+            _ => 0,
+        }
+    }
+}
+
+impl Apply<'_> {
+    /// Makes room if the policy allows that. This may drop messages and end connections.
+    pub(crate) fn admit(&mut self, demand: &Demand) -> Result<(), Refusal> {
+        if !self.data.rules.has_one_admission {
+            return self.admit_by_size(demand);
+        }
+        let reserve = demand.reserve_tenths();
+        if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
+            // A new message that will wait takes the place of others before it takes a reserve.
+            let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
+            self.evict_for(demand, if is_lasting { 0 } else { reserve });
+        }
+        if self.fits(demand, reserve) { Ok(()) } else { Err(Refusal::StoreFull) }
+    }
+
+    pub(crate) fn fits(&self, demand: &Demand, reserve_tenths: u64) -> bool {
+        self.fits_beside(self.index.charged(self.data), demand.usage, reserve_tenths)
+    }
+
+    pub(crate) fn fits_beside(&self, used: Usage, added: Usage, reserve_tenths: u64) -> bool {
+        let fits = |used: u64, added: u64, limit: u64| {
+            limit == 0 || added == 0 || used + added <= with_reserve(limit, reserve_tenths)
+        };
+        fits(used.messages, added.messages, self.limits.store_messages)
+            && fits(used.bytes, added.bytes, self.limits.store_bytes)
+    }
+
+    /// Whether an empty store would take it.
+    pub(crate) fn could_fit(&self, demand: &Demand) -> bool {
+        self.fits_beside(Usage::default(), demand.usage, 0)
+    }
+
+    /// The limits of the queues for the next message.
+    pub(crate) fn room(&self, quota: Quota) -> Room {
+        let usage = self.index.charged(self.data);
+        let budget = Budget::left(&self.limits, usage);
+        if !self.data.rules.budgets_backlogs {
+            return Room::Legacy(LegacyRoom::new(self.limits, budget));
+        }
+        let keeps_backend_input = self.data.rules.keeps_backend_input;
+        // Queues that give way when the store is full need no earlier limit.
+        let may_close = keeps_backend_input || self.data.policy.overflow == Overflow::Refuse;
+        let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
+        let closed = if may_close && !is_accepted { self.closed_queues(usage) } else { Closed::None };
+        Room::Limited { limits: self.limits, budget, closed, keeps_backend_input }
+    }
+
+    pub(crate) fn closed_queues(&self, usage: Usage) -> Closed {
+        let ranking = &self.index.counts.ranking;
+        if !ranking.is_backend_over_half() || usage.share(&self.limits) < WHOLE / 4 * 3 {
+            return Closed::None;
+        }
+        // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
+        let is_nearly_full = usage.share(&self.limits) >= WHOLE / 8 * 7;
+        let closes_all =
+            self.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
+        if closes_all { Closed::Waiting } else { Closed::Large }
+    }
+
+    /// A user's retained and delayed messages cannot be dropped, so together they stop growing as a backlog does.
+    pub(crate) fn owns_too_much(&self, username: &str) -> bool {
+        let budget = Budget::left(&self.limits, self.index.charged(self.data));
+        let owned = self.index.owned.get(username).filter(|_| self.data.rules.limits_owned_messages);
+        owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(*owned))
+    }
+
+    /// Hands content to the driver. The caller owns one reference.
+    pub(crate) fn store(&mut self, content: &Blob, size: u32) -> PayloadId {
+        let id = PayloadId(self.data.next_id());
+        self.index.payloads.hold(id, size);
+        self.out.effects.stored.push((id, content.clone()));
+        id
+    }
+}
+
+pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
+    limit.saturating_add(limit / 10 * tenths)
+}

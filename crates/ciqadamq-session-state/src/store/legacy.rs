@@ -1,0 +1,111 @@
+//! The limits of earlier cluster versions. Their results must not change.
+
+use super::admission::{Demand, Quota};
+use super::room::{Budget, QueueKind};
+use crate::apply::Apply;
+use crate::queue::MESSAGE_OVERHEAD;
+use crate::state::Timer;
+use crate::{DropReason, Limits, LossReason, Overflow, Refusal, SessionId, ShareId, Usage};
+
+/// The most messages that are dropped for one new message.
+const DROPS_MAX: usize = 50_000;
+
+/// A queue that no connected client waits for.
+enum Victim {
+    Session(SessionId),
+    Share(ShareId),
+    Lane(Box<str>, usize),
+}
+
+impl Apply<'_> {
+    /// Without `Rules::has_one_admission`, a full store drops from the largest queue that nobody reads.
+    pub(crate) fn admit_by_size(&mut self, demand: &Demand) -> Result<(), Refusal> {
+        if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
+            return Ok(());
+        }
+        if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
+            self.drop_from_largest(demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
+        }
+        if self.fits(demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }
+    }
+
+    pub(crate) fn drop_from_largest(&mut self, demand: &Demand, reserve_tenths: u64) {
+        let mut shared = None;
+        for _ in 0..DROPS_MAX {
+            if self.fits(demand, reserve_tenths) {
+                return;
+            }
+            let own = self.index.counts.ranking.offline_queues.last().copied();
+            let largest_shared = shared.get_or_insert_with(|| self.largest_shared_queue());
+            let is_larger = |(weight, _): &mut (u64, Victim)| own.is_none_or(|(own, _)| own < *weight);
+            if let Some((_, victim)) = largest_shared.take_if(is_larger) {
+                shared = None;
+                self.drop_from(victim);
+            } else if let Some((_, id)) = own {
+                self.drop_from(Victim::Session(id));
+            } else {
+                return;
+            }
+            self.settle();
+        }
+    }
+
+    pub(crate) fn largest_shared_queue(&self) -> Option<(u64, Victim)> {
+        let shares = self.data.shares.iter().filter(|(_, share)| share.online.is_empty());
+        let share =
+            shares.map(|(id, share)| (share.backlog.load().weight(), *id)).max().filter(|(weight, _)| *weight > 0);
+        let lanes = self.data.streams.by_filter.iter().flat_map(|(filter, stream)| {
+            let unprotected = stream.lanes.iter().enumerate().filter(|(_, lane)| lane.is_front_unprotected());
+            unprotected.map(move |(at, lane)| (lane.load().weight(), filter, at))
+        });
+        let lane = lanes.max().map(|(weight, filter, at)| (weight, Victim::Lane(filter.clone(), at)));
+        share.map(|(weight, id)| (weight, Victim::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
+    }
+
+    pub(crate) fn drop_from(&mut self, victim: Victim) {
+        match victim {
+            Victim::Session(id) => {
+                let Some(session) = self.data.sessions.get_mut(&id) else { return };
+                self.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
+                self.index.schedule(session);
+            }
+            Victim::Share(id) => {
+                let Some(share) = self.data.shares.get_mut(&id) else { return };
+                self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
+                self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
+            }
+            Victim::Lane(filter, at) => {
+                let Some(stream) = self.data.streams.by_filter.get_mut(&filter) else { return };
+                self.out.remove(&filter, stream.lanes[at].pop(), LossReason::StoreFull);
+                self.change_stream(&filter, |_| {});
+            }
+        }
+    }
+}
+
+/// The limits of the queues without `Rules::budgets_backlogs`. A full queue drops its oldest message, whatever its class.
+///
+/// [`Limits::queue_bytes`] is lowered to what is left of the budget.
+#[derive(Clone, Copy)]
+pub(crate) struct LegacyRoom(Limits);
+
+impl LegacyRoom {
+    pub(crate) fn new(limits: Limits, Budget(left): Budget) -> Self {
+        let queue_bytes = limits.queue_bytes.min(left.messages.saturating_mul(MESSAGE_OVERHEAD)).min(left.bytes);
+        Self(Limits { queue_bytes, ..limits })
+    }
+
+    pub(crate) fn is_full(&self, load: Usage, kind: QueueKind) -> bool {
+        let Self(limits) = self;
+        let length = kind.lengths.map_or(u64::MAX, |count| limits.queue_messages.saturating_mul(count).max(1).into());
+        let is_heavy = load.weight() >= limits.queue_bytes;
+        let may_grow = kind.is_online || load.messages > length;
+        load.messages >= length && (is_heavy || !may_grow)
+    }
+
+    /// Whether a stream's lane that had the load `before` must drop a message, now that it has taken one.
+    pub(crate) fn lane_overflows(&self, load: Usage, before: Usage) -> bool {
+        let Self(limits) = self;
+        load.messages > limits.queue_messages.max(1).into() && load.weight() > limits.queue_bytes.max(before.weight())
+    }
+}

@@ -1,0 +1,338 @@
+//! The queues by size and by age, and the one that a full store takes from next.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+
+use ahash::RandomState;
+
+use super::payloads::WHOLE;
+use super::room::FAIR_SHARE;
+use crate::rules::Rules;
+use crate::sessions::Share;
+use crate::streams::Lane;
+use crate::{Limits, PayloadId, Session, SessionId, ShareId, Usage};
+
+/// A connection's window counts against its user from this part of the store. Smaller ones change too often.
+const NOTABLE_WINDOW: u64 = WHOLE / 4096;
+
+/// All streams together count as one user, so that many small ones cannot displace private messages.
+const STREAMS_USER: u64 = 0;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum QueueId {
+    Session(SessionId),
+    Share(ShareId),
+    /// The filter of a stream, and the number of its lane.
+    Lane(Box<(Box<str>, usize)>),
+}
+
+/// What one queue holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Holding {
+    /// The messages that the store may drop.
+    load: Usage,
+    /// Their age. Payloads and logins are numbered by one counter.
+    age: PayloadId,
+    /// A connection's window. Only the end of the connection frees it.
+    sent: Usage,
+    /// The age of all that the session holds.
+    sent_age: PayloadId,
+    /// See [`crate::room::QueueKind::lengths`].
+    lengths: u32,
+    is_backend: bool,
+    /// See [`Session::user_key`]. `None` for a superuser.
+    user: Option<u64>,
+    /// The weight of an offline session's backlog.
+    offline_weight: u64,
+    /// The push events and receipts among the messages of a group or a named queue.
+    events: Usage,
+    /// See [`crate::Delivery::history_bytes`].
+    history_bytes: u64,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ranking {
+    /// `None` before version 4.
+    limits: Option<Limits>,
+    /// See `Rules::keeps_backend_input`.
+    keeps_backend_input: bool,
+    /// All queues that hold messages, by [`size_class`]. Only listings read it.
+    pub(crate) by_size: BTreeSet<(u64, QueueId)>,
+    /// Those of devices and streams by age, and their sum.
+    pub(crate) by_age: BTreeSet<(PayloadId, QueueId)>,
+    device_load: Usage,
+    /// Those among them that are over a limit, by their share of the store.
+    backlogs: BTreeSet<(u64, QueueId)>,
+    /// The backend's queues by their share, by age, and their sum.
+    backend: BTreeSet<(u64, QueueId)>,
+    pub(crate) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
+    pub(crate) backend_load: Usage,
+    /// Those among them that hold push events or receipts, from version 5 on. The events are not part of their loads.
+    pub(crate) event_queues: BTreeSet<ShareId>,
+    /// By user key.
+    user_loads: HashMap<u64, Usage, RandomState>,
+    /// The same for the memory of the dead letters in the users' queues.
+    history_bytes: HashMap<u64, u64, RandomState>,
+    /// The users with more than a fair share, by their share.
+    greedy_users: BTreeSet<(u64, u64)>,
+    /// Each user's queues by age.
+    by_user: BTreeSet<(u64, PayloadId, QueueId)>,
+    /// Before version 4: the offline sessions with waiting messages, by weight.
+    pub(crate) offline_queues: BTreeSet<(u64, SessionId)>,
+}
+
+/// The keys of one queue in the sets of the [`Ranking`], and its part of the sums. A new message changes few of them.
+#[derive(Default)]
+struct Places {
+    by_size: Option<u64>,
+    by_age: Option<PayloadId>,
+    device_load: Usage,
+    backlogs: Option<u64>,
+    backend: Option<u64>,
+    backend_by_age: Option<PayloadId>,
+    backend_load: Usage,
+    user_load: Option<(u64, Usage)>,
+    by_user: Option<(u64, PayloadId)>,
+    offline_queues: Option<u64>,
+    has_events: bool,
+    history_bytes: Option<(u64, u64)>,
+}
+
+impl Holding {
+    pub(crate) fn of_session(session: &Session) -> Option<Self> {
+        let mut holding = Self { load: session.backlog.load(), lengths: 1, ..Self::default() };
+        let waiting = session.backlog.items().front().map(|first| first.payload);
+        let sent = session.window.oldest_message().map(|slot| slot.delivery.payload);
+        let oldest = sent.or(waiting)?;
+        if session.link.is_some() {
+            // A device that has come back is catching up, however old its messages are.
+            let login = PayloadId(session.attach_epoch.0);
+            holding.age = waiting.map_or(PayloadId(0), |waiting| waiting.max(login));
+            holding.sent = session.window.load();
+            holding.sent_age = oldest.max(login);
+        } else {
+            holding.offline_weight = holding.load.weight();
+            if sent.is_some() && session.may_drop_sent() {
+                holding.load += session.window.load();
+                holding.age = oldest;
+            } else {
+                holding.age = waiting?;
+            }
+        }
+        holding.is_backend = session.holds_backend_input();
+        holding.user = session.limited_user();
+        Some(holding)
+    }
+
+    pub(crate) fn of_share(share: &Share) -> Option<Self> {
+        let age = share.backlog.items().front().or_else(|| share.held_for_backend()?.items().front())?.payload;
+        let kind = share.kind();
+        let lengths = kind.lengths.unwrap_or(1);
+        let sums = share.backlog.items().sums();
+        Some(Self {
+            load: share.load(),
+            age,
+            lengths,
+            is_backend: kind.is_backend,
+            user: share.creator().or_else(|| share.users.values().next().copied().flatten()),
+            events: sums.events,
+            history_bytes: if share.creator().is_some() { sums.history_bytes } else { 0 },
+            ..Self::default()
+        })
+    }
+
+    pub(crate) fn of_lane(lane: &Lane) -> Option<Self> {
+        let age = lane.after(PayloadId(0)).next()?.delivery.payload;
+        Some(Self { load: lane.load(), age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
+    }
+}
+
+impl Ranking {
+    pub(crate) fn new(limits: Option<Limits>, rules: Rules) -> Self {
+        Self { limits, keeps_backend_input: rules.keeps_backend_input, ..Self::default() }
+    }
+
+    /// What a user's sessions, groups and queues hold. A message counts once for each of them.
+    pub(crate) fn user_load(&self, user: u64) -> Usage {
+        self.user_loads.get(&user).copied().unwrap_or_default()
+    }
+
+    /// In no order.
+    pub(crate) fn user_loads(&self) -> impl Iterator<Item = (u64, Usage)> {
+        self.user_loads.iter().map(|(user, load)| (*user, *load))
+    }
+
+    pub(crate) fn history_bytes(&self, user: u64) -> u64 {
+        self.history_bytes.get(&user).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn change(&mut self, id: &QueueId, before: Option<Holding>, after: Option<Holding>) {
+        let significant = |holding: Holding| {
+            let is_notable = self.limits.is_some_and(|limits| holding.sent.share(&limits) >= NOTABLE_WINDOW);
+            let sent = if is_notable && holding.user.is_some() { holding.sent } else { Usage::default() };
+            Some(Holding { sent, ..holding }).filter(|_| holding.load.messages + sent.messages > 0)
+        };
+        let before = before.and_then(significant);
+        let after = after.and_then(significant);
+        if before == after {
+            return;
+        }
+        let before = before.map_or_else(Places::default, |holding| self.places(&holding));
+        let after = after.map_or_else(Places::default, |holding| self.places(&holding));
+        relocate(&mut self.by_size, before.by_size, after.by_size, |size| (size, id.clone()));
+        relocate(&mut self.by_age, before.by_age, after.by_age, |age| (age, id.clone()));
+        relocate(&mut self.backlogs, before.backlogs, after.backlogs, |share| (share, id.clone()));
+        relocate(&mut self.backend, before.backend, after.backend, |share| (share, id.clone()));
+        relocate(&mut self.backend_by_age, before.backend_by_age, after.backend_by_age, |age| (age, id.clone()));
+        relocate(&mut self.by_user, before.by_user, after.by_user, |(user, age)| (user, age, id.clone()));
+        match id {
+            QueueId::Session(id) => {
+                relocate(&mut self.offline_queues, before.offline_queues, after.offline_queues, |weight| (weight, *id));
+            }
+            QueueId::Share(id) => {
+                relocate(
+                    &mut self.event_queues,
+                    before.has_events.then_some(*id),
+                    after.has_events.then_some(*id),
+                    |id| id,
+                );
+                self.change_history(before.history_bytes, after.history_bytes);
+            }
+            QueueId::Lane(_) => {}
+        }
+        self.device_load += after.device_load;
+        self.device_load -= before.device_load;
+        self.backend_load += after.backend_load;
+        self.backend_load -= before.backend_load;
+        match (before.user_load, after.user_load) {
+            (Some((user, removed)), Some((same, added))) if user == same => self.change_user(user, removed, added),
+            (before, after) => {
+                before.inspect(|(user, removed)| self.change_user(*user, *removed, Usage::default()));
+                after.inspect(|(user, added)| self.change_user(*user, Usage::default(), *added));
+            }
+        }
+    }
+
+    /// The queue that gives up the next message. `None` if nothing may be dropped.
+    pub(crate) fn victim(&self) -> Option<QueueId> {
+        self.too_large().or_else(|| self.by_age.first().map(|(_, id)| id.clone()))
+    }
+
+    /// The queue that gives way before all others, because it or its user holds too much.
+    pub(crate) fn too_large(&self) -> Option<QueueId> {
+        let backlog = self.backlogs.last();
+        let backend = || self.backend.last().filter(|_| !self.keeps_backend_input && self.is_backend_over_half());
+        if let Some((_, id)) = backlog.or_else(backend) {
+            return Some(id.clone());
+        }
+        let (_, user) = self.greedy_users.last()?;
+        let (_, _, id) = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..).next()?;
+        Some(id.clone())
+    }
+
+    /// Whether the backend's queues together hold more than half of the store.
+    ///
+    /// Their sum counts a message once for each queue. It is therefore believed only if one queue or the rest confirms it.
+    pub(crate) fn is_backend_over_half(&self) -> bool {
+        let Some(limits) = &self.limits else { return false };
+        let largest = self.backend.last().map_or(0, |(share, _)| *share);
+        let is_confirmed = largest > WHOLE / 2 || self.device_load.share(limits) < WHOLE / 2;
+        is_confirmed && self.backend_load.share(limits) > WHOLE / 2
+    }
+
+    /// Whether many small queues of the backend have left the devices less than an eighth of the store.
+    pub(crate) fn has_backend_displaced_devices(&self) -> bool {
+        self.limits.is_some_and(|limits| {
+            self.backend_load.share(&limits) >= WHOLE / 8 * 7 && self.device_load.share(&limits) <= WHOLE / 8
+        })
+    }
+
+    fn places(&self, holding: &Holding) -> Places {
+        let Holding { load, age, is_backend, .. } = *holding;
+        let has_messages = load.messages > 0;
+        let mut places = Places {
+            by_size: has_messages.then(|| size_class(load.weight())),
+            by_age: (has_messages && !is_backend).then_some(age),
+            backend_by_age: (has_messages && is_backend).then_some(age),
+            ..Places::default()
+        };
+        let Some(limits) = &self.limits else {
+            places.offline_queues = Some(holding.offline_weight).filter(|weight| *weight > 0);
+            return places;
+        };
+        if is_backend {
+            places.backend_load = load;
+            if self.keeps_backend_input {
+                places.backend_load -= holding.events;
+                places.has_events = holding.events.messages > 0;
+            }
+            places.backend = has_messages.then_some(places.backend_load.share(limits));
+            return places;
+        }
+        let share = load.share(limits);
+        places.history_bytes = holding.user.map(|user| (user, holding.history_bytes)).filter(|(_, bytes)| *bytes > 0);
+        places.device_load = load;
+        let length = u64::from(limits.queue_messages.max(1)) * u64::from(holding.lengths.max(1));
+        let is_backlog = load.messages > length || load.weight() > limits.queue_bytes || share >= FAIR_SHARE;
+        places.backlogs = (is_backlog && has_messages).then_some(share);
+        let oldest = if has_messages { age } else { holding.sent_age };
+        places.by_user = holding.user.map(|user| (user, oldest));
+        places.user_load = holding.user.map(|user| (user, load + holding.sent));
+        places
+    }
+
+    fn change_history(&mut self, before: Option<(u64, u64)>, after: Option<(u64, u64)>) {
+        if let Some((user, bytes)) = after {
+            *self.history_bytes.entry(user).or_default() += bytes;
+        }
+        if let Some((user, bytes)) = before
+            && let Entry::Occupied(mut sum) = self.history_bytes.entry(user)
+        {
+            *sum.get_mut() -= bytes;
+            if *sum.get() == 0 {
+                sum.remove();
+            }
+        }
+    }
+
+    fn change_user(&mut self, user: u64, removed: Usage, added: Usage) {
+        let Some(limits) = &self.limits else { return };
+        let mut entry = match self.user_loads.entry(user) {
+            Entry::Occupied(entry) => entry,
+            vacant => vacant.insert_entry(Usage::default()),
+        };
+        let sum = entry.get_mut();
+        let greedy_share = |sum: &Usage| Some(sum.share(limits)).filter(|share| *share >= FAIR_SHARE);
+        let before = greedy_share(sum);
+        *sum += added;
+        *sum -= removed;
+        relocate(&mut self.greedy_users, before, greedy_share(sum), |share| (share, user));
+        if sum.messages == 0 {
+            entry.remove();
+        }
+    }
+}
+
+/// Rounds a weight down to its three highest bits, so that a growing queue seldom moves.
+fn size_class(weight: u64) -> u64 {
+    let shift = weight.checked_ilog2().unwrap_or(0).saturating_sub(2);
+    weight >> shift << shift
+}
+
+/// Moves an element from one key to another. `None` means that it is not in the set.
+fn relocate<K: PartialEq, T: Ord>(
+    set: &mut BTreeSet<T>,
+    before: Option<K>,
+    after: Option<K>,
+    element: impl Fn(K) -> T,
+) {
+    if before == after {
+        return;
+    }
+    if let Some(key) = before {
+        set.remove(&element(key));
+    }
+    if let Some(key) = after {
+        set.insert(element(key));
+    }
+}

@@ -1,0 +1,154 @@
+//! Counts over all sessions and queues, kept current at a cost that depends only on those that change.
+
+use std::collections::BTreeMap;
+
+use super::ranking::{Holding, QueueId, Ranking};
+use crate::collections::{Counted, Difference};
+use crate::sessions::Share;
+use crate::state::Data;
+use crate::streams::Stream;
+use crate::{NodeId, Session, SessionId};
+
+/// The sessions that were last connected to one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Totals {
+    /// Persistent sessions.
+    pub persistent: u64,
+    /// Messages in the private queues and windows of those.
+    pub persistent_messages: u64,
+    /// Messages in the private queues of all sessions.
+    pub queued: u64,
+    /// Messages in the windows of all sessions.
+    pub in_flight: u64,
+    /// Offline sessions.
+    pub offline: u64,
+    /// Their subscriptions.
+    pub offline_subscriptions: u64,
+    /// The Shared Subscriptions among those.
+    pub offline_shared: u64,
+}
+
+/// Derived from the sessions, groups and streams.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) by_node: BTreeMap<NodeId, Totals>,
+    pub(crate) ranking: Ranking,
+}
+
+/// One session's part of the [`Counts`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tally {
+    node: NodeId,
+    totals: Totals,
+    holding: Option<Holding>,
+}
+
+impl Totals {
+    /// Adds the values of another node.
+    pub fn add(&mut self, other: &Self) {
+        self.combine(other, |sum, value| sum + value);
+    }
+
+    fn combine(&mut self, other: &Self, operation: impl Fn(u64, u64) -> u64) {
+        self.persistent = operation(self.persistent, other.persistent);
+        self.persistent_messages = operation(self.persistent_messages, other.persistent_messages);
+        self.queued = operation(self.queued, other.queued);
+        self.in_flight = operation(self.in_flight, other.in_flight);
+        self.offline = operation(self.offline, other.offline);
+        self.offline_subscriptions = operation(self.offline_subscriptions, other.offline_subscriptions);
+        self.offline_shared = operation(self.offline_shared, other.offline_shared);
+    }
+}
+
+impl Counts {
+    pub(crate) fn of(data: &Data) -> Self {
+        let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits, data.rules) };
+        for (id, session) in data.sessions.iter() {
+            counts.change_session(Difference { key: *id, before: None, after: Some(session.tally()) });
+        }
+        for (id, share) in data.shares.iter() {
+            counts.ranking.change(&QueueId::Share(*id), None, share.tally());
+        }
+        for (filter, stream) in data.streams.by_filter.iter() {
+            counts.change_stream(Difference { key: filter.clone(), before: None, after: Some(stream.tally()) });
+        }
+        counts
+    }
+
+    pub(crate) fn update(&mut self, data: &mut Data) {
+        data.sessions.take_differences(|difference| self.change_session(difference));
+        data.shares.take_differences(|Difference { key, before, after }| {
+            self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
+            data.input.note_change(key);
+        });
+        data.streams.by_filter.take_differences(|difference| self.change_stream(difference));
+    }
+
+    fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
+        match (&before, &after) {
+            (Some(before), Some(after)) if before.node == after.node => {
+                self.change_node(after.node, &before.totals, &after.totals);
+            }
+            _ => {
+                after.inspect(|after| self.change_node(after.node, &Totals::default(), &after.totals));
+                before.inspect(|before| self.change_node(before.node, &before.totals, &Totals::default()));
+            }
+        }
+        let holding = |tally: Option<Tally>| tally?.holding;
+        self.ranking.change(&QueueId::Session(key), holding(before), holding(after));
+    }
+
+    fn change_node(&mut self, node: NodeId, removed: &Totals, added: &Totals) {
+        let sum = self.by_node.entry(node).or_default();
+        sum.add(added);
+        sum.combine(removed, |sum, value| sum - value);
+        if *sum == Totals::default() {
+            self.by_node.remove(&node);
+        }
+    }
+
+    fn change_stream(&mut self, Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>) {
+        let lanes = before.unwrap_or_default().into_iter().zip(after.unwrap_or_default());
+        for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
+            self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before, after);
+        }
+    }
+}
+
+impl Counted for Session {
+    type Tally = Tally;
+
+    fn tally(&self) -> Tally {
+        let persistent = u64::from(self.is_persistent);
+        let offline = u64::from(self.link.is_none());
+        let queued = self.queued() as u64;
+        let in_flight = self.in_flight().len() as u64;
+        let totals = Totals {
+            persistent,
+            persistent_messages: persistent * (queued + in_flight),
+            queued,
+            in_flight,
+            offline,
+            offline_subscriptions: offline * self.subscriptions.len() as u64,
+            offline_shared: offline * self.shares.len() as u64,
+        };
+        Tally { node: self.node, totals, holding: Holding::of_session(self) }
+    }
+}
+
+impl Counted for Share {
+    type Tally = Option<Holding>;
+
+    fn tally(&self) -> Self::Tally {
+        Holding::of_share(self)
+    }
+}
+
+impl Counted for Stream {
+    type Tally = [Option<Holding>; 2];
+
+    fn tally(&self) -> Self::Tally {
+        self.lanes.each_ref().map(Holding::of_lane)
+    }
+}

@@ -1,0 +1,212 @@
+//! Streams: the messages of a filter with many persistent subscribers, stored once.
+//!
+//! Payload identifiers rise in log order, so one cursor is a session's place in all its streams. A session works out its
+//! copies of a message when it reads it. Its subscriptions must then be those that it had at the publication, so a
+//! change of them first moves its unread messages to its private queue.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use serde::{Deserialize, Serialize};
+
+use super::lane::Lane;
+use crate::collections::Tracked;
+use crate::{
+    Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, PayloadId, QoS, Session, SessionId, State,
+};
+
+/// What has happened to many messages or sessions at once, for hooks, metrics and the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamNotice {
+    /// A message has entered the streams of these filters.
+    Queued(Vec<Box<str>>, Delivery),
+    /// This many unread copies were dropped.
+    Dropped(u64, DropReason),
+    /// A session has ended with this many unread copies.
+    Ended(u64, EndReason),
+    /// From version 5 on: a queue of any kind has discarded messages. The other notices report them too.
+    Discarded(crate::Discard),
+    /// From version 5 on: the limit that has refused the proposal with this sequence number.
+    Refused(u64, crate::Discard),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Streams {
+    pub(crate) by_filter: Tracked<Box<str>, Stream>,
+    /// The newest message of any stream.
+    pub(crate) newest: PayloadId,
+    /// The streams whose online readers are being served, in turn.
+    pub(crate) rounds: VecDeque<Round>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stream {
+    /// QoS 0 messages, and the others. Each has its own limit, so that QoS 0 cannot displace an acknowledged message.
+    pub(crate) lanes: [Lane; 2],
+    /// Version 4 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) loss: Option<StreamLoss>,
+    #[serde(skip)]
+    pub(crate) timer: Option<Millis>,
+}
+
+/// The QoS 1 and 2 messages that a stream has dropped before everybody had read them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamLoss {
+    /// The newest of them.
+    pub(crate) payload: PayloadId,
+    /// The last identifier at the latest loss. A session with a later login has been told.
+    pub(crate) last_id: u64,
+    pub(crate) reason: LossReason,
+    /// The last entry of [`Readers::by_cursor`] that has been checked.
+    pub(crate) checked: (PayloadId, SessionId),
+}
+
+/// A pass over the online readers of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub(crate) filter: Box<str>,
+    /// The last reader that was served.
+    pub(crate) after: SessionId,
+    /// Readers that were served have become ready again.
+    pub(crate) must_repeat: bool,
+}
+
+/// The subscribers of one stream.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Readers {
+    pub(crate) online: BTreeSet<SessionId>,
+    pub(crate) offline: BTreeSet<SessionId>,
+    /// The offline ones again, so that those who have lost a message are found without visiting the others.
+    pub(crate) by_cursor: BTreeSet<(PayloadId, SessionId)>,
+}
+
+impl Stream {
+    pub(crate) fn lane_for(&mut self, qos: QoS) -> &mut Lane {
+        &mut self.lanes[usize::from(qos != QoS::AtMostOnce)]
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        self.lanes[0].deadline().min(self.lanes[1].deadline())
+    }
+
+    pub(crate) fn broadcasts(&self) -> impl Iterator<Item = &Broadcast> {
+        self.lanes.iter().flat_map(|lane| lane.after(PayloadId(0)))
+    }
+}
+
+impl Readers {
+    pub(crate) fn len(&self) -> usize {
+        self.online.len() + self.offline.len()
+    }
+
+    pub(crate) fn contains(&self, id: SessionId) -> bool {
+        self.online.contains(&id) || self.offline.contains(&id)
+    }
+
+    pub(crate) fn insert(&mut self, session: &Session) {
+        if session.link.is_some() {
+            self.online.insert(session.id);
+        } else {
+            self.offline.insert(session.id);
+            self.by_cursor.insert((session.cursor, session.id));
+        }
+    }
+
+    /// `cursor` is the one that the session was inserted with.
+    pub(crate) fn remove(&mut self, id: SessionId, cursor: PayloadId) {
+        self.online.remove(&id);
+        self.offline.remove(&id);
+        self.by_cursor.remove(&(cursor, id));
+    }
+}
+
+impl Streams {
+    /// The streams that a session reads.
+    pub(crate) fn of<'a>(&'a self, session: &Session) -> Vec<(&'a str, &'a Stream)> {
+        if self.by_filter.is_empty() || !session.is_persistent {
+            return Vec::new();
+        }
+        let unshared = session.subscriptions.iter().filter(|subscription| subscription.key.share.is_none());
+        let streams = unshared.filter_map(|subscription| self.by_filter.get_entry(&*subscription.key.filter));
+        streams.map(|(filter, stream)| (&**filter, stream)).collect()
+    }
+
+    /// The lanes in which a session has unread messages.
+    pub(crate) fn unread_lanes<'a>(&'a self, session: &Session) -> Vec<&'a Lane> {
+        if session.cursor >= self.newest {
+            return Vec::new();
+        }
+        let lanes = self.of(session).into_iter().flat_map(|(_, stream)| &stream.lanes);
+        lanes.filter(|lane| lane.after(session.cursor).len() > 0).collect()
+    }
+
+    /// A session's copies of the newest `len_max` unread messages of each lane, oldest first.
+    pub(crate) fn unread(&self, session: &Session, len_max: usize) -> Vec<Delivery> {
+        let newest =
+            self.unread_lanes(session).into_iter().flat_map(|lane| lane.after(session.cursor).rev().take(len_max));
+        let unique: BTreeMap<_, _> = newest.map(|broadcast| (broadcast.delivery.payload, broadcast)).collect();
+        unique.into_values().flat_map(|broadcast| session.copies_of(broadcast)).collect()
+    }
+
+    /// Has the online readers of a stream served.
+    pub(crate) fn request_round(&mut self, filter: &str) {
+        match self.rounds.iter_mut().find(|round| *round.filter == *filter) {
+            Some(round) => round.must_repeat |= round.after != SessionId(0),
+            None => self.rounds.push_back(Round { filter: filter.into(), after: SessionId(0), must_repeat: false }),
+        }
+    }
+}
+
+/// The oldest message after a cursor.
+pub(crate) fn next_in<'a>(lanes: &[&'a Lane], cursor: PayloadId) -> Option<&'a Broadcast> {
+    lanes.iter().filter_map(|lane| lane.after(cursor).next()).min_by_key(|broadcast| broadcast.delivery.payload)
+}
+
+/// Merges a session's unread messages into its backlog, in the order in which a window would take them.
+pub(crate) fn interleave(backlog: impl IntoIterator<Item = Delivery>, unread: Vec<Delivery>) -> Vec<Delivery> {
+    let mut unread = unread.into_iter().peekable();
+    let mut all = Vec::new();
+    for own in backlog {
+        all.extend(std::iter::from_fn(|| unread.next_if(|copy| copy.payload < own.payload)));
+        all.push(own);
+    }
+    all.extend(unread);
+    all
+}
+
+impl State {
+    /// The messages that wait behind a session's window, in the order of delivery.
+    pub fn waiting(&self, session: &Session) -> Vec<Delivery> {
+        let unread = self.data.streams.unread(session, session.stream_limit(self.data.queue_messages));
+        interleave(session.backlog.items().iter(), unread)
+    }
+
+    /// Their number, at a cost that does not depend on it. A message counts once for each stream that holds it.
+    pub fn queued(&self, session: &Session) -> usize {
+        let len_max = session.stream_limit(self.data.queue_messages);
+        let lanes = self.data.streams.unread_lanes(session);
+        session.queued() + lanes.iter().map(|lane| lane.after(session.cursor).len().min(len_max)).sum::<usize>()
+    }
+
+    /// The unread messages of all streams, counted once for each subscriber.
+    pub fn queued_in_streams(&self) -> u64 {
+        self.data.streams.by_filter.values().flat_map(|stream| &stream.lanes).map(Lane::unread).sum()
+    }
+
+    /// The first offline sessions after this one that read any of these streams, in ascending order.
+    pub fn offline_readers(&self, filters: &[Box<str>], after: SessionId, limit: usize) -> Vec<&Session> {
+        let readers = filters.iter().filter_map(|filter| self.index.readers.get(filter));
+        let ids: BTreeSet<_> =
+            readers.flat_map(|readers| readers.offline.range((Excluded(after), Unbounded)).take(limit)).collect();
+        ids.into_iter().take(limit).filter_map(|id| self.session_by_id(*id)).collect()
+    }
+
+    /// The connected sessions that read any of these streams.
+    pub fn online_readers(&self, filters: &[Box<str>]) -> impl Iterator<Item = &Session> {
+        let readers = filters.iter().filter_map(|filter| self.index.readers.get(filter));
+        let ids: BTreeSet<_> = readers.flat_map(|readers| &readers.online).collect();
+        ids.into_iter().filter_map(|id| self.session_by_id(*id))
+    }
+}

@@ -1,0 +1,16 @@
+//! The ways in which the state leaves and enters a replica: entries and snapshots as bytes, backups, and the import of old stores.
+
+mod backup;
+mod encoding;
+mod import;
+mod io;
+mod merge;
+mod migration;
+mod rebuild;
+mod restore;
+mod snapshot;
+
+pub use self::backup::{BackupId, Restore, RestoreProgress, Saved, SavedExtra, SavedItems, SavedSession};
+pub use self::encoding::{EncodingError, FORMAT_VERSION, PreparedEntry, Snapshot};
+pub(crate) use self::import::Migration;
+pub use self::import::{Addressee, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter, Receipt, Stage};

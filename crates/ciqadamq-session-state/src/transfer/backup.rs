@@ -1,0 +1,404 @@
+//! The part of the state that a backup holds, and the commands that restore it.
+//!
+//! [`Saved`] is also the format of backup files, so a change needs a new version of those.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use ciqadamq_core::{
+    Binding, Destination, ExchangeName, ExchangeSettings, PolicyName, QueueDeclaration, QueueOptions, QueuePolicy,
+    QueueSettings,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::amqp::NamedQueue;
+use crate::collections::PagedMap;
+use crate::sessions::{Role, Share};
+use crate::state::Data;
+use crate::streams::next_in;
+use crate::{
+    Blob, Broadcast, Creator, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained,
+    RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription, SubscriptionKey,
+};
+
+/// The checksum of a backup file.
+pub type BackupId = [u8; 32];
+
+/// One step of a restore. Every step may be repeated, on any node.
+///
+/// Queues come back whole. From version 4 on, content that does not fit into the store and its reserves is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restore {
+    /// Needs an empty state. No connection can attach until `End`, so no client finds its session missing.
+    Begin,
+    /// The item with this number, counted from 0. `None` leaves it out.
+    Item(u64, Option<Saved>),
+    /// Ends a restore of this many items.
+    End(u64),
+}
+
+/// An item of a backup. Items are restored in the order of the variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Saved {
+    /// A message's identifier in the backup, its size and its content. The identifiers ascend.
+    Content(PayloadId, u32, Blob),
+    /// A persistent session, without its Will.
+    Session(Box<SavedSession>),
+    /// The messages that wait in a group.
+    Group(SubscriptionKey, Vec<Delivery>),
+    /// The Retained Message of a topic.
+    Retained(Box<str>, Retained),
+}
+
+/// The sessions, groups and Retained Messages of a backup.
+#[derive(Debug)]
+pub struct SavedItems(Data);
+
+/// An item of a backup that needs cluster version 3 or later. These follow the [`Saved`] items.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SavedExtra {
+    /// Some messages of the stream of a filter.
+    Stream(Box<str>, Vec<Broadcast>),
+    /// Client Identifiers, each with its first unread message, and whether it keeps the limits of an online queue.
+    Cursors(Vec<(Box<str>, PayloadId, bool)>),
+    /// A delayed message and its topic. It is due at [`Delivery::expires_at`].
+    Delayed(Box<str>, Delivery),
+    /// A named queue, with some of its binding keys and messages.
+    Queue(Box<str>, QueueSettings, Vec<Box<str>>, Vec<Delivery>),
+    /// [`Self::Delayed`] with the login that it counts against. This and the following variants need version 4.
+    OwnedDelayed(Box<str>, Delivery, Owner),
+    /// The Client Identifiers of group members that are not superusers.
+    OrdinaryMembers(Vec<Box<str>>),
+    /// The messages whose first acknowledgement by a user causes a receipt, each with a hash of that userid.
+    Receipts(Vec<(PayloadId, u64)>),
+    /// An exchange that is not built in.
+    Exchange(ExchangeName, ExchangeSettings),
+    /// A named queue without its plain bindings and its messages, which follow as [`Self::Queue`].
+    Declaration(Box<str>, QueueDeclaration),
+    /// Some of the other bindings that lead to a queue or an exchange.
+    Bindings(Destination, Vec<Binding>),
+    /// The creators of queues, exchanges and bindings. This and the following variants need version 5.
+    Creations(Vec<SavedCreation>),
+    /// The routing headers of a message in a named queue.
+    RoutingHeaders(PayloadId, RoutingHeaders),
+    /// Messages that may cause a receipt, each with its stub.
+    Stubs(Vec<(PayloadId, Delivery)>),
+    /// [`Self::Declaration`] with its options and its creator.
+    FullDeclaration(Box<str>, QueueDeclaration, QueueOptions, Creator),
+    /// A policy for queues and exchanges.
+    Policy(PolicyName, QueuePolicy),
+    /// Dead letters that wait for a route or for the driver.
+    DeadLetters(SavedLetters),
+}
+
+/// The most messages or cursors in one [`SavedExtra`].
+const EXTRA_LEN_MAX: usize = 1000;
+/// The same for bindings, and for messages with a trail, which are larger.
+const LARGE_EXTRA_LEN_MAX: usize = 50;
+
+/// An offline session. The fields are those of [`Session`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedSession {
+    pub(crate) client_id: Box<str>,
+    pub(crate) owner: Owner,
+    pub(crate) node: NodeId,
+    pub(crate) details: Blob,
+    pub(crate) expiry_secs: u32,
+    pub(crate) created_at: Millis,
+    pub(crate) since: Millis,
+    pub(crate) subscriptions: Vec<Subscription>,
+    /// With the Packet Identifier, and whether the client has sent PUBREC.
+    pub(crate) in_flight: Vec<(NonZeroU16, bool, Delivery)>,
+    pub(crate) queue: Vec<Delivery>,
+    pub(crate) inbound: BTreeMap<NonZeroU16, u32>,
+}
+
+/// The progress of the latest restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreProgress {
+    /// The backup.
+    pub backup: BackupId,
+    /// The number of applied items.
+    pub items: u64,
+    /// Whether it has ended.
+    pub is_done: bool,
+    /// The new identifier and the size of each content. Each holds one reference until the end.
+    pub(crate) payloads: PagedMap<PayloadId, (PayloadId, u32)>,
+}
+
+impl State {
+    /// `None` if no backup was ever restored.
+    pub fn restore_progress(&self) -> Option<&RestoreProgress> {
+        self.data.restore.as_ref()
+    }
+
+    /// Whether a restore has begun and not ended.
+    pub fn is_restoring(&self) -> bool {
+        self.data.is_restoring()
+    }
+
+    /// Whether there is no session, no named queue, no exchange, binding or policy, and no Retained Message outside `$SYS`.
+    pub fn is_empty(&self) -> bool {
+        self.data.is_empty()
+    }
+
+    /// The items that would remain if all nodes failed now, without the [`Saved::Content`] that they refer to.
+    ///
+    /// Each session gets its own copies of its streams' messages, and delayed messages and named queues are left out.
+    /// [`Self::into_backup`] does neither.
+    pub fn into_saved(mut self, now: Millis) -> Vec<Saved> {
+        self.fail_all_nodes(now);
+        let queues = self.sessions().map(|session| self.waiting(session)).collect::<Vec<_>>();
+        let mut items: Vec<_> = SavedItems(self.data).iter().collect();
+        for (item, queue) in items.iter_mut().zip(queues) {
+            if let Saved::Session(session) = item {
+                session.queue = queue;
+            }
+        }
+        items
+    }
+
+    /// All that would remain if all nodes failed now, without the [`Saved::Content`] that it refers to.
+    pub fn into_backup(mut self, now: Millis) -> (SavedItems, Vec<SavedExtra>) {
+        self.fail_all_nodes(now);
+        let data = &self.data;
+        let mut extras = Vec::new();
+        for (filter, stream) in data.streams.by_filter.iter() {
+            let all: Vec<Broadcast> = stream.broadcasts().cloned().collect();
+            extras.extend(all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stream(filter.clone(), part.to_vec())));
+        }
+        let cursors = self.sessions().filter_map(|session| {
+            let next = next_in(&data.streams.unread_lanes(session), session.cursor)?;
+            Some((session.client_id.clone(), next.delivery.payload, session.keeps_backlog))
+        });
+        extras.extend(cursors.collect::<Vec<_>>().chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Cursors(part.to_vec())));
+        extras.extend(data.delayed.iter().map(|(delayed, message)| {
+            let delivery = Delivery {
+                payload: delayed.payload,
+                size: message.size,
+                expires_at: delayed.due_at,
+                ..Delivery::default()
+            };
+            match &message.owner {
+                Some(owner) => SavedExtra::OwnedDelayed(message.topic.clone(), delivery, Owner::clone(owner)),
+                None => SavedExtra::Delayed(message.topic.clone(), delivery),
+            }
+        }));
+        extras.extend(self.queue_policies().map(|(name, policy)| SavedExtra::Policy(name.clone(), policy.clone())));
+        extras.extend(save_topology(data));
+        let headers = data.routing_headers.iter();
+        extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
+        extras.extend(self.data.shares.values().flat_map(save_queue));
+        let members =
+            self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
+        let members: Vec<_> = members.map(|session| session.client_id.clone()).collect();
+        extras.extend(members.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::OrdinaryMembers(part.to_vec())));
+        let receipts: Vec<_> = data.reports.receipts.0.iter().copied().collect();
+        extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
+        extras.extend(save_stubs(data));
+        extras.extend(save_creations(data));
+        extras.extend(data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters));
+        (SavedItems(self.data), extras)
+    }
+
+    fn fail_all_nodes(&mut self, now: Millis) {
+        // A push event has the content of its message. Other events have content that the caller's payloads lack.
+        self.index.are_events_muted = true;
+        let limits = Limits {
+            queue_messages: self.data.queue_messages,
+            queue_bytes: u64::MAX,
+            store_messages: 0,
+            store_bytes: 0,
+            retained_per_user: 0,
+        };
+        let records = self.live_processes().map(Record::NodeDown).collect();
+        let mut entry = Entry { leader: Process { node: 0, boot: 0 }, time: now, limits, records };
+        // This state is a copy, so nobody acts on its effects.
+        drop(self.apply(self.applied() + 1, &entry));
+        entry.records.clear();
+        while !self.data.departures.is_empty() || !self.data.streams.rounds.is_empty() || self.data.has_dead_letters() {
+            drop(self.apply(self.applied() + 1, &entry));
+        }
+    }
+}
+
+impl SavedItems {
+    /// Copies one item at a time. The sessions come first, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = Saved> + Send + use<> {
+        let Data { mut sessions, mut shares, retained, .. } = self.0.clone();
+        let sessions = std::mem::take(sessions.uncounted()).into_entries();
+        let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
+        let shares = std::mem::take(shares.uncounted());
+        let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
+        let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
+        let retained = retained.into_entries().filter(|(topic, _)| !is_system(topic));
+        sessions.chain(groups).chain(retained.map(|(topic, retained)| Saved::Retained(topic, retained)))
+    }
+}
+
+impl Data {
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.restore.as_ref().is_some_and(|progress| !progress.is_done)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+            && self.queues().next().is_none()
+            && self.exchanges.is_empty()
+            && self.queue_policies.all.is_empty()
+            && self.retained.keys().all(|topic| is_system(topic))
+    }
+}
+
+impl Saved {
+    /// The login behind the item.
+    pub fn owner_mut(&mut self) -> Option<&mut Owner> {
+        match self {
+            Self::Session(session) => Some(&mut session.owner),
+            Self::Retained(_, retained) => retained.owner.as_deref_mut(),
+            Self::Content(..) | Self::Group(..) => None,
+        }
+    }
+
+    /// The messages that the item refers to.
+    pub fn deliveries_mut(&mut self) -> Vec<&mut Delivery> {
+        match self {
+            Self::Content(..) => Vec::new(),
+            Self::Session(session) => {
+                session.in_flight.iter_mut().map(|(_, _, sent)| sent).chain(&mut session.queue).collect()
+            }
+            Self::Group(_, queue) => queue.iter_mut().collect(),
+            Self::Retained(_, retained) => vec![&mut retained.delivery],
+        }
+    }
+}
+
+impl SavedExtra {
+    /// The messages that the item holds.
+    pub fn deliveries_mut(&mut self) -> Vec<&mut Delivery> {
+        match self {
+            Self::Stream(_, broadcasts) => broadcasts.iter_mut().map(|broadcast| &mut broadcast.delivery).collect(),
+            Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
+            Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
+            Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
+            Self::Policy(..) => Vec::new(),
+            Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
+            Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
+            Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
+            Self::Queue(.., messages) => messages.iter_mut().collect(),
+        }
+    }
+
+    /// The login behind the item.
+    pub fn owner_mut(&mut self) -> Option<&mut Owner> {
+        if let Self::OwnedDelayed(.., owner) = self { Some(owner) } else { None }
+    }
+
+    /// The first cluster version that has this item.
+    pub fn version(&self) -> u16 {
+        let of_messages = match self {
+            Self::Stream(_, broadcasts) => broadcasts.iter().map(|broadcast| broadcast.delivery.version()).max(),
+            Self::Queue(.., messages) => messages.iter().map(Delivery::version).max(),
+            Self::Cursors(_) | Self::Delayed(..) => None,
+            Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
+            Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
+            Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
+            Self::Policy(..) | Self::DeadLetters(_) => return 5,
+        };
+        of_messages.unwrap_or(0).max(3)
+    }
+}
+
+impl NamedQueue {
+    fn needs_full_declaration(&self) -> bool {
+        // Only version 5 has options, and it knows the creator of every queue that it has declared.
+        self.extension.creator != Creator::Unknown
+    }
+}
+
+/// These topics describe the running cluster.
+fn is_system(topic: &str) -> bool {
+    topic.starts_with("$SYS/")
+}
+
+/// It precedes the queues' messages, which may expire during the restore and must then find their way.
+fn save_topology(data: &Data) -> Vec<SavedExtra> {
+    let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !queue.needs_full_declaration();
+    if data.exchanges.is_empty()
+        && data.queue_policies.all.is_empty()
+        && data.queues().all(|(_, queue)| is_plain(queue))
+    {
+        return Vec::new();
+    }
+    let mut items = Vec::new();
+    for (name, settings) in data.exchanges.declared.iter() {
+        items.push(SavedExtra::Exchange(ExchangeName::Named(name.clone()), settings.clone()));
+    }
+    for share in data.shares.values() {
+        let Some(queue) = &share.queue else { continue };
+        let name: Box<str> = share.key.filter.clone();
+        let declaration: QueueDeclaration = queue.declaration();
+        let options: QueueOptions = declaration.options;
+        items.push(match queue.needs_full_declaration() {
+            true => SavedExtra::FullDeclaration(name, declaration, options, queue.extension.creator.clone()),
+            false => SavedExtra::Declaration(name, declaration),
+        });
+    }
+    for (destination, bindings) in data.exchanges.bindings.iter() {
+        let all: Vec<_> = bindings.iter().cloned().collect();
+        items.extend(
+            all.chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Bindings(destination.clone(), part.to_vec())),
+        );
+    }
+    items
+}
+
+fn save_stubs(data: &Data) -> Vec<SavedExtra> {
+    let save =
+        |(message, &(payload, size)): (&PayloadId, &_)| (*message, Delivery { payload, size, ..Delivery::default() });
+    let all: Vec<_> = data.stubs.iter().map(save).collect();
+    all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stubs(part.to_vec())).collect()
+}
+
+fn save_creations(data: &Data) -> Vec<SavedExtra> {
+    let all = data.creations.iter().map(|(resource, creation)| SavedCreation(resource.clone(), creation.clone()));
+    all.collect::<Vec<_>>().chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Creations(part.to_vec())).collect()
+}
+
+fn save_queue(share: &Share) -> Vec<SavedExtra> {
+    let Some(queue) = &share.queue else { return Vec::new() };
+    let mut keys = queue.bindings.iter().cloned();
+    let mut messages = share.backlog.items().iter();
+    let has_addresses =
+        queue.dead_lettering.is_some() || share.backlog.items().iter().any(|queued| queued.is_dead_letter());
+    let messages_max = if has_addresses { LARGE_EXTRA_LEN_MAX } else { EXTRA_LEN_MAX };
+    let parts = keys.len().div_ceil(EXTRA_LEN_MAX).max(messages.len().div_ceil(messages_max)).max(1);
+    let part = |_| {
+        let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
+        let messages = messages.by_ref().take(messages_max).collect();
+        SavedExtra::Queue(share.key.filter.clone(), queue.declaration().settings, keys, messages)
+    };
+    (0..parts).map(part).collect()
+}
+
+fn save(mut session: Session) -> SavedSession {
+    let in_flight =
+        session.window.slots().iter().map(|slot| (slot.packet_id(), slot.is_received, slot.delivery.clone())).collect();
+    let queue = session.backlog.truncate(0);
+    let Session { client_id, owner, node, details, expiry_secs, created_at, since, subscriptions, inbound, .. } =
+        session;
+    SavedSession {
+        client_id,
+        owner,
+        node,
+        details,
+        expiry_secs,
+        created_at,
+        since,
+        subscriptions,
+        in_flight,
+        queue,
+        inbound: inbound.into_inner(),
+    }
+}

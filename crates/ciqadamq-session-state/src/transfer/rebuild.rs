@@ -1,0 +1,161 @@
+//! Derives what a snapshot leaves out: some fields of the data, and the indexes.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+
+use crate::amqp::ExchangeIndex;
+use crate::routes::Subscriber;
+use crate::sessions::{Scheduled, Share};
+use crate::state::{Data, Index, Timer, timer_at};
+use crate::store::{Cost, Counts, Resource};
+use crate::streams::Readers;
+use crate::{Delivery, Options, Session, SessionIdentity, ShareId};
+
+/// Fills the fields that are not encoded. `None` if a Shared Subscription has no group.
+pub(super) fn complete(data: &mut Data) -> Option<()> {
+    let mut groups = BTreeMap::new();
+    data.shares.uncounted().for_each_mut(|id, share| {
+        share.timer = timer_at(share.deadline());
+        if let Some(queue) = &mut share.queue {
+            let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
+            queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
+            let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
+            share.online.extend(consuming.map(|(session, _)| *session));
+        } else {
+            groups.insert(share.key.clone(), *id);
+        }
+    });
+    let streams = data.streams.by_filter.uncounted();
+    let shares = data.shares.uncounted();
+    streams.for_each_mut(|_, stream| stream.timer = timer_at(stream.deadline()));
+    let mut is_whole = true;
+    data.sessions.uncounted().for_each_mut(|_, session| {
+        if let Some(link) = &mut session.link {
+            link.identity = SessionIdentity::new(&session.client_id, &session.owner);
+        }
+        session.derive_user_key();
+        session.window.count_shared();
+        session.timer = Scheduled(session.deadline());
+        let subscriptions = std::mem::take(&mut session.subscriptions);
+        for subscription in &subscriptions {
+            if subscription.key.share.is_some() {
+                match groups.get(&subscription.key).and_then(|id| Some((*id, shares.get_mut(id)?))) {
+                    Some((id, share)) => share.add(id, session, subscription.options),
+                    None => is_whole = false,
+                }
+            } else if session.is_persistent
+                && let Some(stream) = streams.get_mut(&subscription.key.filter)
+            {
+                stream.lanes.iter_mut().for_each(|lane| lane.enter(session.reader()));
+            }
+        }
+        session.subscriptions = subscriptions;
+    });
+    shares.for_each_mut(|_, share| {
+        let owner = share.queue.as_ref().and_then(|queue| data.sessions.get(&queue.owner?));
+        owner.inspect(|owner| share.note_role(owner));
+    });
+    is_whole.then_some(())
+}
+
+impl Index {
+    /// Only reads the data, so a copy goes on sharing its sessions with the original.
+    pub(crate) fn of(data: &Data) -> Self {
+        let mut index = Self { counts: Counts::of(data), ..Self::default() };
+        index.exchanges = ExchangeIndex::of(&data.exchanges);
+        for (name, governed) in data.queue_policies.exchanges.iter() {
+            if let Some(settings) = data.exchanges.settings(name) {
+                index.exchanges.set_policy_alternate(name, settings.kind, governed.alternate.clone());
+            }
+        }
+        data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
+        for (filter, stream) in data.streams.by_filter.iter() {
+            index.readers.insert(filter.clone(), Readers::default());
+            index.routes.insert(filter, Subscriber::Stream, Options::default());
+            index.timers.extend(stream.timer.map(|at| (at, Timer::Stream(filter.clone()))));
+            index.hold_all(stream.broadcasts().map(|broadcast| &broadcast.delivery));
+        }
+        data.sessions.values().for_each(|session| index.add_stored_session(session));
+        for (client_id, will) in data.wills.iter() {
+            index.payloads.hold(will.payload, 0);
+            index.timers.insert((will.retry_at, Timer::Will(client_id.clone())));
+        }
+        data.retained.iter().for_each(|(topic, retained)| index.add_retained(topic, retained));
+        index.hold_all(data.migration.messages.values());
+        for (id, size) in data.restore.iter().flat_map(|restore| restore.payloads.values()) {
+            index.payloads.hold(*id, *size);
+        }
+        for (delayed, message) in data.delayed.iter() {
+            index.add_delayed(*delayed, message);
+        }
+        data.reports.watches.iter().for_each(|(key, watch)| index.add_watch(*key, watch));
+        for (user, (_, until)) in data.revocations.iter() {
+            index.timers.insert((*until, Timer::Revocation(user.clone())));
+        }
+        for (user, absence) in data.absences.iter() {
+            index.add_absence(user, *absence);
+        }
+        index.add_stored_charges(data);
+        data.stubs.values().for_each(|(stub, size)| index.payloads.hold(*stub, *size));
+        data.purged.iter().for_each(|backlog| index.hold_all(backlog.items().iter()));
+        index.announce_bindings();
+        index
+    }
+
+    fn add_stored_charges(&mut self, data: &Data) {
+        for creation in data.creations.values() {
+            self.accounts.add(creation.payer.as_ref(), &creation.cost);
+        }
+        for routing in data.routing_headers.values() {
+            self.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));
+        }
+        for (payer, letter) in data.waiting_letters() {
+            self.accounts.add(payer, &Cost::of_waiting_dead_letter(&letter));
+            self.payloads.hold(letter.payload, letter.size);
+        }
+    }
+
+    fn add_stored_share(&mut self, id: ShareId, share: &Share) {
+        if let Some(queue) = &share.queue {
+            self.queues.insert(share.key.filter.clone(), id);
+            queue.bindings.iter().for_each(|key| self.bindings.insert(key, id));
+            self.memberships.extend(queue.members.keys().map(|session| (*session, id)));
+        } else {
+            self.shares.insert(share.key.clone(), id);
+            self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
+        }
+        self.timers.extend(share.timer.map(|at| (at, Timer::Share(id))));
+        self.hold_all(share.backlog.items().iter());
+    }
+
+    fn add_stored_session(&mut self, session: &Session) {
+        if session.link.is_some()
+            && let Some(userid) = &session.owner.userid
+        {
+            self.presence.add_device(userid);
+        }
+        self.list_session(session);
+        self.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
+        self.timers.extend(timer_at(session.timer.0).map(|at| (at, Timer::Session(session.id))));
+        for subscription in &session.subscriptions {
+            let filter = &subscription.key.filter;
+            if subscription.key.share.is_some() {
+                self.routes.add_member(filter, session.is_persistent);
+                continue;
+            }
+            match self.readers.get_mut(filter).filter(|_| session.is_persistent) {
+                Some(readers) => readers.insert(session),
+                None => {
+                    self.routes.insert(filter, session.subscriber(), subscription.options);
+                }
+            }
+        }
+        self.hold_all(session.in_flight().map(|(_, delivery)| delivery));
+        self.hold_all(session.backlog.items().iter());
+        session.will.as_ref().inspect(|will| self.payloads.hold(will.payload, 0));
+    }
+
+    fn hold_all(&mut self, all: impl Iterator<Item: Borrow<Delivery>>) {
+        all.for_each(|delivery| self.payloads.hold(delivery.borrow().payload, delivery.borrow().size));
+    }
+}

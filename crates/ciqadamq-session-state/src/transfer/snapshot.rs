@@ -1,0 +1,200 @@
+//! The body of a snapshot. Each version appends a part to those of the earlier ones.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use serde::de::DeserializeOwned;
+use serde::ser::{SerializeSeq as _, SerializeTuple as _};
+use serde::{Serialize, Serializer};
+
+use super::encoding::{SNAPSHOT, Tag, check_header};
+use super::io::ReadFlavor;
+use crate::amqp::{Extension, NamedQueue};
+use crate::rules::Rules;
+use crate::sessions::Standing;
+use crate::state::Data;
+use crate::streams::StreamLoss;
+use crate::{Delayed, EncodingError, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
+
+const DISAGREEMENT: EncodingError = EncodingError::Damaged("the parts of a snapshot disagree");
+
+/// The fields that version 3 adds to a session: its cursor, whether it keeps its backlog, and its Receive Maximum.
+type SessionFields = (PayloadId, bool, Option<NonZeroU16>);
+type Pins = BTreeMap<u32, (SessionId, PayloadId)>;
+
+pub(super) struct Body<'a>(pub(super) &'a Data);
+
+/// One value for each session, in their order.
+struct EachSession<'a, T>(&'a Data, fn(&Session) -> T);
+
+struct Decoder<'a>(postcard::Deserializer<'a, ReadFlavor<'a>>);
+
+impl Serialize for Body<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let data = self.0;
+        let mut parts = serializer.serialize_tuple(data.rules.version().into())?;
+        parts.serialize_element(data)?;
+        if let Some(history) = &data.history {
+            parts.serialize_element(history)?;
+        }
+        if data.rules.has_policy {
+            parts.serialize_element(&version_3(data))?;
+        }
+        if data.rules.has_delivery_policy {
+            parts.serialize_element(&version_4(data))?;
+        }
+        if data.rules.has_account_policy {
+            parts.serialize_element(&version_5(data))?;
+        }
+        parts.end()
+    }
+}
+
+/// Reads the header too.
+pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Result<Data, EncodingError> {
+    let mut reader = Decoder(postcard::Deserializer::from_flavor(input));
+    if reader.next::<Tag>() != Ok(SNAPSHOT) {
+        return Err(EncodingError::Damaged("wrong tag"));
+    }
+    let (version, found) = reader.next()?;
+    check_header(group, version, found)?;
+    let mut data: Data = reader.next()?;
+    data.rules = Rules::of(version);
+    if data.rules.has_history {
+        data.history = Some(reader.next()?);
+    }
+    if data.rules.has_policy {
+        read_version_3(&mut reader, &mut data)?;
+    }
+    if data.rules.has_delivery_policy {
+        read_version_4(&mut reader, &mut data)?;
+    }
+    if data.rules.has_account_policy {
+        read_version_5(&mut reader, &mut data)?;
+    }
+    if reader.0.finalize()? { Err(EncodingError::Damaged("trailing bytes")) } else { Ok(data) }
+}
+
+/// It begins with a flag that is always set.
+fn version_3(data: &Data) -> impl Serialize {
+    let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
+    let sessions = EachSession(data, |session| -> SessionFields {
+        (session.cursor, session.keeps_backlog, session.link.as_ref().and_then(|link| link.receive_max))
+    });
+    let queues: Vec<_> = data.queues().collect();
+    (true, policy, queue_messages, streams, departures, delayed, absences, sessions, queues)
+}
+
+fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    if !reader.next::<bool>()? {
+        return Err(DISAGREEMENT);
+    }
+    data.policy = reader.next()?;
+    data.queue_messages = reader.next()?;
+    data.streams = reader.next()?;
+    data.departures = reader.next()?;
+    data.delayed = reader.next()?;
+    data.absences = reader.next()?;
+    reader.each_session(data, |session, (cursor, keeps_backlog, receive_max): SessionFields| {
+        session.cursor = cursor;
+        session.keeps_backlog = keeps_backlog;
+        if let Some(link) = &mut session.link {
+            link.receive_max = receive_max;
+        }
+    })?;
+    for (id, queue) in reader.next::<Vec<(ShareId, NamedQueue)>>()? {
+        let share = data.shares.uncounted().get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
+        share.queue = Some(Box::new(queue));
+    }
+    Ok(())
+}
+
+fn version_4(data: &Data) -> impl Serialize {
+    let Data { delivery_policy, limits, evicted, reports, .. } = data;
+    let standings = EachSession(data, |session| session.standing);
+    let owners: Vec<_> =
+        data.delayed.iter().filter_map(|(key, message)| Some((key, message.owner.as_ref()?))).collect();
+    let pinned = data.shares.iter().filter(|(_, share)| !share.pins.is_empty());
+    let pins: Vec<_> = pinned.map(|(id, share)| (id, &share.pins)).collect();
+    let streams = data.streams.by_filter.iter();
+    let losses: Vec<_> = streams.filter_map(|(filter, stream)| Some((filter, stream.loss?))).collect();
+    let queues: Vec<_> = data.queues().map(|(id, queue)| (id, &queue.dead_lettering, &queue.turns)).collect();
+    (delivery_policy, limits, evicted, reports, standings, owners, pins, losses, &data.exchanges, queues)
+}
+
+fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    data.delivery_policy = reader.next()?;
+    data.limits = reader.next()?;
+    data.evicted = reader.next()?;
+    data.reports = reader.next()?;
+    reader.each_session(data, |session, standing: Standing| session.standing = standing)?;
+    for (key, owner) in reader.next::<Vec<(Delayed, Box<Owner>)>>()? {
+        data.delayed.get_mut(&key).ok_or(DISAGREEMENT)?.owner = Some(owner);
+    }
+    for (id, pins) in reader.next::<Vec<(ShareId, Pins)>>()? {
+        data.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.pins = pins;
+    }
+    for (filter, loss) in reader.next::<Vec<(Box<str>, StreamLoss)>>()? {
+        data.streams.by_filter.uncounted().get_mut(&filter).ok_or(DISAGREEMENT)?.loss = Some(loss);
+    }
+    data.exchanges = reader.next()?;
+    for (id, dead_lettering, turns) in reader.next::<Vec<(ShareId, _, _)>>()? {
+        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        queue.dead_lettering = dead_lettering;
+        queue.turns = turns;
+    }
+    Ok(())
+}
+
+fn version_5(data: &Data) -> impl Serialize {
+    let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
+    let queues: Vec<(ShareId, &Extension)> = data.queues().map(|(id, queue)| (id, &queue.extension)).collect();
+    let of_queues = (queues, &data.referred, &data.queue_policies);
+    (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, of_queues)
+}
+
+fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    data.account_policy = reader.next()?;
+    data.creations = reader.next()?;
+    data.input = reader.next()?;
+    data.routing_headers = reader.next()?;
+    data.stubs = reader.next()?;
+    data.dead_letters = reader.next()?;
+    data.purged = reader.next()?;
+    data.deferred_senders = reader.next()?;
+    for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
+        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        queue.extension = extension;
+    }
+    data.referred = reader.next()?;
+    data.queue_policies = reader.next()?;
+    Ok(())
+}
+
+impl<T: Serialize> Serialize for EachSession<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(data, value) = self;
+        let mut all = serializer.serialize_seq(Some(data.sessions.len()))?;
+        data.sessions.values().try_for_each(|session| all.serialize_element(&value(session)))?;
+        all.end()
+    }
+}
+
+impl Decoder<'_> {
+    fn next<T: DeserializeOwned>(&mut self) -> Result<T, EncodingError> {
+        Ok(T::deserialize(&mut self.0)?)
+    }
+
+    fn each_session<T: DeserializeOwned + Default>(
+        &mut self,
+        data: &mut Data,
+        set: impl Fn(&mut Session, T),
+    ) -> Result<(), EncodingError> {
+        let mut all = self.next::<Vec<T>>()?.into_iter();
+        if all.len() != data.sessions.len() {
+            return Err(DISAGREEMENT);
+        }
+        data.sessions.uncounted().for_each_mut(|_, session| set(session, all.next().unwrap_or_default()));
+        Ok(())
+    }
+}
