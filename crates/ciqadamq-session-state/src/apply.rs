@@ -227,8 +227,13 @@ impl Apply<'_> {
         }
     }
 
+    /// Brings the counts and the timers of the changed sessions, groups and streams up to date.
+    pub(crate) fn recount(&mut self) {
+        self.index.counts.update(self.data, &mut self.index.timers);
+    }
+
     pub(crate) fn release_unused(&mut self) {
-        self.index.counts.update(self.data);
+        self.recount();
         // Forgetting a message frees its stub.
         while !self.out.unused.is_empty() {
             let known = self.out.effects.released.len();

@@ -17,6 +17,7 @@ mod sessions;
 mod state;
 mod store;
 mod streams;
+mod timers;
 mod transfer;
 mod types;
 

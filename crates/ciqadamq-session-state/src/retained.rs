@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::Apply;
 use crate::collections::Table;
-use crate::state::Timer;
 use crate::store::Quota;
+use crate::timers::Timer;
 use crate::types::after;
 use crate::{Delivery, Message, Millis, Owner, Refusal, Retain};
 
@@ -94,7 +94,7 @@ impl Apply<'_> {
         let Some(Retained { delivery, owner, .. }) = self.data.retained.remove(topic) else { return };
         self.index.retained_owned -= usize::from(owner.is_some());
         self.out.unused.push(delivery.payload);
-        self.index.timers.remove(&(delivery.expires_at, Timer::Retained(topic.into())));
+        self.index.timers.cancel(Timer::Retained(topic.into()), delivery.expires_at);
         let Some(owner) = owner else { return };
         self.index.disown(&owner.username, delivery.size);
         if let Some(topics) = self.index.retained_by_user.get_mut(&owner.username)

@@ -14,7 +14,7 @@ mod wills;
 
 pub(crate) use self::delivery::reading_work;
 pub use self::session::Session;
-pub(crate) use self::session::{Role, Scheduled, Standing};
+pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;
 pub(crate) use self::share::Share;
 pub use self::wills::DueWill;

@@ -20,9 +20,10 @@ use crate::events::{Absence, EventTopic, Loss, PresenceIndex, Watch, WatchKey};
 use crate::queue::Backlog;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{Scheduled, Share};
+use crate::sessions::Share;
 use crate::store::{Accounts, COPY_BYTES, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{Readers, Streams};
+use crate::timers::{Timer, Timers};
 use crate::transfer::Migration;
 use crate::{
     AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator,
@@ -174,7 +175,7 @@ pub(crate) struct Index {
     pub(crate) accounts: Accounts,
     pub(crate) routes: Routes,
     pub(crate) payloads: Payloads,
-    pub(crate) timers: BTreeSet<(Millis, Timer)>,
+    pub(crate) timers: Timers,
 }
 
 /// The registered process of a node.
@@ -186,18 +187,6 @@ pub(crate) struct Member {
     pub(crate) is_down: bool,
     /// When that proposal was applied.
     pub(crate) seen: Millis,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timer {
-    Session(SessionId),
-    Share(ShareId),
-    Retained(Box<str>),
-    Will(Box<str>),
-    Revocation(Box<str>),
-    Stream(Box<str>),
-    Absence(Box<str>),
-    Watch(WatchKey),
 }
 
 impl State {
@@ -421,7 +410,7 @@ impl State {
 
     /// When the leader should write [`crate::Record::Expire`].
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.index.timers.first().map(|(at, _)| *at).filter(|at| *at < Millis::MAX)
+        self.index.timers.next()
     }
 
     /// The content that must accompany a snapshot of this state, in ascending order.
@@ -537,7 +526,6 @@ impl Index {
     pub(crate) fn add_session(&mut self, session: &mut Session) {
         session.derive_user_key();
         self.list_session(session);
-        self.schedule(session);
     }
 
     pub(crate) fn list_session(&mut self, session: &Session) {
@@ -553,20 +541,19 @@ impl Index {
     }
 
     pub(crate) fn add_absence(&mut self, userid: &str, absence: Absence) {
-        self.timers.insert((absence.deadline(), Timer::Absence(userid.into())));
+        self.timers.set(Timer::Absence(userid.into()), absence.deadline());
         self.presence.set_absence(userid, absence);
     }
 
     pub(crate) fn remove_absence(&mut self, userid: &str, absence: Absence) {
-        self.timers.remove(&(absence.deadline(), Timer::Absence(userid.into())));
+        self.timers.cancel(Timer::Absence(userid.into()), absence.deadline());
         self.presence.remove_absence(userid);
     }
 
-    pub(crate) fn remove_session(&mut self, session: &mut Session) {
+    pub(crate) fn remove_session(&mut self, session: &Session) {
         self.clients.remove(&session.client_id);
         self.owners.remove(&owner_key(session));
         username_key(session).inspect(|key| _ = self.users.remove(key));
-        self.schedule_at(session, Millis::MAX);
     }
 
     /// Oldest first.
@@ -582,7 +569,7 @@ impl Index {
 
     pub(crate) fn add_retained(&mut self, topic: &str, retained: &Retained) {
         self.payloads.hold(retained.delivery.payload, retained.delivery.size);
-        self.set_timer(Timer::Retained(topic.into()), retained.delivery.expires_at, &mut None);
+        self.timers.set(Timer::Retained(topic.into()), retained.delivery.expires_at);
         if let Some(owner) = &retained.owner {
             self.retained_owned += 1;
             self.retained_by_user.entry(owner.username.clone()).or_default().insert(topic.into());
@@ -600,7 +587,7 @@ impl Index {
 
     pub(crate) fn add_watch(&mut self, key: WatchKey, watch: &Watch) {
         self.watched.extend(watch.connected.iter().map(|session| (*session, key)));
-        self.timers.extend(timer_at(watch.due_at).map(|at| (at, Timer::Watch(key))));
+        self.timers.set(Timer::Watch(key), watch.due_at);
     }
 
     fn own(&mut self, username: &str, size: u32) {
@@ -614,30 +601,4 @@ impl Index {
             self.owned.remove(username);
         }
     }
-
-    pub(crate) fn schedule(&mut self, session: &mut Session) {
-        self.schedule_at(session, session.deadline());
-    }
-
-    fn schedule_at(&mut self, session: &mut Session, at: Millis) {
-        let Scheduled(before) = std::mem::replace(&mut session.timer, Scheduled(at));
-        if before != at {
-            self.set_timer(Timer::Session(session.id), at, &mut timer_at(before));
-        }
-    }
-
-    pub(crate) fn set_timer(&mut self, timer: Timer, at: Millis, current: &mut Option<Millis>) {
-        let at = timer_at(at);
-        if at != *current {
-            if let Some(old) = std::mem::replace(current, at) {
-                self.timers.remove(&(old, timer.clone()));
-            }
-            self.timers.extend(at.map(|at| (at, timer)));
-        }
-    }
-}
-
-/// `None` for a deadline that never comes.
-pub(crate) fn timer_at(deadline: Millis) -> Option<Millis> {
-    (deadline < Millis::MAX).then_some(deadline)
 }

@@ -7,4 +7,4 @@ mod stream;
 pub use self::lane::Broadcast;
 pub(crate) use self::lane::{Lane, Reader};
 pub use self::stream::StreamNotice;
-pub(crate) use self::stream::{Readers, Stream, StreamLoss, Streams, interleave, next_in};
+pub(crate) use self::stream::{Readers, StreamLoss, Streams, interleave, next_in};

@@ -7,7 +7,6 @@ use ciqadamq_core::{
 use super::queue::{Consumption, NamedQueue};
 use crate::apply::{Apply, Outcome};
 use crate::sessions::Share;
-use crate::state::Timer;
 use crate::store::{Cost, Object, Resource};
 use crate::types::after_millis;
 use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, SubscriptionKey};
@@ -174,8 +173,7 @@ impl Apply<'_> {
     /// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
     pub(crate) fn delete_queue(&mut self, id: ShareId) -> usize {
         let count = self.purge_share(id, DiscardCause::Ended);
-        let Some(mut share) = self.data.shares.remove(&id) else { return count };
-        self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
+        let Some(share) = self.data.shares.remove(&id) else { return count };
         self.index.queues.remove(&share.key.filter);
         let name = share.key.filter;
         self.remove_bindings_to(&Destination::Queue(name.clone()));

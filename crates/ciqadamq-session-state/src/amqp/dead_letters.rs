@@ -219,7 +219,7 @@ impl Apply<'_> {
                 None => {
                     self.enqueue_named(*id, &copy, None, &room);
                     // The next queue may have the same creator, whose account must show this copy.
-                    self.index.counts.update(self.data);
+                    self.recount();
                 }
             }
         }

@@ -2,8 +2,9 @@
 
 use super::{Apply, Outcome};
 use crate::sessions::Role;
-use crate::state::{Member, Timer};
+use crate::state::Member;
 use crate::store::Quota;
+use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
     Request,
@@ -148,13 +149,13 @@ impl Apply<'_> {
     }
 
     pub(crate) fn expire(&mut self, limit: u32) {
-        let due = self.index.timers.iter().take_while(|(at, _)| *at <= self.now).take(limit as usize);
-        for key in due.cloned().collect::<Vec<_>>() {
+        let due = self.index.timers.due(self.now).take(limit as usize);
+        for timer in due.cloned().collect::<Vec<_>>() {
             if self.budget == 0 && self.data.rules.budgets_deadlines {
                 break;
             }
-            self.spend(if let Timer::Session(id) = key.1 { self.cost_of(id) } else { 1 });
-            match &key.1 {
+            self.spend(if let Timer::Session(id) = timer { self.cost_of(id) } else { 1 });
+            match &timer {
                 Timer::Stream(filter) => self.expire_stream(filter),
                 Timer::Absence(userid) => self.check_absence(userid),
                 Timer::Watch(key) => self.push_overdue(*key),
@@ -163,10 +164,7 @@ impl Apply<'_> {
                 Timer::Share(id) => self.expire_share(*id),
                 Timer::Retained(topic) => self.clear_retained(topic),
                 Timer::Will(client_id) => self.ask_for_will(client_id),
-                Timer::Revocation(username) => {
-                    self.data.revocations.remove(username);
-                    self.index.timers.remove(&key);
-                }
+                Timer::Revocation(username) => drop(self.forget_revocation(username)),
             }
         }
     }

@@ -30,7 +30,7 @@ impl Apply<'_> {
             self.open_all_streams();
         }
         if self.data.rules.keeps_backend_input && !superseded.keeps_backend_input {
-            self.index.counts.update(self.data);
+            self.recount();
             self.index.counts = Counts::of(self.data);
         }
     }

@@ -1,4 +1,4 @@
-//! A table that notes which values may have changed, so that the counts over it cannot miss a change.
+//! A table that notes which values may have changed, so that its counts and its timers cannot miss a change.
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
@@ -8,19 +8,24 @@ use std::ops::Deref;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::table::Table;
+use crate::Millis;
+use crate::timers::{Timer, Timers};
 
 pub(crate) trait Counted: Clone {
     /// A value's part of the counts.
     type Tally: Debug + Clone + Eq;
 
     fn tally(&self) -> Self::Tally;
+
+    /// When its timer is due.
+    fn deadline(&self) -> Millis;
 }
 
 /// The encoding is that of the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tracked<K: Ord, V: Counted> {
     table: Table<K, V>,
-    changed: Changed<K, V::Tally>,
+    changed: Changed<K, (V::Tally, Millis)>,
 }
 
 /// A list of this many keys is searched without an index.
@@ -72,7 +77,7 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
     {
         let value = self.table.get_mut(key)?;
-        self.changed.note(key, || Some(value.tally()));
+        self.changed.note(key, || Some((value.tally(), value.deadline())));
         Some(value)
     }
 
@@ -88,7 +93,7 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Q: Ord + ToOwned<Owned: Into<K>> + ?Sized,
     {
         let value = self.table.remove(key)?;
-        self.changed.note(key, || Some(value.tally()));
+        self.changed.note(key, || Some((value.tally(), value.deadline())));
         Some(value)
     }
 
@@ -97,13 +102,22 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         &mut self.table
     }
 
-    /// Visits the values whose tallies have changed since the last call, in no order. The caller corrects the counts.
-    pub(crate) fn take_differences(&mut self, mut visit: impl FnMut(Difference<K, V::Tally>)) {
+    /// Moves the timers of the values that have changed since the last call, and visits those whose tallies differ, in no
+    /// order. The caller corrects the counts.
+    pub(crate) fn take_differences(
+        &mut self,
+        timers: &mut Timers,
+        timer: impl Fn(&K) -> Timer,
+        mut visit: impl FnMut(Difference<K, V::Tally>),
+    ) {
         if self.changed.tallies.is_empty() {
             return;
         }
         for (key, before) in self.changed.tallies.drain(..) {
-            let after = self.table.get(&key).map(Counted::tally);
+            let (before, deadline) = before.unzip();
+            let value = self.table.get(&key);
+            timers.change(|| timer(&key), deadline, value.map(Counted::deadline));
+            let after = value.map(Counted::tally);
             if before != after {
                 visit(Difference { key, before, after });
             }

@@ -6,7 +6,7 @@ use std::ops::Bound::Included;
 use super::devices::{Device, Devices};
 use super::event::{EventTopic, Watch, WatchKey};
 use crate::apply::Apply;
-use crate::state::Timer;
+use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     Blob, Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, SessionId,
@@ -199,7 +199,7 @@ impl Apply<'_> {
 
     pub(crate) fn take_watch(&mut self, key: WatchKey) -> Option<Watch> {
         let watch = self.data.reports.watches.remove(&key)?;
-        self.index.timers.remove(&(watch.due_at, Timer::Watch(key)));
+        self.index.timers.cancel(Timer::Watch(key), watch.due_at);
         for session in &watch.connected {
             self.index.watched.remove(&(*session, key));
         }

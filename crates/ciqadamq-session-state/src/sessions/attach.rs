@@ -46,7 +46,7 @@ impl Apply<'_> {
             created_at: self.now,
             ..Session::default()
         });
-        self.index.remove_session(&mut session);
+        self.index.remove_session(&session);
         let reader = session.reader();
         let earlier_user = session.limited_user();
         session.keeps_backlog = false;

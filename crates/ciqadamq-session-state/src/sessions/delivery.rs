@@ -10,7 +10,6 @@ use std::num::NonZeroU16;
 use super::share::Share;
 use crate::apply::{Apply, Output};
 use crate::rules::Rules;
-use crate::state::Timer;
 use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
@@ -37,7 +36,6 @@ impl Apply<'_> {
         let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
         let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
         self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
-        self.index.schedule(session);
         if has_room {
             self.refill(id);
         }
@@ -106,7 +104,6 @@ impl Apply<'_> {
                 (Some((_, Next::Share(id))), _) => {
                     let Some(share) = self.data.shares.get_mut(&id) else { break };
                     self.out.offer_shared(session, id, share, self.now);
-                    self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
                     fronts.pop();
                     fronts.extend(front_of(id, share));
                 }
@@ -134,7 +131,6 @@ impl Apply<'_> {
                 }
             }
         }
-        self.index.schedule(session);
         let waits_for_member = |id: &&ShareId| {
             let first = self.data.shares.get(*id).and_then(|share| share.backlog.items().front());
             first.is_some_and(|first| first.affinity().is_some())
@@ -170,7 +166,6 @@ impl Apply<'_> {
         let len_max = if room.keeps_all(kind) { u64::MAX } else { before.messages.saturating_add(copies_max) };
         dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
         self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
-        self.index.schedule(session);
     }
 }
 

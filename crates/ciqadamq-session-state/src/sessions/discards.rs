@@ -65,7 +65,6 @@ impl Apply<'_> {
             let sent = session.window.extract(|slot| slot.delivery.qos != QoS::ExactlyOnce);
             purged.extend(sent.into_iter().map(|slot| slot.delivery));
         }
-        self.index.schedule(session);
         // Direct messages may wait behind the purged ones.
         self.out.wake(session);
         self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));

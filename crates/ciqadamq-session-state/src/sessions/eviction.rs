@@ -2,7 +2,6 @@
 
 use crate::apply::Apply;
 use crate::queue::Class;
-use crate::state::Timer;
 use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId};
 
 impl Apply<'_> {
@@ -17,7 +16,6 @@ impl Apply<'_> {
             Some(_) => Class::AtMostOnce,
         };
         if let Some(dropped) = session.backlog.drop_one(class_max) {
-            self.index.schedule(session);
             // Direct messages may wait behind it.
             self.out.wake(session);
             self.out.unused.push(dropped.payload);
@@ -58,7 +56,6 @@ impl Apply<'_> {
     pub(crate) fn evict_from_share(&mut self, id: ShareId) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let dropped = share.backlog.drop_one(Class::Private);
-        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
         self.discard_shared(id, dropped, DiscardCause::StoreFull);
         self.data.evicted += 1;
     }
@@ -66,7 +63,6 @@ impl Apply<'_> {
     pub(crate) fn drop_events(&mut self, id: ShareId, position: usize, count: usize, cause: DiscardCause) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let dropped: Vec<_> = (0..count).filter_map(|_| share.backlog.remove(position)).collect();
-        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
         self.discard_shared(id, dropped, cause);
     }
 }

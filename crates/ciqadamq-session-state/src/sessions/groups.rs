@@ -9,7 +9,6 @@ use super::session::{Link, Role};
 use super::share::Share;
 use crate::apply::{Apply, Outcome};
 use crate::queue::{Slot, Source};
-use crate::state::Timer;
 use crate::store::{QueueKind, Quota, Room, window_max};
 use crate::{
     Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
@@ -62,9 +61,8 @@ impl Apply<'_> {
             Some(cause) => self.discard_shared(id, [delivery], cause),
             None => self.append_shared(id, delivery, room),
         }
-        match self.data.shares.get_mut(&id).filter(|_| were_members_busy) {
-            Some(share) => self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer),
-            None => drop(self.changed_shares.insert(id)),
+        if !were_members_busy {
+            self.changed_shares.insert(id);
         }
     }
 
@@ -86,8 +84,6 @@ impl Apply<'_> {
     pub(crate) fn dispatch(&mut self, id: ShareId) {
         while self.dispatch_by_affinity(id) || self.dispatch_in_turn(id) {}
         self.trim_queue(id);
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
-        self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
     }
 
     /// Whether a named queue may give a session another message. A user's consumer has at most a fair share of the store.

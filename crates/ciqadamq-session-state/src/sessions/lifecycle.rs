@@ -4,7 +4,7 @@ use ciqadamq_core::Revision;
 
 use crate::apply::Apply;
 use crate::events::Visit;
-use crate::state::Timer;
+use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
@@ -114,8 +114,8 @@ impl Apply<'_> {
                 break;
             }
         }
-        let Some(mut session) = self.data.sessions.remove(&id) else { return };
-        self.index.remove_session(&mut session);
+        let Some(session) = self.data.sessions.remove(&id) else { return };
+        self.index.remove_session(&session);
         let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
         self.out.unused.extend(will.map(|will| will.payload));
         self.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
@@ -125,13 +125,10 @@ impl Apply<'_> {
     }
 
     pub(crate) fn revoke(&mut self, username: &str, before: Revision, clear_retained: bool) {
-        let (until, mut floor) = (after(self.now, REVOCATION_SECS), before);
-        if let Some((earlier, at)) = self.data.revocations.remove(username) {
-            self.index.timers.remove(&(at, Timer::Revocation(username.into())));
-            floor = floor.max(earlier);
-        }
+        let until = after(self.now, REVOCATION_SECS);
+        let floor = self.forget_revocation(username).map_or(before, |earlier| earlier.max(before));
         self.data.revocations.insert(username.into(), (floor, until));
-        self.index.timers.insert((until, Timer::Revocation(username.into())));
+        self.index.timers.set(Timer::Revocation(username.into()), until);
 
         for id in self.index.sessions_of(self.data, username).map(|session| session.id).collect::<Vec<_>>() {
             if self.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
@@ -153,6 +150,13 @@ impl Apply<'_> {
         }
     }
 
+    /// Returns the first login revision that was valid.
+    pub(crate) fn forget_revocation(&mut self, username: &str) -> Option<Revision> {
+        let (floor, until) = self.data.revocations.remove(username)?;
+        self.index.timers.cancel(Timer::Revocation(username.into()), until);
+        Some(floor)
+    }
+
     /// Acts on a session's deadlines that have passed, and schedules the next one.
     pub(crate) fn check_deadlines(&mut self, id: SessionId) {
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
@@ -160,7 +164,6 @@ impl Apply<'_> {
             return self.end(id, EndReason::Expired, true);
         }
         self.out.discard(Some(&session.client_id), session.backlog.expire(self.now), DropReason::Expired);
-        self.index.schedule(session);
         if session.will_at() <= self.now {
             self.make_will_due(id);
         }

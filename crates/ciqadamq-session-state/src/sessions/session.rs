@@ -6,15 +6,15 @@ use std::num::NonZeroU16;
 use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{Empty, Sparse, impl_empty};
+use crate::collections::{Counted, Empty, Sparse, impl_empty};
 use crate::queue::{Backlog, Slot, Window};
 use crate::routes::{Subscriber, merge};
-use crate::store::{QueueKind, user_key};
+use crate::store::{Holding, QueueKind, Tally, user_key};
 use crate::streams::Reader;
 use crate::types::after;
 use crate::{
     Blob, Broadcast, ConnectionId, Delivery, Epoch, Handle, Millis, Owner, PayloadId, Process, QoS, Recipient,
-    SessionId, SessionIdentity, ShareId, Subscription, SubscriptionKey,
+    SessionId, SessionIdentity, ShareId, Subscription, SubscriptionKey, Totals,
 };
 
 /// The holder of a Client Identifier.
@@ -62,8 +62,6 @@ pub struct Session {
     pub(crate) user_key: u64,
     #[serde(skip)]
     pub(crate) shares: Sparse<BTreeSet<ShareId>>,
-    #[serde(skip)]
-    pub(crate) timer: Scheduled,
 }
 
 // With its reference counts, a session then fits the allocator's size class of 256 bytes.
@@ -77,16 +75,6 @@ impl_empty!(BTreeSet<ShareId> = BTreeSet::new());
 pub(crate) struct StoredWill {
     pub(crate) payload: PayloadId,
     pub(crate) delay_secs: u32,
-}
-
-/// The time of a session's timer, or `Millis::MAX` if it has none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Scheduled(pub(crate) Millis);
-
-impl Default for Scheduled {
-    fn default() -> Self {
-        Self(Millis::MAX)
-    }
 }
 
 /// What has been learnt about a session since its latest login.
@@ -218,10 +206,6 @@ impl Session {
         self.will.as_ref().map_or(Millis::MAX, |will| self.offline_for(will.delay_secs))
     }
 
-    pub(crate) fn deadline(&self) -> Millis {
-        self.expires_at().min(self.will_at()).min(self.backlog.deadline())
-    }
-
     pub(crate) fn has_room(&self) -> bool {
         self.link.as_ref().is_some_and(|link| self.window.has_room(link.window, link.window_bytes))
     }
@@ -269,5 +253,30 @@ impl Link {
     /// commits `Bind` before it sends one, and all that was assigned to it after its death can return to the group.
     pub(crate) fn must_bind(&self, slot: &Slot) -> bool {
         slot.delivery.source().is_some() && slot.delivery.qos == QoS::ExactlyOnce && slot.position >= self.bound
+    }
+}
+
+impl Counted for Session {
+    type Tally = Tally;
+
+    fn tally(&self) -> Tally {
+        let persistent = u64::from(self.is_persistent);
+        let offline = u64::from(self.link.is_none());
+        let queued = self.queued() as u64;
+        let in_flight = self.in_flight().len() as u64;
+        let totals = Totals {
+            persistent,
+            persistent_messages: persistent * (queued + in_flight),
+            queued,
+            in_flight,
+            offline,
+            offline_subscriptions: offline * self.subscriptions.len() as u64,
+            offline_shared: offline * self.shares.len() as u64,
+        };
+        Tally { node: self.node, totals, holding: Holding::of_session(self) }
+    }
+
+    fn deadline(&self) -> Millis {
+        self.expires_at().min(self.will_at()).min(self.backlog.deadline())
     }
 }

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::session::Role;
 use crate::amqp::NamedQueue;
+use crate::collections::Counted;
 use crate::queue::Backlog;
-use crate::store::QueueKind;
+use crate::store::{Holding, QueueKind};
 use crate::{Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage};
 
 /// The group of a Shared Subscription, or a named queue. The filter in a queue's key is its name.
@@ -35,8 +36,6 @@ pub(crate) struct Share {
     /// Version 4 encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) pins: BTreeMap<u32, (SessionId, PayloadId)>,
-    #[serde(skip)]
-    pub(crate) timer: Option<Millis>,
 }
 
 impl Share {
@@ -51,7 +50,6 @@ impl Share {
             online: BTreeSet::new(),
             users: BTreeMap::new(),
             pins: BTreeMap::new(),
-            timer: None,
         }
     }
 
@@ -96,15 +94,6 @@ impl Share {
         self.queue.as_ref()?.user
     }
 
-    pub(crate) fn deadline(&self) -> Millis {
-        let expiry = match self.queue {
-            Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
-            None => self.backlog.deadline(),
-        };
-        let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
-        self.ends_at.min(expiry).min(retry)
-    }
-
     /// The dead letters that it keeps, if it is one of the backend's queues. Those of a user count in its account.
     pub(crate) fn held_for_backend(&self) -> Option<&Backlog> {
         let held: &Backlog = &self.queue.as_ref()?.extension.held.letters;
@@ -134,4 +123,21 @@ pub struct GroupSummary<'a> {
     pub online: usize,
     /// Messages that wait for a member.
     pub backlog: usize,
+}
+
+impl Counted for Share {
+    type Tally = Option<Holding>;
+
+    fn tally(&self) -> Self::Tally {
+        Holding::of_share(self)
+    }
+
+    fn deadline(&self) -> Millis {
+        let expiry = match self.queue {
+            Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
+            None => self.backlog.deadline(),
+        };
+        let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
+        self.ends_at.min(expiry).min(retry)
+    }
 }

@@ -5,7 +5,6 @@ use ciqadamq_core::is_valid_filter;
 use super::share::Share;
 use crate::apply::{Apply, Outcome};
 use crate::routes::Subscriber;
-use crate::state::Timer;
 use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
@@ -130,8 +129,7 @@ impl Apply<'_> {
         let left = if has_ended { share.backlog.truncate(0) } else { Vec::new() };
         self.discard_shared(id, expired, DiscardCause::Expired);
         self.discard_shared(id, left, DiscardCause::Ended);
-        if has_ended && let Some(mut share) = self.data.shares.remove(&id) {
-            self.index.set_timer(Timer::Share(id), Millis::MAX, &mut share.timer);
+        if has_ended && let Some(share) = self.data.shares.remove(&id) {
             self.index.routes.remove(&share.key.filter, Subscriber::Share(id));
             self.index.shares.remove(&share.key);
         }

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::session::StoredWill;
 use crate::apply::{Apply, Outcome};
-use crate::state::Timer;
 use crate::store::Quota;
+use crate::timers::Timer;
 use crate::types::after;
 use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will};
 
@@ -42,8 +42,8 @@ impl Apply<'_> {
     pub(crate) fn make_will_due(&mut self, id: SessionId) {
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let Some(payload) = session.will.take().map(|will| will.payload) else { return };
-        self.index.schedule(session);
-        let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: self.now };
+        let will =
+            DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: Millis::MAX };
         let client_id = session.client_id.clone();
         let payer = session.payer();
         self.defer_sender(payload, payer);
@@ -53,15 +53,15 @@ impl Apply<'_> {
 
     pub(crate) fn ask_for_will(&mut self, client_id: &str) {
         let Some(will) = self.data.wills.get_mut(client_id) else { return };
-        self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        self.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
         will.retry_at = after(self.now, WILL_RETRY_SECS);
-        self.index.timers.insert((will.retry_at, Timer::Will(client_id.into())));
+        self.index.timers.set(Timer::Will(client_id.into()), will.retry_at);
         self.out.tell(Effect::WillDue(client_id.into()));
     }
 
     pub(crate) fn clear_will(&mut self, client_id: &str) {
         let Some(will) = self.data.wills.remove(client_id) else { return };
-        self.index.timers.remove(&(will.retry_at, Timer::Will(client_id.into())));
+        self.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
         self.data.deferred_senders.remove(&will.payload);
         self.out.unused.push(will.payload);
         self.out.woken.extend(self.holder(client_id).and_then(Session::connection));

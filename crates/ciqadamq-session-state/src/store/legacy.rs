@@ -4,7 +4,6 @@ use super::admission::{Demand, Quota};
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
-use crate::state::Timer;
 use crate::{DropReason, Limits, LossReason, Overflow, Refusal, SessionId, ShareId, Usage};
 
 /// The most messages that are dropped for one new message.
@@ -67,12 +66,10 @@ impl Apply<'_> {
             Victim::Session(id) => {
                 let Some(session) = self.data.sessions.get_mut(&id) else { return };
                 self.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
-                self.index.schedule(session);
             }
             Victim::Share(id) => {
                 let Some(share) = self.data.shares.get_mut(&id) else { return };
                 self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
-                self.index.set_timer(Timer::Share(id), share.deadline(), &mut share.timer);
             }
             Victim::Lane(filter, at) => {
                 let Some(stream) = self.data.streams.by_filter.get_mut(&filter) else { return };

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use super::ranking::{Holding, QueueId, Ranking};
 use crate::collections::{Counted, Difference};
-use crate::sessions::Share;
 use crate::state::Data;
-use crate::streams::Stream;
-use crate::{NodeId, Session, SessionId};
+use crate::timers::{Timer, Timers};
+use crate::{NodeId, SessionId};
 
 /// The sessions that were last connected to one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,9 +38,9 @@ pub(crate) struct Counts {
 /// One session's part of the [`Counts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tally {
-    node: NodeId,
-    totals: Totals,
-    holding: Option<Holding>,
+    pub(crate) node: NodeId,
+    pub(crate) totals: Totals,
+    pub(crate) holding: Option<Holding>,
 }
 
 impl Totals {
@@ -76,13 +75,18 @@ impl Counts {
         counts
     }
 
-    pub(crate) fn update(&mut self, data: &mut Data) {
-        data.sessions.take_differences(|difference| self.change_session(difference));
-        data.shares.take_differences(|Difference { key, before, after }| {
-            self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
-            data.input.note_change(key);
-        });
-        data.streams.by_filter.take_differences(|difference| self.change_stream(difference));
+    pub(crate) fn update(&mut self, data: &mut Data, timers: &mut Timers) {
+        data.sessions.take_differences(timers, |id| Timer::Session(*id), |difference| self.change_session(difference));
+        data.shares.take_differences(
+            timers,
+            |id| Timer::Share(*id),
+            |Difference { key, before, after }| {
+                self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
+                data.input.note_change(key);
+            },
+        );
+        let timer = |filter: &Box<str>| Timer::Stream(filter.clone());
+        data.streams.by_filter.take_differences(timers, timer, |difference| self.change_stream(difference));
     }
 
     fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
@@ -113,42 +117,5 @@ impl Counts {
         for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
             self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before, after);
         }
-    }
-}
-
-impl Counted for Session {
-    type Tally = Tally;
-
-    fn tally(&self) -> Tally {
-        let persistent = u64::from(self.is_persistent);
-        let offline = u64::from(self.link.is_none());
-        let queued = self.queued() as u64;
-        let in_flight = self.in_flight().len() as u64;
-        let totals = Totals {
-            persistent,
-            persistent_messages: persistent * (queued + in_flight),
-            queued,
-            in_flight,
-            offline,
-            offline_subscriptions: offline * self.subscriptions.len() as u64,
-            offline_shared: offline * self.shares.len() as u64,
-        };
-        Tally { node: self.node, totals, holding: Holding::of_session(self) }
-    }
-}
-
-impl Counted for Share {
-    type Tally = Option<Holding>;
-
-    fn tally(&self) -> Self::Tally {
-        Holding::of_share(self)
-    }
-}
-
-impl Counted for Stream {
-    type Tally = [Option<Holding>; 2];
-
-    fn tally(&self) -> Self::Tally {
-        self.lanes.each_ref().map(Holding::of_lane)
     }
 }

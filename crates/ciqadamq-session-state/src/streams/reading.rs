@@ -8,11 +8,10 @@ use super::stream::{Readers, Round, Stream};
 use crate::apply::{Apply, Output, cause_of};
 use crate::routes::Subscriber;
 use crate::sessions::reading_work;
-use crate::state::Timer;
 use crate::store::{QueueKind, Room};
 use crate::{
-    Broadcast, Delivery, DiscardCause, DropReason, HolderKind, LossReason, Message, Millis, PayloadId, Session,
-    SessionId, StreamNotice, Usage,
+    Broadcast, Delivery, DiscardCause, DropReason, HolderKind, LossReason, Message, PayloadId, Session, SessionId,
+    StreamNotice, Usage,
 };
 
 /// The readers of one stream that are served before the next stream has its turn.
@@ -225,10 +224,6 @@ impl Apply<'_> {
                 self.out.remove(filter, lane.pop(), LossReason::QueueFull);
             }
         }
-        let deadline = stream.deadline();
-        if stream.timer.unwrap_or(Millis::MAX) != deadline {
-            self.index.set_timer(Timer::Stream(filter.into()), deadline, &mut stream.timer);
-        }
     }
 
     /// Removes the messages of all streams that meet a condition. They are not counted as dropped.
@@ -253,9 +248,8 @@ impl Apply<'_> {
     }
 
     pub(crate) fn close_stream(&mut self, filter: &str) {
-        let Some(mut stream) = self.data.streams.by_filter.remove(filter) else { return };
+        let Some(stream) = self.data.streams.by_filter.remove(filter) else { return };
         self.out.unused.extend(stream.broadcasts().map(|broadcast| broadcast.delivery.payload));
-        self.index.set_timer(Timer::Stream(filter.into()), Millis::MAX, &mut stream.timer);
         self.index.routes.remove(filter, Subscriber::Stream);
         self.index.readers.remove(filter);
     }

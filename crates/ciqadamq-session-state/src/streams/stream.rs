@@ -10,7 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use serde::{Deserialize, Serialize};
 
 use super::lane::Lane;
-use crate::collections::Tracked;
+use crate::collections::{Counted, Tracked};
+use crate::store::Holding;
 use crate::{
     Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, PayloadId, QoS, Session, SessionId, State,
 };
@@ -47,8 +48,6 @@ pub(crate) struct Stream {
     /// Version 4 encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) loss: Option<StreamLoss>,
-    #[serde(skip)]
-    pub(crate) timer: Option<Millis>,
 }
 
 /// The QoS 1 and 2 messages that a stream has dropped before everybody had read them.
@@ -85,10 +84,6 @@ pub(crate) struct Readers {
 impl Stream {
     pub(crate) fn lane_for(&mut self, qos: QoS) -> &mut Lane {
         &mut self.lanes[usize::from(qos != QoS::AtMostOnce)]
-    }
-
-    pub(crate) fn deadline(&self) -> Millis {
-        self.lanes[0].deadline().min(self.lanes[1].deadline())
     }
 
     pub(crate) fn broadcasts(&self) -> impl Iterator<Item = &Broadcast> {
@@ -208,5 +203,17 @@ impl State {
         let readers = filters.iter().filter_map(|filter| self.index.readers.get(filter));
         let ids: BTreeSet<_> = readers.flat_map(|readers| &readers.online).collect();
         ids.into_iter().filter_map(|id| self.session_by_id(*id))
+    }
+}
+
+impl Counted for Stream {
+    type Tally = [Option<Holding>; 2];
+
+    fn tally(&self) -> Self::Tally {
+        self.lanes.each_ref().map(Holding::of_lane)
+    }
+
+    fn deadline(&self) -> Millis {
+        self.lanes[0].deadline().min(self.lanes[1].deadline())
     }
 }

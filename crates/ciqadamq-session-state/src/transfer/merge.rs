@@ -103,7 +103,6 @@ impl Apply<'_> {
             self.index.payloads.hold(delivery.payload, delivery.size);
             session.backlog.insert(at, delivery);
         }
-        self.index.schedule(session);
         self.refill(id);
     }
 

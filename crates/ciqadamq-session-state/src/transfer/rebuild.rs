@@ -4,18 +4,19 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use crate::amqp::ExchangeIndex;
+use crate::collections::Counted;
 use crate::routes::Subscriber;
-use crate::sessions::{Scheduled, Share};
-use crate::state::{Data, Index, Timer, timer_at};
+use crate::sessions::Share;
+use crate::state::{Data, Index};
 use crate::store::{Cost, Counts, Resource};
 use crate::streams::Readers;
+use crate::timers::Timer;
 use crate::{Delivery, Options, Session, SessionIdentity, ShareId};
 
 /// Fills the fields that are not encoded. `None` if a Shared Subscription has no group.
 pub(super) fn complete(data: &mut Data) -> Option<()> {
     let mut groups = BTreeMap::new();
     data.shares.uncounted().for_each_mut(|id, share| {
-        share.timer = timer_at(share.deadline());
         if let Some(queue) = &mut share.queue {
             let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
             queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
@@ -27,7 +28,6 @@ pub(super) fn complete(data: &mut Data) -> Option<()> {
     });
     let streams = data.streams.by_filter.uncounted();
     let shares = data.shares.uncounted();
-    streams.for_each_mut(|_, stream| stream.timer = timer_at(stream.deadline()));
     let mut is_whole = true;
     data.sessions.uncounted().for_each_mut(|_, session| {
         if let Some(link) = &mut session.link {
@@ -35,7 +35,6 @@ pub(super) fn complete(data: &mut Data) -> Option<()> {
         }
         session.derive_user_key();
         session.window.count_shared();
-        session.timer = Scheduled(session.deadline());
         let subscriptions = std::mem::take(&mut session.subscriptions);
         for subscription in &subscriptions {
             if subscription.key.share.is_some() {
@@ -72,13 +71,13 @@ impl Index {
         for (filter, stream) in data.streams.by_filter.iter() {
             index.readers.insert(filter.clone(), Readers::default());
             index.routes.insert(filter, Subscriber::Stream, Options::default());
-            index.timers.extend(stream.timer.map(|at| (at, Timer::Stream(filter.clone()))));
+            index.timers.set(Timer::Stream(filter.clone()), stream.deadline());
             index.hold_all(stream.broadcasts().map(|broadcast| &broadcast.delivery));
         }
         data.sessions.values().for_each(|session| index.add_stored_session(session));
         for (client_id, will) in data.wills.iter() {
             index.payloads.hold(will.payload, 0);
-            index.timers.insert((will.retry_at, Timer::Will(client_id.clone())));
+            index.timers.set(Timer::Will(client_id.clone()), will.retry_at);
         }
         data.retained.iter().for_each(|(topic, retained)| index.add_retained(topic, retained));
         index.hold_all(data.migration.messages.values());
@@ -90,7 +89,7 @@ impl Index {
         }
         data.reports.watches.iter().for_each(|(key, watch)| index.add_watch(*key, watch));
         for (user, (_, until)) in data.revocations.iter() {
-            index.timers.insert((*until, Timer::Revocation(user.clone())));
+            index.timers.set(Timer::Revocation(user.clone()), *until);
         }
         for (user, absence) in data.absences.iter() {
             index.add_absence(user, *absence);
@@ -124,7 +123,7 @@ impl Index {
             self.shares.insert(share.key.clone(), id);
             self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
         }
-        self.timers.extend(share.timer.map(|at| (at, Timer::Share(id))));
+        self.timers.set(Timer::Share(id), share.deadline());
         self.hold_all(share.backlog.items().iter());
     }
 
@@ -136,7 +135,7 @@ impl Index {
         }
         self.list_session(session);
         self.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
-        self.timers.extend(timer_at(session.timer.0).map(|at| (at, Timer::Session(session.id))));
+        self.timers.set(Timer::Session(session.id), session.deadline());
         for subscription in &session.subscriptions {
             let filter = &subscription.key.filter;
             if subscription.key.share.is_some() {
