@@ -6,7 +6,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::changes::{add_delayed, delay, index_delayed, publish_delayed, remove_delayed, remove_delayed_of};
+use crate::collections::{Owned, owner};
 use crate::{Millis, Owner, PayloadId, State};
+
+owner!(ByDelayed);
 
 /// Names a delayed message. They are published in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

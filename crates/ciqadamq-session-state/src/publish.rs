@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage,
+    Route, RoutedMessage, SessionId, Usage, retained,
 };
 
 impl Apply<'_> {
@@ -34,7 +34,7 @@ impl Apply<'_> {
         let (message, stub) = detached.as_ref().map_or((message, None), |(message, stub)| (message, Some(stub)));
         if message.retain == Retain::Clear {
             // This precedes the quota check, so that clients can empty a full store.
-            self.clear_retained(&message.topic);
+            retained::clear_retained(self, &message.topic);
         }
         let has_publisher = quota.has_publisher();
         let entering = Entering {
@@ -133,7 +133,7 @@ impl Apply<'_> {
             // The limit that has not refused it must not drop a copy either.
             self.sender.iter_mut().for_each(|sender| sender.is_over_quota = false);
         }
-        self.check_retained(message, quota)?;
+        retained::check_retained(self, message, quota)?;
         let absent_users = self.absent_users(message, &matches);
         let mut demand = self.demand(message, &matches, quota, absent_users.len());
         demand.usage += stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
@@ -142,7 +142,7 @@ impl Apply<'_> {
         let admitted = self.data.rules.fixes_room_at_admission.then(|| self.room(quota));
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
         delivery.is_fanout = self.data.rules.marks_fanout && self.data.policy.is_fanout(&message.topic);
-        self.retain(message, &delivery, self.now);
+        retained::retain(self, message, &delivery, self.now);
         self.await_acknowledgements(message, stub, &delivery, &matches);
         let room = admitted.unwrap_or_else(|| self.room(quota));
         let room = if entering.is_refusable { room.without_refusals() } else { room };

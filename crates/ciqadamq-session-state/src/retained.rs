@@ -6,11 +6,14 @@ use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::Apply;
-use crate::collections::Table;
+use crate::collections::{Owned, Table, owner};
+use crate::state::Index;
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
 use crate::{Delivery, Message, Millis, Owner, Refusal, Retain};
+
+owner!(ByRetained);
 
 /// The Retained Message of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,49 +80,63 @@ fn next_candidate(filter: &str, topic: &str) -> Option<String> {
     Some([topic, "\0"].concat())
 }
 
-impl Apply<'_> {
-    pub(crate) fn retain(&mut self, message: &Message, delivery: &Delivery, since: Millis) {
-        let Retain::Set { expiry_secs, owner } = &message.retain else { return };
-        self.clear_retained(&message.topic);
-        let retained = Retained {
-            delivery: Delivery { expires_at: after(since, *expiry_secs), ..delivery.clone() },
-            queue_expiry_secs: self.session_expiry_secs(message),
-            owner: owner.clone().map(Box::new),
-        };
-        self.index.add_retained(&message.topic, &retained);
-        self.data.retained.insert(message.topic.clone(), retained);
-    }
+pub(crate) fn retain(cx: &mut Apply<'_>, message: &Message, delivery: &Delivery, since: Millis) {
+    let Retain::Set { expiry_secs, owner } = &message.retain else { return };
+    clear_retained(cx, &message.topic);
+    let retained = Retained {
+        delivery: Delivery { expires_at: after(since, *expiry_secs), ..delivery.clone() },
+        queue_expiry_secs: cx.session_expiry_secs(message),
+        owner: owner.clone().map(Box::new),
+    };
+    insert_retained(cx, &message.topic, retained);
+}
 
-    pub(crate) fn clear_retained(&mut self, topic: &str) {
-        let Some(Retained { delivery, owner, .. }) = self.data.retained.remove(topic) else { return };
-        self.index.retained_owned -= usize::from(owner.is_some());
-        self.out.unused.push(delivery.payload);
-        self.index.timers.cancel(Timer::Retained(topic.into()), delivery.expires_at);
-        let Some(owner) = owner else { return };
-        self.index.disown(&owner.username, delivery.size);
-        if let Some(topics) = self.index.retained_by_user.get_mut(&owner.username)
-            && topics.remove(topic)
-            && topics.is_empty()
-        {
-            self.index.retained_by_user.remove(&owner.username);
-        }
-    }
+/// The topic must have none.
+pub(crate) fn insert_retained(cx: &mut Apply<'_>, topic: &str, retained: Retained) {
+    debug_assert!(!cx.data.retained.contains_key(topic));
+    index_retained(cx.index, topic, &retained);
+    cx.data.retained.edit().insert(topic.into(), retained);
+}
 
-    /// Applies the limits of a user's Retained Messages.
-    pub(crate) fn check_retained(&self, message: &Message, quota: Quota) -> Result<(), Refusal> {
-        let Retain::Set { owner: Some(owner), .. } = &message.retain else { return Ok(()) };
-        if !self.data.rules.limits_delayed_retained && matches!(quota, Quota::Delayed { .. }) {
-            return Ok(());
-        }
-        let count_max = self.limits.retained_per_user as usize;
-        let topics = self.index.retained_by_user.get(&owner.username);
-        let is_own = topics.is_some_and(|topics| topics.contains(&message.topic));
-        let replaced = self.data.retained.get(&message.topic).filter(|_| is_own);
-        let is_counted_out = !is_own && count_max > 0 && topics.is_some_and(|topics| topics.len() >= count_max);
-        let grows = replaced.is_none_or(|replaced| replaced.delivery.size < message.size.get());
-        if is_counted_out || grows && self.owns_too_much(&owner.username) {
-            return Err(Refusal::TooManyRetained);
-        }
-        Ok(())
+pub(crate) fn index_retained(index: &mut Index, topic: &str, Retained { delivery, owner, .. }: &Retained) {
+    index.payloads.hold(delivery.payload, delivery.size);
+    index.timers.set(Timer::Retained(topic.into()), delivery.expires_at);
+    if let Some(owner) = owner {
+        *index.retained_owned.edit() += 1;
+        index.retained_by_user.edit().entry(owner.username.clone()).or_default().insert(topic.into());
+        index.accounts.add_owned(&owner.username, delivery.size);
     }
+}
+
+pub(crate) fn clear_retained(cx: &mut Apply<'_>, topic: &str) {
+    let Some(Retained { delivery, owner, .. }) = cx.data.retained.edit().remove(topic) else { return };
+    *cx.index.retained_owned.edit() -= usize::from(owner.is_some());
+    cx.out.unused.push(delivery.payload);
+    cx.index.timers.cancel(Timer::Retained(topic.into()), delivery.expires_at);
+    let Some(owner) = owner else { return };
+    cx.index.accounts.remove_owned(&owner.username, delivery.size);
+    if let Some(topics) = cx.index.retained_by_user.edit().get_mut(&owner.username)
+        && topics.remove(topic)
+        && topics.is_empty()
+    {
+        cx.index.retained_by_user.edit().remove(&owner.username);
+    }
+}
+
+/// Applies the limits of a user's Retained Messages.
+pub(crate) fn check_retained(cx: &Apply<'_>, message: &Message, quota: Quota) -> Result<(), Refusal> {
+    let Retain::Set { owner: Some(owner), .. } = &message.retain else { return Ok(()) };
+    if !cx.data.rules.limits_delayed_retained && matches!(quota, Quota::Delayed { .. }) {
+        return Ok(());
+    }
+    let count_max = cx.limits.retained_per_user as usize;
+    let topics = cx.index.retained_by_user.get(&owner.username);
+    let is_own = topics.is_some_and(|topics| topics.contains(&message.topic));
+    let replaced = cx.data.retained.get(&message.topic).filter(|_| is_own);
+    let is_counted_out = !is_own && count_max > 0 && topics.is_some_and(|topics| topics.len() >= count_max);
+    let grows = replaced.is_none_or(|replaced| replaced.delivery.size < message.size.get());
+    if is_counted_out || grows && cx.owns_too_much(&owner.username) {
+        return Err(Refusal::TooManyRetained);
+    }
+    Ok(())
 }

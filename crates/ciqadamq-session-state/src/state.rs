@@ -13,11 +13,12 @@ pub use self::invariants::Violation;
 pub use self::listing::{QueueHolder, QueueSummary};
 use self::listing::{owner_key, username_key, with_hash_of};
 use crate::amqp::{Bindings, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
-use crate::collections::{Set, Table, Tracked};
-use crate::delayed::DelayedMessage;
+use crate::collections::{Owned, Set, Table, Tracked};
+use crate::delayed::{ByDelayed, DelayedMessage};
 use crate::entry::History;
 use crate::events::{Absence, EventTopic, Loss, PresenceIndex, Watch, WatchKey};
 use crate::queue::Backlog;
+use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
 use crate::sessions::Share;
@@ -43,7 +44,9 @@ pub struct State {
 }
 
 /// The contents of a snapshot. A copy shares the sessions and their messages.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// A cluster version leaves the tables of later versions empty. See [`Owned`] for who may change a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Data {
     pub(crate) applied: u64,
     pub(crate) last_id: u64,
@@ -51,70 +54,45 @@ pub(crate) struct Data {
     pub(crate) members: BTreeMap<NodeId, Member>,
     pub(crate) sessions: Tracked<SessionId, Session>,
     pub(crate) shares: Tracked<ShareId, Share>,
-    pub(crate) retained: Table<Box<str>, Retained>,
+    pub(crate) retained: Owned<Table<Box<str>, Retained>, ByRetained>,
     /// By Client Identifier.
     pub(crate) wills: Table<Box<str>, DueWill>,
     /// By user name: the first valid login revision, and when it is forgotten.
     pub(crate) revocations: Table<Box<str>, (Revision, Millis)>,
     pub(crate) migration: Migration,
     pub(crate) restore: Option<RestoreProgress>,
-    /// A snapshot has each of the following fields in the part of the version that added it. Earlier versions leave
-    /// them empty.
-    #[serde(skip)]
     pub(crate) rules: Rules,
-    #[serde(skip)]
     pub(crate) history: Option<History>,
-    #[serde(skip)]
     pub(crate) policy: Policy,
     /// [`Limits::queue_messages`] of the last entry, for queries.
-    #[serde(skip)]
     pub(crate) queue_messages: u32,
-    #[serde(skip)]
     pub(crate) streams: Streams,
-    #[serde(skip)]
     pub(crate) departures: VecDeque<Departure>,
     /// Each holds one reference to its payload.
-    #[serde(skip)]
-    pub(crate) delayed: Table<Delayed, DelayedMessage>,
+    pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
     /// By userid.
-    #[serde(skip)]
     pub(crate) absences: Table<Box<str>, Absence>,
-    #[serde(skip)]
     pub(crate) delivery_policy: DeliveryPolicy,
     /// The limits of the last entry, which the ranking of the queues depends on.
-    #[serde(skip)]
     pub(crate) limits: Option<Limits>,
     /// The messages that a full store has dropped.
-    #[serde(skip)]
     pub(crate) evicted: u64,
-    #[serde(skip)]
     pub(crate) reports: Reports,
-    #[serde(skip)]
     pub(crate) exchanges: Exchanges,
-    #[serde(skip)]
     pub(crate) account_policy: AccountPolicy,
-    #[serde(skip)]
     pub(crate) creations: Table<Resource, Creation>,
-    #[serde(skip)]
     pub(crate) input: Input,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.
-    #[serde(skip)]
     pub(crate) deferred_senders: Table<PayloadId, Payer>,
     /// By message, for those that a queue may dead-letter.
-    #[serde(skip)]
     pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,
     /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
-    #[serde(skip)]
     pub(crate) stubs: Table<PayloadId, (PayloadId, u32)>,
-    #[serde(skip)]
     pub(crate) dead_letters: DeadLetters,
     /// The dead letters that wait for the driver.
-    #[serde(skip)]
     pub(crate) referred: Outgoing,
-    #[serde(skip)]
     pub(crate) queue_policies: Policies,
     /// The backlogs of purges, whose references later entries release. None is empty.
-    #[serde(skip)]
     pub(crate) purged: VecDeque<Backlog>,
 }
 
@@ -159,12 +137,10 @@ pub(crate) struct Index {
     pub(crate) exchanges: ExchangeIndex,
     /// Set in a copy of the state that must publish no event with new content.
     pub(crate) are_events_muted: bool,
-    pub(crate) retained_by_user: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
+    pub(crate) retained_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Box<str>>>, ByRetained>,
     /// The number of topics in `retained_by_user`.
-    pub(crate) retained_owned: usize,
-    pub(crate) delayed_by_user: BTreeMap<Box<str>, BTreeSet<Delayed>>,
-    /// By user name: the retained and delayed messages, which a full store cannot drop.
-    pub(crate) owned: BTreeMap<Box<str>, Usage>,
+    pub(crate) retained_owned: Owned<usize, ByRetained>,
+    pub(crate) delayed_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Delayed>>, ByDelayed>,
     /// The connections that each [`Watch`] waits for.
     pub(crate) watched: BTreeSet<(SessionId, WatchKey)>,
     pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
@@ -351,7 +327,7 @@ impl State {
 
     /// The number of those topics.
     pub fn retained_owned(&self) -> usize {
-        self.index.retained_owned
+        *self.index.retained_owned
     }
 
     /// The number of sessions, clean ones included.
@@ -567,38 +543,8 @@ impl Index {
         self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
     }
 
-    pub(crate) fn add_retained(&mut self, topic: &str, retained: &Retained) {
-        self.payloads.hold(retained.delivery.payload, retained.delivery.size);
-        self.timers.set(Timer::Retained(topic.into()), retained.delivery.expires_at);
-        if let Some(owner) = &retained.owner {
-            self.retained_owned += 1;
-            self.retained_by_user.entry(owner.username.clone()).or_default().insert(topic.into());
-            self.own(&owner.username, retained.delivery.size);
-        }
-    }
-
-    pub(crate) fn add_delayed(&mut self, delayed: Delayed, message: &DelayedMessage) {
-        self.payloads.hold(delayed.payload, message.size);
-        if let Some(owner) = &message.owner {
-            self.delayed_by_user.entry(owner.username.clone()).or_default().insert(delayed);
-            self.own(&owner.username, message.size);
-        }
-    }
-
     pub(crate) fn add_watch(&mut self, key: WatchKey, watch: &Watch) {
         self.watched.extend(watch.connected.iter().map(|session| (*session, key)));
         self.timers.set(Timer::Watch(key), watch.due_at);
-    }
-
-    fn own(&mut self, username: &str, size: u32) {
-        *self.owned.entry(username.into()).or_default() += Usage::of(size);
-    }
-
-    pub(crate) fn disown(&mut self, username: &str, size: u32) {
-        let Some(owned) = self.owned.get_mut(username) else { return };
-        *owned -= Usage::of(size);
-        if owned.messages == 0 {
-            self.owned.remove(username);
-        }
     }
 }

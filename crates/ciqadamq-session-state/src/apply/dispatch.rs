@@ -7,7 +7,7 @@ use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request,
+    Request, delayed, retained,
 };
 
 impl Apply<'_> {
@@ -27,8 +27,10 @@ impl Apply<'_> {
             }
             Operation::Purge(handle) => return Ok(Reply::Published(self.purge(handle.session))),
             Operation::PurgeGroup(key) => return self.purge_group(key),
-            Operation::Delay(delay) => return self.delay(delay),
-            Operation::PublishDelayed(delayed, message) => return self.publish_delayed(*delayed, message.as_deref()),
+            Operation::Delay(delay) => return delayed::delay(self, delay),
+            Operation::PublishDelayed(delayed, message) => {
+                return delayed::publish_delayed(self, *delayed, message.as_deref());
+            }
             Operation::Restore(restore) => return self.restore_extra(restore.0, restore.1, &restore.2),
             Operation::Queue(command) => return self.queue_command(command, None),
             Operation::QueueFor(command, user) => return self.queue_command(command, Some(user)),
@@ -162,7 +164,7 @@ impl Apply<'_> {
                 Timer::Session(id) => self.check_deadlines(*id),
                 Timer::Share(id) if self.data.queue(*id).is_some() => self.expire_queue(*id),
                 Timer::Share(id) => self.expire_share(*id),
-                Timer::Retained(topic) => self.clear_retained(topic),
+                Timer::Retained(topic) => retained::clear_retained(self, topic),
                 Timer::Will(client_id) => self.ask_for_will(client_id),
                 Timer::Revocation(username) => drop(self.forget_revocation(username)),
             }

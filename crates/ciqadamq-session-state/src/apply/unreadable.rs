@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Apply;
 use crate::store::Cost;
-use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId};
+use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, retained};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
@@ -37,11 +37,11 @@ impl Apply<'_> {
         self.extract_from_streams(|payload| lost.contains(&payload));
         let delayed = self.data.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
         for delayed in delayed.copied().collect::<Vec<_>>() {
-            self.remove_delayed(delayed);
+            delayed::remove_delayed(self, delayed);
         }
         let retained = self.data.retained.iter().filter(|(_, retained)| is_lost(&retained.delivery));
         for topic in retained.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {
-            self.clear_retained(&topic);
+            retained::clear_retained(self, &topic);
         }
         let wills = self.data.wills.iter().filter(|(_, will)| lost.contains(&will.payload));
         for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {

@@ -8,7 +8,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice,
+    Session, SessionId, StreamNotice, delayed, retained,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -136,7 +136,7 @@ impl Apply<'_> {
             }
         }
         if clear_retained {
-            self.remove_delayed_of(username, before);
+            delayed::remove_delayed_of(self, username, before);
         }
         let wills = self.data.wills.iter().filter(|(_, will)| will.owner.is_revoked_by(username, before));
         for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
@@ -145,7 +145,7 @@ impl Apply<'_> {
         for topic in self.index.retained_by_user.get(username).filter(|_| clear_retained).cloned().unwrap_or_default() {
             let owner = self.data.retained.get(&topic).and_then(|retained| retained.owner.as_ref());
             if owner.is_some_and(|owner| owner.is_revoked_by(username, before)) {
-                self.clear_retained(&topic);
+                retained::clear_retained(self, &topic);
             }
         }
     }

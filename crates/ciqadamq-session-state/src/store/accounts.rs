@@ -2,8 +2,8 @@
 //!
 //! A user is a userid. The backend's logins have no account.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use ahash::RandomState;
 use ciqadamq_core::{Binding, Destination, Headers};
@@ -59,6 +59,8 @@ pub(crate) struct Accounts {
     pub(super) others: HashMap<u64, AccountSums, RandomState>,
     /// Those of all users together.
     objects: Objects,
+    /// By user name: the retained and delayed messages, which a full store cannot drop.
+    owned: BTreeMap<Box<str>, Usage>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -123,6 +125,23 @@ impl Accounts {
         if sums.bytes == 0 {
             entry.remove();
         }
+    }
+
+    pub(crate) fn add_owned(&mut self, username: &str, size: u32) {
+        *self.owned.entry(username.into()).or_default() += Usage::of(size);
+    }
+
+    pub(crate) fn remove_owned(&mut self, username: &str, size: u32) {
+        debug_assert!(self.owned.contains_key(username), "a message is removed from an account that lacks it");
+        let Some(owned) = self.owned.get_mut(username) else { return };
+        *owned -= Usage::of(size);
+        if owned.messages == 0 {
+            self.owned.remove(username);
+        }
+    }
+
+    pub(super) fn owned(&self, username: &str) -> Option<Usage> {
+        self.owned.get(username).copied()
     }
 
     pub(crate) fn dead_letters(&self, user: u64) -> Usage {

@@ -122,8 +122,8 @@ impl Apply<'_> {
     /// A user's retained and delayed messages cannot be dropped, so together they stop growing as a backlog does.
     pub(crate) fn owns_too_much(&self, username: &str) -> bool {
         let budget = Budget::left(&self.limits, self.index.charged(self.data));
-        let owned = self.index.owned.get(username).filter(|_| self.data.rules.limits_owned_messages);
-        owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(*owned))
+        let owned = self.index.accounts.owned(username).filter(|_| self.data.rules.limits_owned_messages);
+        owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(owned))
     }
 
     /// Hands content to the driver. The caller owns one reference.

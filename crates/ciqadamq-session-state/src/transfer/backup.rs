@@ -12,7 +12,7 @@ use ciqadamq_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::amqp::NamedQueue;
-use crate::collections::PagedMap;
+use crate::collections::{PagedMap, Table};
 use crate::sessions::{Role, Share};
 use crate::state::Data;
 use crate::streams::next_in;
@@ -232,7 +232,7 @@ impl SavedItems {
         let shares = std::mem::take(shares.uncounted());
         let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
         let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
-        let retained = retained.into_entries().filter(|(topic, _)| !is_system(topic));
+        let retained = Table::clone(&retained).into_entries().filter(|(topic, _)| !is_system(topic));
         sessions.chain(groups).chain(retained.map(|(topic, retained)| Saved::Retained(topic, retained)))
     }
 }

@@ -9,7 +9,6 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::io::{Bytes, ReadFlavor, WriteFlavor};
-use super::rebuild::complete;
 use super::snapshot::{Body, decode_snapshot};
 use crate::state::{Data, Index};
 use crate::{Blob, Change, Entry, LATEST_VERSION, RaftGroupId, Record, State, VersionedEntry};
@@ -179,9 +178,7 @@ impl State {
     }
 
     fn decode_input(group: RaftGroupId, input: ReadFlavor<'_>) -> Result<Self, EncodingError> {
-        let mut data = decode_snapshot(group, input)?;
-        complete(&mut data).ok_or(EncodingError::Damaged("a shared subscription has no group"))?;
-        Ok(Snapshot(data).into_state())
+        Ok(Snapshot(decode_snapshot(group, input)?).into_state())
     }
 }
 

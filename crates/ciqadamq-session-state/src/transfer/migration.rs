@@ -4,7 +4,7 @@ use super::import::{Migration, Rank, SessionCopy};
 use crate::apply::{Apply, Outcome};
 use crate::{
     Blob, Delivery, EndReason, Epoch, Import, ImportPhase, ImportedDelivery, ImportedSession, Message, Millis,
-    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage,
+    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage, retained,
 };
 
 impl Apply<'_> {
@@ -184,9 +184,9 @@ impl Apply<'_> {
             return Reply::Duplicate;
         }
         self.data.migration.retained.insert(message.topic.clone(), rank);
-        self.clear_retained(&message.topic);
+        retained::clear_retained(self, &message.topic);
         let delivery = self.store_message(message, Millis::MAX);
-        self.retain(message, &delivery, created_at);
+        retained::retain(self, message, &delivery, created_at);
         self.out.unused.push(delivery.payload);
         Reply::Done
     }

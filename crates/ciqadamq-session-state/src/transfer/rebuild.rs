@@ -4,57 +4,70 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use crate::amqp::ExchangeIndex;
-use crate::collections::Counted;
+use crate::collections::{Counted, Owned, Table, Tracked};
+use crate::delayed::DelayedMessage;
 use crate::routes::Subscriber;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
 use crate::store::{Cost, Counts, Resource};
-use crate::streams::Readers;
+use crate::streams::{Readers, Streams};
 use crate::timers::Timer;
-use crate::{Delivery, Options, Session, SessionIdentity, ShareId};
+use crate::{Delayed, Delivery, Options, Session, SessionId, SessionIdentity, ShareId, delayed, retained};
 
-/// Fills the fields that are not encoded. `None` if a Shared Subscription has no group.
-pub(super) fn complete(data: &mut Data) -> Option<()> {
-    let mut groups = BTreeMap::new();
-    data.shares.uncounted().for_each_mut(|id, share| {
-        if let Some(queue) = &mut share.queue {
-            let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
-            queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
-            let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
-            share.online.extend(consuming.map(|(session, _)| *session));
-        } else {
-            groups.insert(share.key.clone(), *id);
-        }
-    });
-    let streams = data.streams.by_filter.uncounted();
-    let shares = data.shares.uncounted();
-    let mut is_whole = true;
-    data.sessions.uncounted().for_each_mut(|_, session| {
-        if let Some(link) = &mut session.link {
-            link.identity = SessionIdentity::new(&session.client_id, &session.owner);
-        }
-        session.derive_user_key();
-        session.window.count_shared();
-        let subscriptions = std::mem::take(&mut session.subscriptions);
-        for subscription in &subscriptions {
-            if subscription.key.share.is_some() {
-                match groups.get(&subscription.key).and_then(|id| Some((*id, shares.get_mut(id)?))) {
-                    Some((id, share)) => share.add(id, session, subscription.options),
-                    None => is_whole = false,
-                }
-            } else if session.is_persistent
-                && let Some(stream) = streams.get_mut(&subscription.key.filter)
-            {
-                stream.lanes.iter_mut().for_each(|lane| lane.enter(session.reader()));
+/// The tables whose values a snapshot holds in several parts, while they are decoded.
+#[derive(Default)]
+pub(super) struct Parts {
+    pub(super) sessions: Tracked<SessionId, Session>,
+    pub(super) shares: Tracked<ShareId, Share>,
+    pub(super) streams: Streams,
+    pub(super) delayed: Table<Delayed, DelayedMessage>,
+}
+
+impl Parts {
+    /// Fills the fields that are not encoded, and gives the tables to their owners. `None` if a Shared Subscription has no group.
+    pub(super) fn complete(mut self, data: Data) -> Option<Data> {
+        let mut groups = BTreeMap::new();
+        self.shares.uncounted().for_each_mut(|id, share| {
+            if let Some(queue) = &mut share.queue {
+                let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
+                queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
+                let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
+                share.online.extend(consuming.map(|(session, _)| *session));
+            } else {
+                groups.insert(share.key.clone(), *id);
             }
-        }
-        session.subscriptions = subscriptions;
-    });
-    shares.for_each_mut(|_, share| {
-        let owner = share.queue.as_ref().and_then(|queue| data.sessions.get(&queue.owner?));
-        owner.inspect(|owner| share.note_role(owner));
-    });
-    is_whole.then_some(())
+        });
+        let streams = self.streams.by_filter.uncounted();
+        let shares = self.shares.uncounted();
+        let mut is_whole = true;
+        self.sessions.uncounted().for_each_mut(|_, session| {
+            if let Some(link) = &mut session.link {
+                link.identity = SessionIdentity::new(&session.client_id, &session.owner);
+            }
+            session.derive_user_key();
+            session.window.count_shared();
+            let subscriptions = std::mem::take(&mut session.subscriptions);
+            for subscription in &subscriptions {
+                if subscription.key.share.is_some() {
+                    match groups.get(&subscription.key).and_then(|id| Some((*id, shares.get_mut(id)?))) {
+                        Some((id, share)) => share.add(id, session, subscription.options),
+                        None => is_whole = false,
+                    }
+                } else if session.is_persistent
+                    && let Some(stream) = streams.get_mut(&subscription.key.filter)
+                {
+                    stream.lanes.iter_mut().for_each(|lane| lane.enter(session.reader()));
+                }
+            }
+            session.subscriptions = subscriptions;
+        });
+        shares.for_each_mut(|_, share| {
+            let owner = share.queue.as_ref().and_then(|queue| self.sessions.get(&queue.owner?));
+            owner.inspect(|owner| share.note_role(owner));
+        });
+        let Self { sessions, shares, streams, delayed } = self;
+        is_whole.then(|| Data { sessions, shares, streams, delayed: Owned::new(delayed), ..data })
+    }
 }
 
 impl Index {
@@ -79,13 +92,13 @@ impl Index {
             index.payloads.hold(will.payload, 0);
             index.timers.set(Timer::Will(client_id.clone()), will.retry_at);
         }
-        data.retained.iter().for_each(|(topic, retained)| index.add_retained(topic, retained));
+        data.retained.iter().for_each(|(topic, retained)| retained::index_retained(&mut index, topic, retained));
         index.hold_all(data.migration.messages.values());
         for (id, size) in data.restore.iter().flat_map(|restore| restore.payloads.values()) {
             index.payloads.hold(*id, *size);
         }
         for (delayed, message) in data.delayed.iter() {
-            index.add_delayed(*delayed, message);
+            delayed::index_delayed(&mut index, *delayed, message);
         }
         data.reports.watches.iter().for_each(|(key, watch)| index.add_watch(*key, watch));
         for (user, (_, until)) in data.revocations.iter() {

@@ -11,7 +11,7 @@ use crate::sessions::Role;
 use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Broadcast, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage,
+    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, retained,
 };
 
 impl Apply<'_> {
@@ -98,7 +98,7 @@ impl Apply<'_> {
 
     pub(crate) fn restore_delayed(&mut self, topic: Box<str>, delivery: &Delivery, owner: Option<Owner>) {
         let delayed = Delayed { due_at: delivery.expires_at, payload: delivery.payload };
-        self.add_delayed(delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
+        delayed::add_delayed(self, delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
     }
 
     pub(crate) fn restore_dead_letters(&mut self, SavedLetters { id, name, giver, letters }: SavedLetters) {
@@ -235,10 +235,7 @@ impl Apply<'_> {
             }
             // The API or a bridge has published a newer one.
             Saved::Retained(topic, _) if self.data.retained.contains_key(&topic) => {}
-            Saved::Retained(topic, retained) => {
-                self.index.add_retained(&topic, &retained);
-                self.data.retained.insert(topic, retained);
-            }
+            Saved::Retained(topic, retained) => retained::insert_retained(self, &topic, retained),
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 
 use super::encoding::{SNAPSHOT, Tag, check_header};
 use super::io::ReadFlavor;
+use super::rebuild::Parts;
 use crate::amqp::{Extension, NamedQueue};
 use crate::rules::Rules;
 use crate::sessions::Standing;
@@ -33,7 +34,7 @@ impl Serialize for Body<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let data = self.0;
         let mut parts = serializer.serialize_tuple(data.rules.version().into())?;
-        parts.serialize_element(data)?;
+        parts.serialize_element(&version_1(data))?;
         if let Some(history) = &data.history {
             parts.serialize_element(history)?;
         }
@@ -58,21 +59,38 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     let (version, found) = reader.next()?;
     check_header(group, version, found)?;
-    let mut data: Data = reader.next()?;
-    data.rules = Rules::of(version);
+    let mut data = Data { rules: Rules::of(version), ..Data::default() };
+    let mut parts = Parts::default();
+    read_version_1(&mut reader, &mut data, &mut parts)?;
     if data.rules.has_history {
         data.history = Some(reader.next()?);
     }
     if data.rules.has_policy {
-        read_version_3(&mut reader, &mut data)?;
+        read_version_3(&mut reader, &mut data, &mut parts)?;
     }
     if data.rules.has_delivery_policy {
-        read_version_4(&mut reader, &mut data)?;
+        read_version_4(&mut reader, &mut data, &mut parts)?;
     }
     if data.rules.has_account_policy {
-        read_version_5(&mut reader, &mut data)?;
+        read_version_5(&mut reader, &mut data, &mut parts)?;
     }
-    if reader.0.finalize()? { Err(EncodingError::Damaged("trailing bytes")) } else { Ok(data) }
+    if reader.0.finalize()? {
+        return Err(EncodingError::Damaged("trailing bytes"));
+    }
+    parts.complete(data).ok_or(EncodingError::Damaged("a shared subscription has no group"))
+}
+
+fn version_1(data: &Data) -> impl Serialize {
+    let Data { applied, last_id, last_will_index, members, sessions, shares, retained, wills, .. } = data;
+    let counters = (applied, last_id, last_will_index);
+    (counters, members, sessions, shares, retained, wills, &data.revocations, &data.migration, &data.restore)
+}
+
+fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
+    (data.applied, data.last_id, data.last_will_index) = reader.next()?;
+    (data.members, parts.sessions, parts.shares, data.retained) = reader.next()?;
+    (data.wills, data.revocations, data.migration, data.restore) = reader.next()?;
+    Ok(())
 }
 
 /// It begins with a flag that is always set.
@@ -85,17 +103,17 @@ fn version_3(data: &Data) -> impl Serialize {
     (true, policy, queue_messages, streams, departures, delayed, absences, sessions, queues)
 }
 
-fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     if !reader.next::<bool>()? {
         return Err(DISAGREEMENT);
     }
     data.policy = reader.next()?;
     data.queue_messages = reader.next()?;
-    data.streams = reader.next()?;
+    parts.streams = reader.next()?;
     data.departures = reader.next()?;
-    data.delayed = reader.next()?;
+    parts.delayed = reader.next()?;
     data.absences = reader.next()?;
-    reader.each_session(data, |session, (cursor, keeps_backlog, receive_max): SessionFields| {
+    reader.each_session(parts, |session, (cursor, keeps_backlog, receive_max): SessionFields| {
         session.cursor = cursor;
         session.keeps_backlog = keeps_backlog;
         if let Some(link) = &mut session.link {
@@ -103,7 +121,7 @@ fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), Encod
         }
     })?;
     for (id, queue) in reader.next::<Vec<(ShareId, NamedQueue)>>()? {
-        let share = data.shares.uncounted().get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
+        let share = parts.shares.uncounted().get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
         share.queue = Some(Box::new(queue));
     }
     Ok(())
@@ -122,24 +140,24 @@ fn version_4(data: &Data) -> impl Serialize {
     (delivery_policy, limits, evicted, reports, standings, owners, pins, losses, &data.exchanges, queues)
 }
 
-fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     data.delivery_policy = reader.next()?;
     data.limits = reader.next()?;
     data.evicted = reader.next()?;
     data.reports = reader.next()?;
-    reader.each_session(data, |session, standing: Standing| session.standing = standing)?;
+    reader.each_session(parts, |session, standing: Standing| session.standing = standing)?;
     for (key, owner) in reader.next::<Vec<(Delayed, Box<Owner>)>>()? {
-        data.delayed.get_mut(&key).ok_or(DISAGREEMENT)?.owner = Some(owner);
+        parts.delayed.get_mut(&key).ok_or(DISAGREEMENT)?.owner = Some(owner);
     }
     for (id, pins) in reader.next::<Vec<(ShareId, Pins)>>()? {
-        data.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.pins = pins;
+        parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.pins = pins;
     }
     for (filter, loss) in reader.next::<Vec<(Box<str>, StreamLoss)>>()? {
-        data.streams.by_filter.uncounted().get_mut(&filter).ok_or(DISAGREEMENT)?.loss = Some(loss);
+        parts.streams.by_filter.uncounted().get_mut(&filter).ok_or(DISAGREEMENT)?.loss = Some(loss);
     }
     data.exchanges = reader.next()?;
     for (id, dead_lettering, turns) in reader.next::<Vec<(ShareId, _, _)>>()? {
-        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        let queue = parts.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
         queue.dead_lettering = dead_lettering;
         queue.turns = turns;
     }
@@ -153,7 +171,7 @@ fn version_5(data: &Data) -> impl Serialize {
     (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, of_queues)
 }
 
-fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     data.account_policy = reader.next()?;
     data.creations = reader.next()?;
     data.input = reader.next()?;
@@ -163,7 +181,7 @@ fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), Encod
     data.purged = reader.next()?;
     data.deferred_senders = reader.next()?;
     for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
-        let queue = data.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        let queue = parts.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
         queue.extension = extension;
     }
     data.referred = reader.next()?;
@@ -187,14 +205,14 @@ impl Decoder<'_> {
 
     fn each_session<T: DeserializeOwned + Default>(
         &mut self,
-        data: &mut Data,
+        parts: &mut Parts,
         set: impl Fn(&mut Session, T),
     ) -> Result<(), EncodingError> {
         let mut all = self.next::<Vec<T>>()?.into_iter();
-        if all.len() != data.sessions.len() {
+        if all.len() != parts.sessions.len() {
             return Err(DISAGREEMENT);
         }
-        data.sessions.uncounted().for_each_mut(|_, session| set(session, all.next().unwrap_or_default()));
+        parts.sessions.uncounted().for_each_mut(|_, session| set(session, all.next().unwrap_or_default()));
         Ok(())
     }
 }

@@ -1,0 +1,51 @@
+//! Gives each table of the state an owner. All code may read a table, and only the owner's folder may change it.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+/// A table, and in `K` the key that only its owner can make. The encoding is that of the table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Owned<T, K>(T, PhantomData<K>);
+
+/// Declares the key of an owner, and a method `edit` for its tables. Both are private to the module that calls it.
+macro_rules! owner {
+    ($key:ident) => {
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub(crate) struct $key(());
+
+        impl<T> Owned<T, $key> {
+            fn edit(&mut self) -> &mut T {
+                self.unlock($key(()))
+            }
+        }
+    };
+}
+pub(crate) use owner;
+
+impl<T, K> Owned<T, K> {
+    /// For the decoder of snapshots.
+    pub(crate) fn new(table: T) -> Self {
+        Self(table, PhantomData)
+    }
+
+    pub(crate) fn unlock(&mut self, _key: K) -> &mut T {
+        &mut self.0
+    }
+}
+
+impl<T: Default, K> Default for Owned<T, K> {
+    fn default() -> Self {
+        Self::new(T::default())
+    }
+}
+
+impl<T, K> Deref for Owned<T, K> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
