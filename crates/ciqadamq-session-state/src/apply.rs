@@ -15,7 +15,7 @@ use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
     Applied, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, streams,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -230,6 +230,7 @@ impl Apply<'_> {
     /// Brings the counts and the timers of the changed sessions, groups and streams up to date.
     pub(crate) fn recount(&mut self) {
         self.index.counts.update(self.data, &mut self.index.timers);
+        streams::recount_streams(self.data, self.index);
     }
 
     pub(crate) fn release_unused(&mut self) {
@@ -263,7 +264,7 @@ impl Apply<'_> {
             self.budget = self.work_per_entry();
             self.change(Self::review_policies);
         }
-        for work in [Self::continue_departures, Self::serve_streams, Self::audit_streams, Self::publish_losses] {
+        for work in [Self::continue_departures, streams::serve_streams, Self::audit_streams, Self::publish_losses] {
             self.budget = self.work_per_entry();
             self.change(work);
         }

@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage, retained,
+    Route, RoutedMessage, SessionId, Usage, retained, streams,
 };
 
 impl Apply<'_> {
@@ -158,7 +158,7 @@ impl Apply<'_> {
         if !queues.is_empty() {
             self.enqueue_all(&queues, &delivery, &message.topic, entering, &room);
         }
-        self.append(&streams, message, &delivery, &room);
+        streams::append(self, &streams, message, &delivery, &room);
         self.out.unused.push(delivery.payload);
         self.publish_offline_events(absent_users, message);
         Ok(Reply::Published(count))

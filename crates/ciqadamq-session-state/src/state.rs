@@ -23,7 +23,7 @@ use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
 use crate::sessions::Share;
 use crate::store::{Accounts, COPY_BYTES, Counts, Creation, Input, Payer, Payloads, Resource};
-use crate::streams::{Readers, Streams};
+use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::{Timer, Timers};
 use crate::transfer::Migration;
 use crate::{
@@ -66,7 +66,7 @@ pub(crate) struct Data {
     pub(crate) policy: Policy,
     /// [`Limits::queue_messages`] of the last entry, for queries.
     pub(crate) queue_messages: u32,
-    pub(crate) streams: Streams,
+    pub(crate) streams: Owned<Streams, ByStreams>,
     pub(crate) departures: VecDeque<Departure>,
     /// Each holds one reference to its payload.
     pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
@@ -146,7 +146,7 @@ pub(crate) struct Index {
     pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
     pub(crate) presence: PresenceIndex,
     /// By the filter of their stream.
-    pub(crate) readers: BTreeMap<Box<str>, Readers>,
+    pub(crate) readers: Owned<BTreeMap<Box<str>, Readers>, ByStreams>,
     pub(crate) counts: Counts,
     pub(crate) accounts: Accounts,
     pub(crate) routes: Routes,

@@ -7,7 +7,7 @@ use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request, delayed, retained,
+    Request, delayed, retained, streams,
 };
 
 impl Apply<'_> {
@@ -158,7 +158,7 @@ impl Apply<'_> {
             }
             self.spend(if let Timer::Session(id) = timer { self.cost_of(id) } else { 1 });
             match &timer {
-                Timer::Stream(filter) => self.expire_stream(filter),
+                Timer::Stream(filter) => streams::expire_stream(self, filter),
                 Timer::Absence(userid) => self.check_absence(userid),
                 Timer::Watch(key) => self.push_overdue(*key),
                 Timer::Session(id) => self.check_deadlines(*id),

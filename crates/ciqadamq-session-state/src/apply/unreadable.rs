@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Apply;
 use crate::store::Cost;
-use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, retained};
+use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, retained, streams};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
@@ -34,7 +34,7 @@ impl Apply<'_> {
             self.changed_shares.insert(id);
         }
         self.drop_from_unfinished_work(&lost);
-        self.extract_from_streams(|payload| lost.contains(&payload));
+        streams::extract_from_streams(self, |payload| lost.contains(&payload));
         let delayed = self.data.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
         for delayed in delayed.copied().collect::<Vec<_>>() {
             delayed::remove_delayed(self, delayed);

@@ -4,7 +4,7 @@ use super::Apply;
 use crate::entry::History;
 use crate::rules::Rules;
 use crate::store::Counts;
-use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry};
+use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, streams};
 
 impl State {
     /// Returns the rules that the entry's version has superseded, if it is higher.
@@ -49,7 +49,7 @@ impl Apply<'_> {
     pub(crate) fn open_all_streams(&mut self) {
         let threshold = self.data.policy.stream_subscribers.max(1) as usize;
         for filter in self.index.routes.filters_with(threshold) {
-            self.open_stream(&filter);
+            streams::open_stream(self, &filter);
         }
     }
 }

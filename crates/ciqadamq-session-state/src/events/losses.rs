@@ -2,13 +2,12 @@
 //!
 //! A loss waits in the state until its event finds room, so reporting it never drops anything.
 
-use std::ops::Bound::{Excluded, Unbounded};
-
 use super::event::{EventTopic, Loss};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
-use crate::streams::StreamLoss;
-use crate::{DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent};
+use crate::{
+    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, streams,
+};
 
 /// Losses that wait beyond one for each session. They are those of sessions that have ended.
 const SURPLUS_MAX: usize = 100_000;
@@ -46,14 +45,9 @@ impl Apply<'_> {
             }
         }
         for (filter, payload, reason) in streams {
-            let last_id = self.data.last_id;
-            let Some(stream) = self.data.streams.by_filter.get_mut(&*filter) else { continue };
-            let (newest, checked) = stream.loss.map(|loss| (loss.payload, loss.checked)).unwrap_or_default();
-            stream.loss = Some(StreamLoss { payload: newest.max(payload), last_id, reason, checked });
-            if self.index.readers.get(&filter).is_some_and(|readers| !readers.online.is_empty()) {
-                self.data.streams.request_round(&filter);
+            if streams::record_loss(self, &filter, payload, reason) {
+                self.data.reports.audits.insert(filter);
             }
-            self.data.reports.audits.insert(filter);
         }
     }
 
@@ -107,18 +101,9 @@ impl Apply<'_> {
             && let Some(filter) = self.data.reports.audits.first().cloned()
         {
             self.spend(1);
-            let loss = self.data.streams.by_filter.get(&*filter).and_then(|stream| stream.loss);
-            let next = loss.zip(self.index.readers.get(&filter)).and_then(|(loss, readers)| {
-                let next = readers.by_cursor.range((Excluded(loss.checked), Unbounded)).next();
-                next.copied().filter(|(cursor, _)| *cursor < loss.payload)
-            });
-            let Some(reader) = next else {
-                self.data.reports.audits.remove(&filter);
-                continue;
-            };
-            self.check_stream_loss(reader.1);
-            if let Some(loss) = self.data.streams.by_filter.get_mut(&*filter).and_then(|stream| stream.loss.as_mut()) {
-                loss.checked = reader;
+            match streams::next_unchecked_reader(self, &filter) {
+                Some(reader) => self.check_stream_loss(reader),
+                None => drop(self.data.reports.audits.remove(&filter)),
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::apply::Apply;
 use crate::store::Quota;
 use crate::{
     Audience, Delivery, DiscardCause, DropReason, HolderKind, Matches, Message, MessageEvent, QoS, Refusal, Retain,
-    StreamNotice, UserEvent,
+    StreamNotice, UserEvent, streams,
 };
 
 pub(crate) enum PendingEvent {
@@ -99,7 +99,7 @@ impl Apply<'_> {
     pub(crate) fn event_recipients(&self, topic: &str) -> Matches {
         let mut matches = self.index.matches(self.data, topic, "");
         let streams = std::mem::take(&mut matches.streams);
-        let readers = self.readers_of(&streams);
+        let readers = streams::readers_of(self, &streams);
         matches.route.recipients.extend(readers.flat_map(|session| session.recipients(topic, "")));
         matches
     }

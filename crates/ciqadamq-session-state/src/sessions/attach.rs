@@ -7,7 +7,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{Quota, window_max};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Handle, Owner, Refusal, Reply, Session, SessionId,
-    SessionIdentity,
+    SessionIdentity, streams,
 };
 
 impl Apply<'_> {
@@ -29,9 +29,9 @@ impl Apply<'_> {
             return Err(Refusal::Revoked);
         }
         let resumed = self.take_over(attach)?.and_then(|id| {
-            if self.lags(id) && self.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
+            if streams::lags(self, id) && self.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
                 // One cursor cannot skip a different number of messages in each lane.
-                self.unstream(id, &self.room(Quota::Stored));
+                streams::unstream(self, id, &self.room(Quota::Stored));
             }
             // These losses belong to the time before this login.
             self.check_stream_loss(id);
@@ -85,7 +85,7 @@ impl Apply<'_> {
         self.out.wake(&session);
         let handle = session.handle();
         self.data.sessions.insert(session.id, session);
-        self.move_reader(handle.session, reader);
+        streams::move_reader(self, handle.session, reader);
         self.refill(handle.session);
         if let Some(userid) = &attach.owner.userid {
             self.device_connected(userid);

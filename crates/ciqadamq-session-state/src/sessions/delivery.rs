@@ -14,7 +14,7 @@ use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
     Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Session,
-    SessionId, ShareId,
+    SessionId, ShareId, streams,
 };
 
 impl Apply<'_> {
@@ -140,10 +140,10 @@ impl Apply<'_> {
         let first_stream =
             is_postponed.then(|| streams.of(session).first().map(|(filter, _)| Box::<str>::from(*filter)));
         if let Some(filter) = first_stream.flatten() {
-            self.data.streams.request_round(&filter);
+            streams::request_round(self, &filter);
         }
         if has_moved {
-            self.move_reader(id, before);
+            streams::move_reader(self, id, before);
         }
     }
 

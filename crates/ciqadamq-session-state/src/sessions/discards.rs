@@ -3,7 +3,7 @@
 use super::share::Share;
 use crate::apply::Apply;
 use crate::store::Room;
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId};
+use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, streams};
 
 impl Apply<'_> {
     /// Takes over the references of messages that have left a group or a queue, or that it has not taken.
@@ -56,7 +56,7 @@ impl Apply<'_> {
 
     /// An offline session also loses its unacknowledged QoS 1 messages. A QoS 2 exchange must be completed.
     pub(crate) fn purge(&mut self, id: SessionId) -> usize {
-        self.unstream(id, &Room::Unlimited);
+        streams::unstream(self, id, &Room::Unlimited);
         // A purged message causes no push event.
         self.leave_watches(id);
         let Some(session) = self.data.sessions.get_mut(&id) else { return 0 };

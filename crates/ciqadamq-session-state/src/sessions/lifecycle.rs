@@ -8,7 +8,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice, delayed, retained,
+    Session, SessionId, StreamNotice, delayed, retained, streams,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -37,7 +37,7 @@ impl Apply<'_> {
                 false => session.backlog.truncate(len_max as usize),
             };
             self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
-            self.move_reader(id, reader);
+            streams::move_reader(self, id, reader);
         }
         self.check_deadlines(id);
     }
@@ -57,7 +57,7 @@ impl Apply<'_> {
 
     pub(crate) fn unlink(&mut self, id: SessionId, leave: Leave, since: Millis) {
         let epoch = Epoch(self.data.next_id());
-        let lags = self.lags(id);
+        let lags = streams::lags(self, id);
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let reader = session.reader();
         let Some(link) = session.link.take() else { return };
@@ -82,7 +82,7 @@ impl Apply<'_> {
         if let Some(userid) = session.owner.userid.clone() {
             self.device_left(&userid, visit);
         }
-        self.move_reader(id, reader);
+        streams::move_reader(self, id, reader);
         self.check_stream_loss(id);
         self.renew_loss_report(id);
         self.take_back(id, &link, leave.unsent.max(link.start));
@@ -104,7 +104,7 @@ impl Apply<'_> {
             EndReason::Revoked | EndReason::Deleted => drop(self.leave_watches(id)),
             _ => {}
         }
-        let unread = self.skip_unread(id);
+        let unread = streams::skip_unread(self, id);
         if unread > 0 {
             self.out.notify(StreamNotice::Ended(unread, reason));
             self.trace_session(id, DiscardCause::Ended, unread);

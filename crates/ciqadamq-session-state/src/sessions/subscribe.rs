@@ -9,7 +9,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
-    SessionId, ShareId, Subscription, SubscriptionKey, retained,
+    SessionId, ShareId, Subscription, SubscriptionKey, retained, streams,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -48,7 +48,7 @@ impl Apply<'_> {
             .get(&id)
             .is_some_and(|session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options));
         if key.share.is_none() && !is_unchanged {
-            self.unstream(id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &self.room(Quota::Stored));
         }
         let share_id = key
             .share
@@ -68,9 +68,9 @@ impl Apply<'_> {
         }
         let Some(share_id) = share_id else {
             let subscriber = session.subscriber();
-            if !self.add_reader(id, &key.filter) {
+            if !streams::add_reader(self, id, &key.filter) {
                 self.index.routes.insert(&key.filter, subscriber, *options);
-                self.open_stream_if_wide(&key.filter);
+                streams::open_stream_if_wide(self, &key.filter);
             }
             return;
         };
@@ -90,7 +90,7 @@ impl Apply<'_> {
     /// Returns whether the subscription existed. Messages that the session already has stay with it.
     pub(crate) fn unsubscribe(&mut self, id: SessionId, key: &SubscriptionKey) -> bool {
         if key.share.is_none() && self.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
-            self.unstream(id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &self.room(Quota::Stored));
         }
         let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         let Ok(at) = session.find(key) else { return false };
@@ -110,7 +110,7 @@ impl Apply<'_> {
             }
         } else {
             let subscriber = session.subscriber();
-            if !self.remove_reader(id, &key.filter) {
+            if !streams::remove_reader(self, id, &key.filter) {
                 self.index.routes.remove(&key.filter, subscriber);
             }
         }
@@ -165,7 +165,7 @@ impl Apply<'_> {
         let copies: Vec<_> = copies.filter(|copy| copy.expires_at > self.now).collect();
         if !copies.is_empty() {
             // The copies have old identifiers, and would overtake the unread messages.
-            self.unstream(id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &self.room(Quota::Stored));
         }
         let demand = Demand::of_copies(copies.len(), Quota::Stored);
         let fits = !self.data.rules.limits_retained_replay || self.fits(&demand, demand.reserve_tenths());

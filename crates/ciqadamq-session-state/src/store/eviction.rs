@@ -3,6 +3,7 @@
 use super::admission::Demand;
 use super::ranking::QueueId;
 use crate::apply::Apply;
+use crate::streams;
 
 /// The most messages that are dropped for one new message.
 const DROPS_MAX: usize = 50_000;
@@ -36,7 +37,10 @@ impl Apply<'_> {
         match too_large.or_else(|| oldest.map(|(_, id)| id.clone())) {
             Some(QueueId::Session(id)) => self.evict_from_session(id),
             Some(QueueId::Share(id)) => self.evict_from_share(id),
-            Some(QueueId::Lane(lane)) => self.evict_from_stream(&lane.0),
+            Some(QueueId::Lane(lane)) => {
+                streams::evict_from_stream(self, &lane.0, None);
+                self.data.evicted += 1;
+            }
             None => return false,
         }
         true

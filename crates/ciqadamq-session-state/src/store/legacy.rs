@@ -4,7 +4,7 @@ use super::admission::{Demand, Quota};
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
-use crate::{DropReason, Limits, LossReason, Overflow, Refusal, SessionId, ShareId, Usage};
+use crate::{DropReason, Limits, Overflow, Refusal, SessionId, ShareId, Usage, streams};
 
 /// The most messages that are dropped for one new message.
 const DROPS_MAX: usize = 50_000;
@@ -71,11 +71,7 @@ impl Apply<'_> {
                 let Some(share) = self.data.shares.get_mut(&id) else { return };
                 self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
             }
-            Victim::Lane(filter, at) => {
-                let Some(stream) = self.data.streams.by_filter.get_mut(&filter) else { return };
-                self.out.remove(&filter, stream.lanes[at].pop(), LossReason::StoreFull);
-                self.change_stream(&filter, |_| {});
-            }
+            Victim::Lane(filter, at) => streams::evict_from_stream(self, &filter, Some(at)),
         }
     }
 }

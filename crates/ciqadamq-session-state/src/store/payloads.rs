@@ -1,5 +1,6 @@
 //! Reference counts of the content that the driver stores.
 
+use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::ops::{Add, AddAssign, SubAssign};
@@ -8,7 +9,7 @@ use ahash::RandomState;
 use serde::{Deserialize, Serialize};
 
 use crate::queue::MESSAGE_OVERHEAD;
-use crate::{Limits, PayloadId};
+use crate::{Delivery, Limits, PayloadId};
 
 /// The bytes that each further queue adds to a message.
 pub(crate) const COPY_BYTES: u64 = 48;
@@ -126,6 +127,10 @@ impl Payloads {
                 self.usage.bytes += u64::from(size);
             }
         }
+    }
+
+    pub(crate) fn hold_all(&mut self, all: impl IntoIterator<Item: Borrow<Delivery>>) {
+        all.into_iter().for_each(|delivery| self.hold(delivery.borrow().payload, delivery.borrow().size));
     }
 
     /// Removes a reference, and returns whether it was the last.

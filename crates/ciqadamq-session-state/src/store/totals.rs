@@ -85,8 +85,6 @@ impl Counts {
                 data.input.note_change(key);
             },
         );
-        let timer = |filter: &Box<str>| Timer::Stream(filter.clone());
-        data.streams.by_filter.take_differences(timers, timer, |difference| self.change_stream(difference));
     }
 
     fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
@@ -112,7 +110,10 @@ impl Counts {
         }
     }
 
-    fn change_stream(&mut self, Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>) {
+    pub(crate) fn change_stream(
+        &mut self,
+        Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>,
+    ) {
         let lanes = before.unwrap_or_default().into_iter().zip(after.unwrap_or_default());
         for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
             self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before, after);

@@ -1,8 +1,4 @@
-//! Streams: the messages of a filter with many persistent subscribers, stored once.
-//!
-//! Payload identifiers rise in log order, so one cursor is a session's place in all its streams. A session works out its
-//! copies of a message when it reads it. Its subscriptions must then be those that it had at the publication, so a
-//! change of them first moves its unread messages to its private queue.
+//! A stream, its readers, and the queries on them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -11,9 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::lane::Lane;
 use crate::collections::{Counted, Tracked};
+use crate::routes::Subscriber;
+use crate::state::{Data, Index};
 use crate::store::Holding;
+use crate::timers::Timer;
 use crate::{
-    Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, PayloadId, QoS, Session, SessionId, State,
+    Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, Options, PayloadId, QoS, Session, SessionId, State,
 };
 
 /// What has happened to many messages or sessions at once, for hooks, metrics and the log.
@@ -145,8 +144,7 @@ impl Streams {
         unique.into_values().flat_map(|broadcast| session.copies_of(broadcast)).collect()
     }
 
-    /// Has the online readers of a stream served.
-    pub(crate) fn request_round(&mut self, filter: &str) {
+    pub(super) fn request_round(&mut self, filter: &str) {
         match self.rounds.iter_mut().find(|round| *round.filter == *filter) {
             Some(round) => round.must_repeat |= round.after != SessionId(0),
             None => self.rounds.push_back(Round { filter: filter.into(), after: SessionId(0), must_repeat: false }),
@@ -216,4 +214,26 @@ impl Counted for Stream {
     fn deadline(&self) -> Millis {
         self.lanes[0].deadline().min(self.lanes[1].deadline())
     }
+}
+
+/// Brings the counts and the timers of the changed streams up to date.
+pub(crate) fn recount_streams(data: &mut Data, Index { timers, counts, .. }: &mut Index) {
+    let streams = &mut data.streams.edit().by_filter;
+    streams.take_differences(timers, |filter| Timer::Stream(filter.clone()), |change| counts.change_stream(change));
+}
+
+/// Indexes the streams of a snapshot, without their readers.
+pub(crate) fn index_streams(data: &Data, index: &mut Index) {
+    for (filter, stream) in data.streams.by_filter.iter() {
+        index.readers.edit().insert(filter.clone(), Readers::default());
+        index.routes.insert(filter, Subscriber::Stream, Options::default());
+        index.timers.set(Timer::Stream(filter.clone()), stream.deadline());
+        index.payloads.hold_all(stream.broadcasts().map(|broadcast| &broadcast.delivery));
+    }
+}
+
+/// Indexes a subscription of a snapshot. Returns `false` if no stream serves it.
+pub(crate) fn index_reader(index: &mut Index, session: &Session, filter: &str) -> bool {
+    let readers = index.readers.edit().get_mut(filter).filter(|_| session.is_persistent);
+    readers.map(|readers| readers.insert(session)).is_some()
 }

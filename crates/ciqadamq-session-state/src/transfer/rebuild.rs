@@ -1,6 +1,5 @@
 //! Derives what a snapshot leaves out: some fields of the data, and the indexes.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use crate::amqp::ExchangeIndex;
@@ -10,9 +9,9 @@ use crate::routes::Subscriber;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
 use crate::store::{Cost, Counts, Resource};
-use crate::streams::{Readers, Streams};
+use crate::streams::Streams;
 use crate::timers::Timer;
-use crate::{Delayed, Delivery, Options, Session, SessionId, SessionIdentity, ShareId, delayed, retained};
+use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, delayed, retained, streams};
 
 /// The tables whose values a snapshot holds in several parts, while they are decoded.
 #[derive(Default)]
@@ -66,7 +65,7 @@ impl Parts {
             owner.inspect(|owner| share.note_role(owner));
         });
         let Self { sessions, shares, streams, delayed } = self;
-        is_whole.then(|| Data { sessions, shares, streams, delayed: Owned::new(delayed), ..data })
+        is_whole.then(|| Data { sessions, shares, streams: Owned::new(streams), delayed: Owned::new(delayed), ..data })
     }
 }
 
@@ -81,19 +80,14 @@ impl Index {
             }
         }
         data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
-        for (filter, stream) in data.streams.by_filter.iter() {
-            index.readers.insert(filter.clone(), Readers::default());
-            index.routes.insert(filter, Subscriber::Stream, Options::default());
-            index.timers.set(Timer::Stream(filter.clone()), stream.deadline());
-            index.hold_all(stream.broadcasts().map(|broadcast| &broadcast.delivery));
-        }
+        streams::index_streams(data, &mut index);
         data.sessions.values().for_each(|session| index.add_stored_session(session));
         for (client_id, will) in data.wills.iter() {
             index.payloads.hold(will.payload, 0);
             index.timers.set(Timer::Will(client_id.clone()), will.retry_at);
         }
         data.retained.iter().for_each(|(topic, retained)| retained::index_retained(&mut index, topic, retained));
-        index.hold_all(data.migration.messages.values());
+        index.payloads.hold_all(data.migration.messages.values());
         for (id, size) in data.restore.iter().flat_map(|restore| restore.payloads.values()) {
             index.payloads.hold(*id, *size);
         }
@@ -109,7 +103,7 @@ impl Index {
         }
         index.add_stored_charges(data);
         data.stubs.values().for_each(|(stub, size)| index.payloads.hold(*stub, *size));
-        data.purged.iter().for_each(|backlog| index.hold_all(backlog.items().iter()));
+        data.purged.iter().for_each(|backlog| index.payloads.hold_all(backlog.items().iter()));
         index.announce_bindings();
         index
     }
@@ -137,7 +131,7 @@ impl Index {
             self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
         }
         self.timers.set(Timer::Share(id), share.deadline());
-        self.hold_all(share.backlog.items().iter());
+        self.payloads.hold_all(share.backlog.items().iter());
     }
 
     fn add_stored_session(&mut self, session: &Session) {
@@ -153,21 +147,12 @@ impl Index {
             let filter = &subscription.key.filter;
             if subscription.key.share.is_some() {
                 self.routes.add_member(filter, session.is_persistent);
-                continue;
-            }
-            match self.readers.get_mut(filter).filter(|_| session.is_persistent) {
-                Some(readers) => readers.insert(session),
-                None => {
-                    self.routes.insert(filter, session.subscriber(), subscription.options);
-                }
+            } else if !streams::index_reader(self, session, filter) {
+                self.routes.insert(filter, session.subscriber(), subscription.options);
             }
         }
-        self.hold_all(session.in_flight().map(|(_, delivery)| delivery));
-        self.hold_all(session.backlog.items().iter());
+        self.payloads.hold_all(session.in_flight().map(|(_, delivery)| delivery));
+        self.payloads.hold_all(session.backlog.items().iter());
         session.will.as_ref().inspect(|will| self.payloads.hold(will.payload, 0));
-    }
-
-    fn hold_all(&mut self, all: impl Iterator<Item: Borrow<Delivery>>) {
-        all.for_each(|delivery| self.payloads.hold(delivery.borrow().payload, delivery.borrow().size));
     }
 }

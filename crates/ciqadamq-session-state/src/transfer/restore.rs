@@ -10,8 +10,9 @@ use crate::delayed::DelayedMessage;
 use crate::sessions::Role;
 use crate::store::{Demand, Quota, Room};
 use crate::{
-    BackupId, Broadcast, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
+    BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, retained,
+    streams,
 };
 
 impl Apply<'_> {
@@ -25,7 +26,7 @@ impl Apply<'_> {
         self.data.restore = Some(progress);
         if matches!(step, Restore::End(_)) {
             // This frees the messages that only sessions outside the backup had not read.
-            self.extract_from_streams(|_| false);
+            streams::extract_from_streams(self, |_| false);
         }
         outcome
     }
@@ -60,7 +61,7 @@ impl Apply<'_> {
         }
         progress.items += 1;
         match extra {
-            SavedExtra::Stream(filter, broadcasts) => self.restore_stream(&filter, broadcasts),
+            SavedExtra::Stream(filter, broadcasts) => streams::restore_stream(self, &filter, broadcasts),
             SavedExtra::Cursors(cursors) => {
                 for (client_id, next, keeps_backlog) in cursors {
                     self.restore_cursor(&client_id, next, keeps_backlog);
@@ -167,18 +168,6 @@ impl Apply<'_> {
         self.changed_shares.insert(id);
     }
 
-    pub(crate) fn restore_stream(&mut self, filter: &str, broadcasts: Vec<Broadcast>) {
-        self.open_stream(filter);
-        let streams = &mut self.data.streams;
-        let Some(stream) = streams.by_filter.get_mut(filter) else { return };
-        for broadcast in broadcasts {
-            streams.newest = streams.newest.max(broadcast.delivery.payload);
-            self.index.payloads.hold(broadcast.delivery.payload, broadcast.delivery.size);
-            stream.lane_for(broadcast.delivery.qos).insert_read(broadcast);
-        }
-        self.change_stream(filter, |_| {});
-    }
-
     pub(crate) fn restore_cursor(&mut self, client_id: &str, next: PayloadId, keeps_backlog: bool) {
         let Some(session) = self.index.clients.get(client_id).and_then(|id| self.data.sessions.get_mut(id)) else {
             return;
@@ -187,7 +176,7 @@ impl Apply<'_> {
         session.cursor = PayloadId(next.0 - 1);
         session.keeps_backlog = keeps_backlog;
         let id = session.id;
-        self.move_reader(id, reader);
+        streams::move_reader(self, id, reader);
     }
 
     pub(crate) fn restore_step(&mut self, progress: &mut RestoreProgress, step: &Restore) -> Outcome {
