@@ -15,7 +15,7 @@ use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
     Applied, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, streams,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, events, streams,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -188,10 +188,10 @@ impl Apply<'_> {
         self.deferred_sender = None;
         loop {
             for userid in std::mem::take(&mut self.departed_users) {
-                self.check_absence(&userid);
+                events::check_absence(self, &userid);
             }
             for id in std::mem::take(&mut self.departed_sessions) {
-                self.push_unacknowledged(id);
+                events::push_unacknowledged(self, id);
             }
             while let Some(share) = self.changed_shares.pop_first() {
                 self.dispatch(share);
@@ -201,11 +201,11 @@ impl Apply<'_> {
             }
             // Making room for an event can end a connection, which causes further events.
             let Some(event) = self.pending_events.pop_front() else { break };
-            self.publish_pending(event);
+            events::publish_pending(self, event);
         }
         self.sender = None;
         self.legacy_dead_letters.end_change();
-        self.note_losses();
+        events::note_losses(self);
         self.settle();
     }
 
@@ -240,9 +240,9 @@ impl Apply<'_> {
             let known = self.out.effects.released.len();
             let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));
             self.out.effects.released.extend(released);
-            if self.awaits_acknowledgements() || !self.data.routing_headers.is_empty() {
+            if events::awaits_acknowledgements(self) || !self.data.routing_headers.is_empty() {
                 for at in known..self.out.effects.released.len() {
-                    self.forget_acknowledgements(self.out.effects.released[at]);
+                    events::forget_acknowledgements(self, self.out.effects.released[at]);
                     self.forget_routing_headers(self.out.effects.released[at]);
                 }
             }
@@ -261,16 +261,20 @@ impl Apply<'_> {
     pub(crate) fn finish(mut self) -> Applied {
         self.release_purged();
         if self.data.queue_policies.unreviewed.is_some() {
-            self.budget = self.work_per_entry();
-            self.change(Self::review_policies);
+            self.continue_work(Self::review_policies);
         }
-        for work in [Self::continue_departures, streams::serve_streams, Self::audit_streams, Self::publish_losses] {
-            self.budget = self.work_per_entry();
-            self.change(work);
-        }
+        self.continue_work(Self::continue_departures);
+        self.continue_work(streams::serve_streams);
+        self.continue_work(events::audit_streams);
+        self.continue_work(events::publish_losses);
         self.index.announce_bindings();
         let Output { mut effects, woken, mismatches, stream_notices, .. } = self.out;
         effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
         Applied { effects, mismatches, stream_notices }
+    }
+
+    fn continue_work(&mut self, work: impl FnOnce(&mut Self)) {
+        self.budget = self.work_per_entry();
+        self.change(work);
     }
 }

@@ -11,11 +11,22 @@ mod push;
 mod stub;
 mod user_event;
 
-pub(crate) use self::event::{EventTopic, Loss, Watch, WatchKey};
+pub(crate) use self::event::{EventTopic, Reports, WatchKey};
 pub use self::event::{LossReason, MessageEvent, MessageEventKind, PushReason};
-pub(crate) use self::losses::Losses;
-pub(crate) use self::presence::Visit;
+pub(crate) use self::legacy::{absent_users, publish_offline_events};
+pub(crate) use self::losses::{
+    Losses, audit_streams, check_stream_loss, note_loss, note_losses, publish_losses, renew_loss_report,
+};
+pub(crate) use self::presence::{Visit, check_absence, device_connected, device_left, forget_presence, index_presence};
 pub(crate) use self::presence_index::PresenceIndex;
-pub(crate) use self::publication::PendingEvent;
+pub(crate) use self::publication::{PendingEvent, is_reported, publish_pending};
+pub(crate) use self::push::{
+    await_acknowledgements, awaits_acknowledgements, drop_unreadable_stubs, forget_acknowledgements, index_reports,
+    leave_watches, note_acknowledgement, push_discarded, push_overdue, push_unacknowledged, restore_receipts,
+    restore_stub,
+};
 pub(crate) use self::user_event::Absence;
 pub use self::user_event::{EVENT_PREFIX, Presence, UserEvent};
+use crate::collections::{Owned, owner};
+
+owner!(ByEvents);

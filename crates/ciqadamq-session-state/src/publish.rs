@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage, retained, streams,
+    Route, RoutedMessage, SessionId, Usage, events, retained, streams,
 };
 
 impl Apply<'_> {
@@ -134,7 +134,7 @@ impl Apply<'_> {
             self.sender.iter_mut().for_each(|sender| sender.is_over_quota = false);
         }
         retained::check_retained(self, message, quota)?;
-        let absent_users = self.absent_users(message, &matches);
+        let absent_users = events::absent_users(self, message, &matches);
         let mut demand = self.demand(message, &matches, quota, absent_users.len());
         demand.usage += stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
         self.admit(&demand)?;
@@ -143,7 +143,7 @@ impl Apply<'_> {
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
         delivery.is_fanout = self.data.rules.marks_fanout && self.data.policy.is_fanout(&message.topic);
         retained::retain(self, message, &delivery, self.now);
-        self.await_acknowledgements(message, stub, &delivery, &matches);
+        events::await_acknowledgements(self, message, stub, &delivery, &matches);
         let room = admitted.unwrap_or_else(|| self.room(quota));
         let room = if entering.is_refusable { room.without_refusals() } else { room };
         let Matches { mut route, streams, queues, .. } = matches;
@@ -160,7 +160,7 @@ impl Apply<'_> {
         }
         streams::append(self, &streams, message, &delivery, &room);
         self.out.unused.push(delivery.payload);
-        self.publish_offline_events(absent_users, message);
+        events::publish_offline_events(self, absent_users, message);
         Ok(Reply::Published(count))
     }
 

@@ -13,10 +13,10 @@ pub use self::invariants::Violation;
 pub use self::listing::{QueueHolder, QueueSummary};
 use self::listing::{owner_key, username_key, with_hash_of};
 use crate::amqp::{Bindings, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
-use crate::collections::{Owned, Set, Table, Tracked};
+use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
 use crate::entry::History;
-use crate::events::{Absence, EventTopic, Loss, PresenceIndex, Watch, WatchKey};
+use crate::events::{Absence, ByEvents, EventTopic, PresenceIndex, Reports, WatchKey};
 use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
@@ -24,13 +24,12 @@ use crate::rules::Rules;
 use crate::sessions::Share;
 use crate::store::{Accounts, COPY_BYTES, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
-use crate::timers::{Timer, Timers};
+use crate::timers::Timers;
 use crate::transfer::Migration;
 use crate::{
-    AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, EVENT_PREFIX, Epoch, Estimator,
-    GroupSummary, Handle, ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient,
-    RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage,
-    retained,
+    AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, GroupSummary, Handle,
+    ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained,
+    Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage, retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -71,13 +70,13 @@ pub(crate) struct Data {
     /// Each holds one reference to its payload.
     pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
     /// By userid.
-    pub(crate) absences: Table<Box<str>, Absence>,
+    pub(crate) absences: Owned<Table<Box<str>, Absence>, ByEvents>,
     pub(crate) delivery_policy: DeliveryPolicy,
     /// The limits of the last entry, which the ranking of the queues depends on.
     pub(crate) limits: Option<Limits>,
     /// The messages that a full store has dropped.
     pub(crate) evicted: u64,
-    pub(crate) reports: Reports,
+    pub(crate) reports: Owned<Reports, ByEvents>,
     pub(crate) exchanges: Exchanges,
     pub(crate) account_policy: AccountPolicy,
     pub(crate) creations: Table<Resource, Creation>,
@@ -87,28 +86,13 @@ pub(crate) struct Data {
     /// By message, for those that a queue may dead-letter.
     pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,
     /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
-    pub(crate) stubs: Table<PayloadId, (PayloadId, u32)>,
+    pub(crate) stubs: Owned<Table<PayloadId, (PayloadId, u32)>, ByEvents>,
     pub(crate) dead_letters: DeadLetters,
     /// The dead letters that wait for the driver.
     pub(crate) referred: Outgoing,
     pub(crate) queue_policies: Policies,
     /// The backlogs of purges, whose references later entries release. None is empty.
     pub(crate) purged: VecDeque<Backlog>,
-}
-
-/// What the state remembers in order to publish the right events. The order of the fields is part of the format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reports {
-    /// For some online users: the earliest time that their absence can begin at.
-    pub(crate) seen: Table<Box<str>, Millis>,
-    pub(crate) watches: Table<WatchKey, Watch>,
-    /// The messages whose first acknowledgement by a user causes a receipt. They hold no reference.
-    pub(crate) receipts: Set<WatchKey>,
-    pub(crate) losses: Table<SessionId, Loss>,
-    /// Their events found no room. Each entry tries again.
-    pub(crate) are_losses_blocked: bool,
-    /// The streams whose offline readers are being checked for a loss.
-    pub(crate) audits: BTreeSet<Box<str>>,
 }
 
 /// A process that was marked down, and may still have sessions.
@@ -142,9 +126,9 @@ pub(crate) struct Index {
     pub(crate) retained_owned: Owned<usize, ByRetained>,
     pub(crate) delayed_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Delayed>>, ByDelayed>,
     /// The connections that each [`Watch`] waits for.
-    pub(crate) watched: BTreeSet<(SessionId, WatchKey)>,
+    pub(crate) watched: Owned<BTreeSet<(SessionId, WatchKey)>, ByEvents>,
     pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
-    pub(crate) presence: PresenceIndex,
+    pub(crate) presence: Owned<PresenceIndex, ByEvents>,
     /// By the filter of their stream.
     pub(crate) readers: Owned<BTreeMap<Box<str>, Readers>, ByStreams>,
     pub(crate) counts: Counts,
@@ -467,19 +451,6 @@ impl Index {
         matches
     }
 
-    /// Whether any event may have a subscriber or a queue.
-    pub(crate) fn has_event_takers(&self) -> bool {
-        let first_word = EVENT_PREFIX.trim_end_matches('/');
-        (self.routes.has_event_filters() || self.has_binding_under(first_word)) && !self.are_events_muted
-    }
-
-    /// The same for one kind of event.
-    pub(crate) fn has_takers_of(&self, topic: EventTopic) -> bool {
-        let first_word = EVENT_PREFIX.trim_end_matches('/');
-        self.has_event_takers()
-            && (self.routes.has_event_filter(topic.level()) || self.may_bind_under(first_word, topic.level()))
-    }
-
     /// Whether a queue or any subscriber matches, clean ones included.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         self.routes.has_match(topic) || !self.queues_of(topic).is_empty()
@@ -516,16 +487,6 @@ impl Index {
         self.connections.range((process, Epoch(0))..=(process, Epoch(u64::MAX))).map(|((_, epoch), id)| (*epoch, *id))
     }
 
-    pub(crate) fn add_absence(&mut self, userid: &str, absence: Absence) {
-        self.timers.set(Timer::Absence(userid.into()), absence.deadline());
-        self.presence.set_absence(userid, absence);
-    }
-
-    pub(crate) fn remove_absence(&mut self, userid: &str, absence: Absence) {
-        self.timers.cancel(Timer::Absence(userid.into()), absence.deadline());
-        self.presence.remove_absence(userid);
-    }
-
     pub(crate) fn remove_session(&mut self, session: &Session) {
         self.clients.remove(&session.client_id);
         self.owners.remove(&owner_key(session));
@@ -541,10 +502,5 @@ impl Index {
     /// Tells the [`Estimator`] whether a named queue may get a message that is published to a topic.
     pub(crate) fn announce_bindings(&self) {
         self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
-    }
-
-    pub(crate) fn add_watch(&mut self, key: WatchKey, watch: &Watch) {
-        self.watched.extend(watch.connected.iter().map(|session| (*session, key)));
-        self.timers.set(Timer::Watch(key), watch.due_at);
     }
 }

@@ -7,7 +7,7 @@ use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request, delayed, retained, streams,
+    Request, delayed, events, retained, streams,
 };
 
 impl Apply<'_> {
@@ -49,9 +49,9 @@ impl Apply<'_> {
             Operation::Leave(handle, leave) => self.detach(handle.session, *leave),
             Operation::Flow(handle, flow) => self.apply_flow(handle.session, flow),
             Operation::Decline(handle, declined) => self.decline(handle.session, declined),
-            Operation::ReportLoss(handle, reason) => self.note_loss(handle.session, *reason),
+            Operation::ReportLoss(handle, reason) => events::note_loss(self, handle.session, *reason),
             Operation::Suspend(handle, is_suspended) => self.suspend(handle.session, *is_suspended),
-            Operation::ForgetPresence(userid) => self.forget_presence(userid),
+            Operation::ForgetPresence(userid) => events::forget_presence(self, userid),
         }
         Ok(Reply::Done)
     }
@@ -159,8 +159,8 @@ impl Apply<'_> {
             self.spend(if let Timer::Session(id) = timer { self.cost_of(id) } else { 1 });
             match &timer {
                 Timer::Stream(filter) => streams::expire_stream(self, filter),
-                Timer::Absence(userid) => self.check_absence(userid),
-                Timer::Watch(key) => self.push_overdue(*key),
+                Timer::Absence(userid) => events::check_absence(self, userid),
+                Timer::Watch(key) => events::push_overdue(self, *key),
                 Timer::Session(id) => self.check_deadlines(*id),
                 Timer::Share(id) if self.data.queue(*id).is_some() => self.expire_queue(*id),
                 Timer::Share(id) => self.expire_share(*id),

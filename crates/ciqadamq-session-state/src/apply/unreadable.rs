@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Apply;
 use crate::store::Cost;
-use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, retained, streams};
+use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, events, retained, streams};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
@@ -49,7 +49,6 @@ impl Apply<'_> {
         }
     }
 
-    /// A message that has lost its stub still causes its receipt.
     pub(crate) fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
         let all = self.data.dead_letters.iter_mut().chain([&mut self.data.referred]);
@@ -61,10 +60,7 @@ impl Apply<'_> {
             self.out.unused.extend(backlog.extract(is_lost).iter().map(|delivery| delivery.payload));
         }
         self.data.purged.retain(|backlog| !backlog.items().is_empty());
-        let stubs = self.data.stubs.iter().filter(|(_, (stub, _))| lost.contains(stub));
-        for message in stubs.map(|(message, _)| *message).collect::<Vec<_>>() {
-            self.out.unused.extend(self.data.stubs.remove(&message).map(|(stub, _)| stub));
-        }
+        events::drop_unreadable_stubs(self, lost);
     }
 
     pub(crate) fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {

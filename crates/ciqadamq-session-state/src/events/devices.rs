@@ -23,68 +23,66 @@ pub(super) struct Device<'a> {
     pub(super) connected: Vec<SessionId>,
 }
 
-impl Apply<'_> {
-    /// By user key. A connection that gets the message at QoS 0 is left out, because it acknowledges nothing.
-    pub(crate) fn devices_of(&self, message: &Message, matches: &Matches) -> BTreeMap<u64, Devices<'_>> {
-        let mut users = BTreeMap::<u64, Devices<'_>>::new();
-        let mut add = |number: u64, id: SessionId, qos: QoS| {
-            let is_counted = |session: &&Session| session.is_persistent && !session.standing.is_suspended;
-            let Some(session) = self.data.sessions.get(&id).filter(is_counted) else { return };
-            let can_acknowledge = qos != QoS::AtMostOnce;
-            let is_connected = session.link.is_some();
-            let Some(userid) = session.owner.userid.as_deref().filter(|_| can_acknowledge || !is_connected) else {
-                return;
-            };
-            let devices = users.entry(session.user_key).or_insert_with(|| Devices { userid, ..Devices::default() });
-            let device = devices.all.entry(number);
-            let device = device.or_insert_with(|| Device { client_id: &session.client_id, connected: Vec::new() });
-            if is_connected && device.connected.last() != Some(&id) {
-                device.connected.push(id);
-            }
-            devices.can_acknowledge |= can_acknowledge;
+/// By user key. A connection that gets the message at QoS 0 is left out, because it acknowledges nothing.
+pub(super) fn devices_of<'a>(cx: &'a Apply<'_>, message: &Message, matches: &Matches) -> BTreeMap<u64, Devices<'a>> {
+    let mut users = BTreeMap::<u64, Devices<'_>>::new();
+    let mut add = |number: u64, id: SessionId, qos: QoS| {
+        let is_counted = |session: &&Session| session.is_persistent && !session.standing.is_suspended;
+        let Some(session) = cx.data.sessions.get(&id).filter(is_counted) else { return };
+        let can_acknowledge = qos != QoS::AtMostOnce;
+        let is_connected = session.link.is_some();
+        let Some(userid) = session.owner.userid.as_deref().filter(|_| can_acknowledge || !is_connected) else {
+            return;
         };
-        for recipient in &matches.route.recipients {
-            add(recipient.session.0, recipient.session, recipient.qos);
+        let devices = users.entry(session.user_key).or_insert_with(|| Devices { userid, ..Devices::default() });
+        let device = devices.all.entry(number);
+        let device = device.or_insert_with(|| Device { client_id: &session.client_id, connected: Vec::new() });
+        if is_connected && device.connected.last() != Some(&id) {
+            device.connected.push(id);
         }
-        for (id, qos) in self.subscriptions_of_readers(message, &matches.streams) {
-            add(id.0, id, qos);
-        }
-        for id in &matches.route.shares {
-            for (member, options) in self.group_of_one_user(*id).into_iter().flat_map(|group| &group.members) {
-                add(id.0, *member, options.qos);
-            }
-        }
-        users
+        devices.can_acknowledge |= can_acknowledge;
+    };
+    for recipient in &matches.route.recipients {
+        add(recipient.session.0, recipient.session, recipient.qos);
     }
+    for (id, qos) in subscriptions_of_readers(cx, message, &matches.streams) {
+        add(id.0, id, qos);
+    }
+    for id in &matches.route.shares {
+        for (member, options) in group_of_one_user(cx, *id).into_iter().flat_map(|group| &group.members) {
+            add(id.0, *member, options.qos);
+        }
+    }
+    users
+}
 
-    /// A group whose members all belong to one user who is not the backend.
-    pub(crate) fn group_of_one_user(&self, id: ShareId) -> Option<&Share> {
-        let group = self.data.shares.get(&id).filter(|_| self.data.rules.counts_groups_as_devices)?;
-        let user = (*group.users.values().next()?)?;
-        let has_only_users = group.queue.is_none() && group.users.len() == group.members.len();
-        (has_only_users && group.users.values().all(|other| *other == Some(user))).then_some(group)
-    }
+/// A group whose members all belong to one user who is not the backend.
+pub(super) fn group_of_one_user<'a>(cx: &'a Apply<'_>, id: ShareId) -> Option<&'a Share> {
+    let group = cx.data.shares.get(&id).filter(|_| cx.data.rules.counts_groups_as_devices)?;
+    let user = (*group.users.values().next()?)?;
+    let has_only_users = group.queue.is_none() && group.users.len() == group.members.len();
+    (has_only_users && group.users.values().all(|other| *other == Some(user))).then_some(group)
+}
 
-    /// The matching subscriptions of the sessions that read one of these streams. It visits no other subscription.
-    pub(crate) fn subscriptions_of_readers(&self, message: &Message, streams: &[Box<str>]) -> Vec<(SessionId, QoS)> {
-        if streams.is_empty() {
-            return Vec::new();
-        }
-        let publisher = self.index.clients.get(&message.publisher).copied();
-        // `Matches` leaves out what the readers get through filters without a stream.
-        let unstreamed = self.index.routes.matches(&message.topic, || publisher).route.recipients;
-        let all_readers = || streams.iter().filter_map(|filter| Some((filter, self.index.readers.get(filter)?)));
-        let is_reader = |id: SessionId| all_readers().any(|(_, readers)| readers.contains(id));
-        let of_readers = unstreamed.into_iter().filter(|recipient| is_reader(recipient.session));
-        let mut found: Vec<_> = of_readers.map(|recipient| (recipient.session, recipient.qos)).collect();
-        for (filter, readers) in all_readers() {
-            let key = crate::SubscriptionKey { filter: filter.clone(), share: None };
-            for session in readers.online.iter().chain(&readers.offline).filter_map(|id| self.data.sessions.get(id)) {
-                let options = session.find(&key).ok().map(|at| session.subscriptions[at].options);
-                let options = options.filter(|options| !options.no_local || publisher != Some(session.id));
-                found.extend(options.map(|options| (session.id, options.qos)));
-            }
-        }
-        found
+/// The matching subscriptions of the sessions that read one of these streams. It visits no other subscription.
+fn subscriptions_of_readers(cx: &Apply<'_>, message: &Message, streams: &[Box<str>]) -> Vec<(SessionId, QoS)> {
+    if streams.is_empty() {
+        return Vec::new();
     }
+    let publisher = cx.index.clients.get(&message.publisher).copied();
+    // `Matches` leaves out what the readers get through filters without a stream.
+    let unstreamed = cx.index.routes.matches(&message.topic, || publisher).route.recipients;
+    let all_readers = || streams.iter().filter_map(|filter| Some((filter, cx.index.readers.get(filter)?)));
+    let is_reader = |id: SessionId| all_readers().any(|(_, readers)| readers.contains(id));
+    let of_readers = unstreamed.into_iter().filter(|recipient| is_reader(recipient.session));
+    let mut found: Vec<_> = of_readers.map(|recipient| (recipient.session, recipient.qos)).collect();
+    for (filter, readers) in all_readers() {
+        let key = crate::SubscriptionKey { filter: filter.clone(), share: None };
+        for session in readers.online.iter().chain(&readers.offline).filter_map(|id| cx.data.sessions.get(id)) {
+            let options = session.find(&key).ok().map(|at| session.subscriptions[at].options);
+            let options = options.filter(|options| !options.no_local || publisher != Some(session.id));
+            found.extend(options.map(|options| (session.id, options.qos)));
+        }
+    }
+    found
 }

@@ -1,7 +1,10 @@
 //! The events of version 4: what became of a user's messages. The order of fields and variants is part of the format.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
+use crate::collections::{Set, Table};
 use crate::{Delivery, EVENT_PREFIX, Millis, PayloadId, SessionId};
 
 /// An event about one message. It refers to the message's content, and has none of its own.
@@ -142,4 +145,19 @@ impl EventTopic {
     pub(crate) fn of(self, userid: &str) -> String {
         [EVENT_PREFIX, self.level(), "/", userid].concat()
     }
+}
+
+/// What the state remembers in order to publish the right events. The order of the fields is part of the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reports {
+    /// For some online users: the earliest time that their absence can begin at.
+    pub(crate) seen: Table<Box<str>, Millis>,
+    pub(crate) watches: Table<WatchKey, Watch>,
+    /// The messages whose first acknowledgement by a user causes a receipt. They hold no reference.
+    pub(crate) receipts: Set<WatchKey>,
+    pub(crate) losses: Table<SessionId, Loss>,
+    /// Their events found no room. Each entry tries again.
+    pub(crate) are_losses_blocked: bool,
+    /// The streams whose offline readers are being checked for a loss.
+    pub(crate) audits: BTreeSet<Box<str>>,
 }

@@ -3,206 +3,233 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
-use super::devices::{Device, Devices};
+use super::devices::{Device, Devices, devices_of, group_of_one_user};
 use super::event::{EventTopic, Watch, WatchKey};
+use super::publication::{is_reported, report};
 use crate::apply::Apply;
+use crate::state::{Data, Index};
 use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     Blob, Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, SessionId,
 };
 
-impl Apply<'_> {
-    pub(crate) fn awaits_acknowledgements(&self) -> bool {
-        !self.data.reports.watches.is_empty() || !self.data.reports.receipts.0.is_empty()
-    }
+pub(crate) fn awaits_acknowledgements(cx: &Apply<'_>) -> bool {
+    !cx.data.reports.watches.is_empty() || !cx.data.reports.receipts.0.is_empty()
+}
 
-    /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
-    pub(crate) fn await_acknowledgements(
-        &mut self,
-        message: &Message,
-        stub: Option<&Blob>,
-        delivery: &Delivery,
-        matches: &Matches,
-    ) {
-        if !self.data.rules.follows_acknowledgements || !self.is_reported(message) {
-            return;
+/// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
+pub(crate) fn await_acknowledgements(
+    cx: &mut Apply<'_>,
+    message: &Message,
+    stub: Option<&Blob>,
+    delivery: &Delivery,
+    matches: &Matches,
+) {
+    if !cx.data.rules.follows_acknowledgements || !is_reported(cx, message) {
+        return;
+    }
+    let has_pushes = cx.index.has_takers_of(EventTopic::Offline);
+    let has_receipts = cx.index.has_takers_of(EventTopic::Delivered);
+    if !has_pushes && !has_receipts {
+        return;
+    }
+    let mut receipts = Vec::new();
+    let mut watches = Vec::new();
+    for (user, devices) in devices_of(cx, message, matches) {
+        if has_receipts && devices.can_acknowledge && cx.index.has_match(&EventTopic::Delivered.of(devices.userid)) {
+            receipts.push((delivery.payload, user));
         }
-        let has_pushes = self.index.has_takers_of(EventTopic::Offline);
-        let has_receipts = self.index.has_takers_of(EventTopic::Delivered);
-        if !has_pushes && !has_receipts {
-            return;
-        }
-        let mut receipts = Vec::new();
-        let mut watches = Vec::new();
-        for (user, devices) in self.devices_of(message, matches) {
-            if has_receipts
-                && devices.can_acknowledge
-                && self.index.has_match(&EventTopic::Delivered.of(devices.userid))
-            {
-                receipts.push((delivery.payload, user));
-            }
-            if has_pushes && self.index.has_match(&EventTopic::Offline.of(devices.userid)) {
-                watches.extend(self.watches_for(message, delivery, user, &devices));
-            }
-        }
-        if let Some(stub) = stub.filter(|_| !receipts.is_empty()) {
-            let size = stub.0.len() as u32;
-            let stored = self.store(stub, size);
-            self.data.stubs.insert(delivery.payload, (stored, size));
-        }
-        self.data.reports.receipts.0.extend(receipts);
-        for (key, watch) in watches {
-            if watch.connected.is_empty() {
-                self.push(watch, PushReason::Offline);
-            } else {
-                self.index.add_watch(key, &watch);
-                self.data.reports.watches.insert(key, watch);
-            }
+        if has_pushes && cx.index.has_match(&EventTopic::Offline.of(devices.userid)) {
+            watches.extend(watches_for(cx, message, delivery, user, &devices));
         }
     }
-
-    /// Call it before the slot changes.
-    pub(crate) fn note_acknowledgement(&mut self, id: SessionId, position: u64) {
-        let Some(session) = self.data.sessions.get(&id) else { return };
-        let Some(delivery) = session.window.get(position).map(|slot| &slot.delivery) else { return };
-        let Some(userid) = session.owner.userid.as_ref() else { return };
-        if delivery.qos == QoS::AtMostOnce || delivery.event().is_some() {
-            return;
+    if let Some(stub) = stub.filter(|_| !receipts.is_empty()) {
+        let size = stub.0.len() as u32;
+        let stored = cx.store(stub, size);
+        cx.data.stubs.edit().insert(delivery.payload, (stored, size));
+    }
+    cx.data.reports.edit().receipts.0.extend(receipts);
+    for (key, watch) in watches {
+        if watch.connected.is_empty() {
+            push(cx, watch, PushReason::Offline);
+        } else {
+            index_watch(cx.index, key, &watch);
+            cx.data.reports.edit().watches.insert(key, watch);
         }
-        let device = match delivery.source() {
-            None => id.0,
-            Some(source) if self.group_of_one_user(source.share).is_some() => source.share.0,
-            Some(_) => return,
+    }
+}
+
+/// Call it before the slot changes.
+pub(crate) fn note_acknowledgement(cx: &mut Apply<'_>, id: SessionId, position: u64) {
+    let Some(session) = cx.data.sessions.get(&id) else { return };
+    let Some(delivery) = session.window.get(position).map(|slot| &slot.delivery) else { return };
+    let Some(userid) = session.owner.userid.as_ref() else { return };
+    if delivery.qos == QoS::AtMostOnce || delivery.event().is_some() {
+        return;
+    }
+    let device = match delivery.source() {
+        None => id.0,
+        Some(source) if group_of_one_user(cx, source.share).is_some() => source.share.0,
+        Some(_) => return,
+    };
+    let of_user = (delivery.payload, session.user_key);
+    let of_device = (delivery.payload, device);
+    if cx.data.reports.edit().receipts.0.remove(&of_user).is_some() {
+        let event = event(cx, MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
+        let (payload, size) =
+            cx.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
+        let expires_at = after(cx.now, cx.data.policy.message_expiry_secs);
+        report(cx, &Delivery { payload, size, expires_at, ..Delivery::default() }, event, false);
+        release_unneeded_stub(cx, of_user.0);
+    }
+    take_watch(cx, of_user);
+    take_watch(cx, of_device);
+}
+
+/// Publishes the push events that waited only for a connection that has ended.
+pub(crate) fn push_unacknowledged(cx: &mut Apply<'_>, id: SessionId) {
+    // A login that has taken the session over gets the messages at once.
+    if cx.data.sessions.get(&id).is_none_or(|session| session.link.is_none()) {
+        for watch in leave_watches(cx, id) {
+            push(cx, watch, PushReason::Disconnected);
+        }
+    }
+}
+
+/// A connection will not get this message after all, so it no longer holds back the push event.
+pub(crate) fn push_discarded(cx: &mut Apply<'_>, id: SessionId, payload: PayloadId) {
+    let Some(user) = cx.data.sessions.get(&id).map(|session| session.user_key) else { return };
+    for key in [(payload, user), (payload, id.0)] {
+        if let Some(watch) = leave_watch(cx, id, key) {
+            push(cx, watch, PushReason::Offline);
+        }
+    }
+}
+
+pub(crate) fn push_overdue(cx: &mut Apply<'_>, key: WatchKey) {
+    if let Some(watch) = take_watch(cx, key) {
+        push(cx, watch, PushReason::Timeout);
+    }
+}
+
+/// Takes a session out of its watches, and returns those that have no other connection.
+pub(crate) fn leave_watches(cx: &mut Apply<'_>, id: SessionId) -> Vec<Watch> {
+    let all = (id, (PayloadId(0), 0))..=(id, (PayloadId(u64::MAX), u64::MAX));
+    let keys: Vec<WatchKey> = cx.index.watched.range(all).map(|(_, key)| *key).collect();
+    keys.into_iter().filter_map(|key| leave_watch(cx, id, key)).collect()
+}
+
+fn leave_watch(cx: &mut Apply<'_>, id: SessionId, key: WatchKey) -> Option<Watch> {
+    cx.index.watched.edit().take(&(id, key))?;
+    let watch = cx.data.reports.edit().watches.get_mut(&key)?;
+    watch.connected.retain(|session| *session != id);
+    if watch.connected.is_empty() { take_watch(cx, key) } else { None }
+}
+
+/// No queue has this message any more, so nobody can acknowledge it or would get it after a push.
+pub(crate) fn forget_acknowledgements(cx: &mut Apply<'_>, payload: PayloadId) {
+    let first = (payload, 0);
+    let watches = cx.data.reports.watches.range_from(Included(&first)).map(|(key, _)| *key);
+    for key in watches.take_while(|key| key.0 == payload).collect::<Vec<_>>() {
+        take_watch(cx, key);
+    }
+    let receipts = &mut cx.data.reports.edit().receipts.0;
+    for key in receipts.range(first..=(payload, u64::MAX)).copied().collect::<Vec<_>>() {
+        receipts.remove(&key);
+    }
+    release_unneeded_stub(cx, payload);
+}
+
+fn release_unneeded_stub(cx: &mut Apply<'_>, payload: PayloadId) {
+    let mut receipts = cx.data.reports.receipts.0.range((payload, 0)..=(payload, u64::MAX));
+    if cx.data.stubs.contains_key(&payload) && receipts.next().is_none() {
+        cx.out.unused.extend(cx.data.stubs.edit().remove(&payload).map(|(stub, _)| stub));
+    }
+}
+
+/// One for the user, or one for each device.
+fn watches_for(
+    cx: &Apply<'_>,
+    message: &Message,
+    delivery: &Delivery,
+    user: u64,
+    devices: &Devices<'_>,
+) -> Vec<(WatchKey, Watch)> {
+    let policy = &cx.data.delivery_policy;
+    let watch = |client_id: Option<&str>, connected: Vec<SessionId>| Watch {
+        delivery: delivery.clone(),
+        has_own_expiry: cx.has_own_expiry(message),
+        userid: devices.userid.into(),
+        client_id: client_id.map(Into::into),
+        connected,
+        due_at: if policy.push_wait_secs == 0 { Millis::MAX } else { after(cx.now, policy.push_wait_secs) },
+    };
+    if policy.push_per_device {
+        let of_device = |(number, device): (&u64, &Device<'_>)| {
+            ((delivery.payload, *number), watch(Some(device.client_id), device.connected.clone()))
         };
-        let of_user = (delivery.payload, session.user_key);
-        let of_device = (delivery.payload, device);
-        if self.data.reports.receipts.0.remove(&of_user).is_some() {
-            let event =
-                self.event(MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
-            let (payload, size) =
-                self.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
-            let expires_at = after(self.now, self.data.policy.message_expiry_secs);
-            self.report(&Delivery { payload, size, expires_at, ..Delivery::default() }, event, false);
-            self.release_unneeded_stub(of_user.0);
-        }
-        self.take_watch(of_user);
-        self.take_watch(of_device);
+        return devices.all.iter().map(of_device).collect();
     }
+    let connected: BTreeSet<_> = devices.all.values().flat_map(|device| &device.connected).copied().collect();
+    vec![((delivery.payload, user), watch(None, connected.into_iter().collect()))]
+}
 
-    /// Publishes the push events that waited only for a connection that has ended.
-    pub(crate) fn push_unacknowledged(&mut self, id: SessionId) {
-        // A login that has taken the session over gets the messages at once.
-        if self.data.sessions.get(&id).is_none_or(|session| session.link.is_none()) {
-            for watch in self.leave_watches(id) {
-                self.push(watch, PushReason::Disconnected);
-            }
-        }
+fn push(cx: &mut Apply<'_>, watch: Watch, reason: PushReason) {
+    let is_muted = cx.index.are_events_muted && !cx.data.rules.saves_push_events;
+    if watch.delivery.expires_at > cx.now && !is_muted {
+        let event = event(cx, MessageEventKind::Push(reason), &watch.delivery, watch.userid, watch.client_id);
+        report(cx, &watch.delivery, event, watch.has_own_expiry);
     }
+}
 
-    /// A connection will not get this message after all, so it no longer holds back the push event.
-    pub(crate) fn push_discarded(&mut self, id: SessionId, payload: PayloadId) {
-        let Some(user) = self.data.sessions.get(&id).map(|session| session.user_key) else { return };
-        for key in [(payload, user), (payload, id.0)] {
-            if let Some(watch) = self.leave_watch(id, key) {
-                self.push(watch, PushReason::Offline);
-            }
-        }
+fn event(
+    cx: &Apply<'_>,
+    kind: MessageEventKind,
+    message: &Delivery,
+    userid: Box<str>,
+    client_id: Option<Box<str>>,
+) -> MessageEvent {
+    let bytes_max = cx.data.delivery_policy.event_bytes;
+    MessageEvent { kind, userid, client_id, at: cx.now, expires_at: message.expires_at, bytes_max }
+}
+
+fn take_watch(cx: &mut Apply<'_>, key: WatchKey) -> Option<Watch> {
+    let watch = cx.data.reports.edit().watches.remove(&key)?;
+    cx.index.timers.cancel(Timer::Watch(key), watch.due_at);
+    for session in &watch.connected {
+        cx.index.watched.edit().remove(&(*session, key));
     }
+    Some(watch)
+}
 
-    pub(crate) fn push_overdue(&mut self, key: WatchKey) {
-        if let Some(watch) = self.take_watch(key) {
-            self.push(watch, PushReason::Timeout);
-        }
+fn index_watch(index: &mut Index, key: WatchKey, watch: &Watch) {
+    index.watched.edit().extend(watch.connected.iter().map(|session| (*session, key)));
+    index.timers.set(Timer::Watch(key), watch.due_at);
+}
+
+/// Indexes the watches and the stubs of a snapshot.
+pub(crate) fn index_reports(data: &Data, index: &mut Index) {
+    data.reports.watches.iter().for_each(|(key, watch)| index_watch(index, *key, watch));
+    data.stubs.values().for_each(|(stub, size)| index.payloads.hold(*stub, *size));
+}
+
+pub(crate) fn restore_receipts(cx: &mut Apply<'_>, receipts: Vec<WatchKey>) {
+    cx.data.reports.edit().receipts.0.extend(receipts);
+}
+
+pub(crate) fn restore_stub(cx: &mut Apply<'_>, message: PayloadId, stub: &Delivery) {
+    let has_receipt = cx.data.reports.receipts.0.range((message, 0)..=(message, u64::MAX)).next().is_some();
+    if has_receipt && !cx.data.stubs.contains_key(&message) {
+        cx.index.payloads.hold(stub.payload, stub.size);
+        cx.data.stubs.edit().insert(message, (stub.payload, stub.size));
     }
+}
 
-    /// Takes a session out of its watches, and returns those that have no other connection.
-    pub(crate) fn leave_watches(&mut self, id: SessionId) -> Vec<Watch> {
-        let all = (id, (PayloadId(0), 0))..=(id, (PayloadId(u64::MAX), u64::MAX));
-        let keys: Vec<WatchKey> = self.index.watched.range(all).map(|(_, key)| *key).collect();
-        keys.into_iter().filter_map(|key| self.leave_watch(id, key)).collect()
-    }
-
-    pub(crate) fn leave_watch(&mut self, id: SessionId, key: WatchKey) -> Option<Watch> {
-        self.index.watched.take(&(id, key))?;
-        let watch = self.data.reports.watches.get_mut(&key)?;
-        watch.connected.retain(|session| *session != id);
-        if watch.connected.is_empty() { self.take_watch(key) } else { None }
-    }
-
-    /// No queue has this message any more, so nobody can acknowledge it or would get it after a push.
-    pub(crate) fn forget_acknowledgements(&mut self, payload: PayloadId) {
-        let first = (payload, 0);
-        let watches = self.data.reports.watches.range_from(Included(&first)).map(|(key, _)| *key);
-        for key in watches.take_while(|key| key.0 == payload).collect::<Vec<_>>() {
-            self.take_watch(key);
-        }
-        let receipts = &mut self.data.reports.receipts.0;
-        for key in receipts.range(first..=(payload, u64::MAX)).copied().collect::<Vec<_>>() {
-            receipts.remove(&key);
-        }
-        self.release_unneeded_stub(payload);
-    }
-
-    pub(crate) fn release_unneeded_stub(&mut self, payload: PayloadId) {
-        let mut receipts = self.data.reports.receipts.0.range((payload, 0)..=(payload, u64::MAX));
-        if self.data.stubs.contains_key(&payload) && receipts.next().is_none() {
-            self.out.unused.extend(self.data.stubs.remove(&payload).map(|(stub, _)| stub));
-        }
-    }
-
-    /// One for the user, or one for each device.
-    pub(crate) fn watches_for(
-        &self,
-        message: &Message,
-        delivery: &Delivery,
-        user: u64,
-        devices: &Devices<'_>,
-    ) -> Vec<(WatchKey, Watch)> {
-        let policy = &self.data.delivery_policy;
-        let watch = |client_id: Option<&str>, connected: Vec<SessionId>| Watch {
-            delivery: delivery.clone(),
-            has_own_expiry: self.has_own_expiry(message),
-            userid: devices.userid.into(),
-            client_id: client_id.map(Into::into),
-            connected,
-            due_at: if policy.push_wait_secs == 0 { Millis::MAX } else { after(self.now, policy.push_wait_secs) },
-        };
-        if policy.push_per_device {
-            let of_device = |(number, device): (&u64, &Device<'_>)| {
-                ((delivery.payload, *number), watch(Some(device.client_id), device.connected.clone()))
-            };
-            return devices.all.iter().map(of_device).collect();
-        }
-        let connected: BTreeSet<_> = devices.all.values().flat_map(|device| &device.connected).copied().collect();
-        vec![((delivery.payload, user), watch(None, connected.into_iter().collect()))]
-    }
-
-    pub(crate) fn push(&mut self, watch: Watch, reason: PushReason) {
-        let is_muted = self.index.are_events_muted && !self.data.rules.saves_push_events;
-        if watch.delivery.expires_at > self.now && !is_muted {
-            let event = self.event(MessageEventKind::Push(reason), &watch.delivery, watch.userid, watch.client_id);
-            self.report(&watch.delivery, event, watch.has_own_expiry);
-        }
-    }
-
-    pub(crate) fn event(
-        &self,
-        kind: MessageEventKind,
-        message: &Delivery,
-        userid: Box<str>,
-        client_id: Option<Box<str>>,
-    ) -> MessageEvent {
-        let bytes_max = self.data.delivery_policy.event_bytes;
-        MessageEvent { kind, userid, client_id, at: self.now, expires_at: message.expires_at, bytes_max }
-    }
-
-    pub(crate) fn take_watch(&mut self, key: WatchKey) -> Option<Watch> {
-        let watch = self.data.reports.watches.remove(&key)?;
-        self.index.timers.cancel(Timer::Watch(key), watch.due_at);
-        for session in &watch.connected {
-            self.index.watched.remove(&(*session, key));
-        }
-        Some(watch)
+/// A message that has lost its stub still causes its receipt.
+pub(crate) fn drop_unreadable_stubs(cx: &mut Apply<'_>, lost: &BTreeSet<PayloadId>) {
+    let stubs = cx.data.stubs.iter().filter(|(_, (stub, _))| lost.contains(stub));
+    for message in stubs.map(|(message, _)| *message).collect::<Vec<_>>() {
+        cx.out.unused.extend(cx.data.stubs.edit().remove(&message).map(|(stub, _)| stub));
     }
 }

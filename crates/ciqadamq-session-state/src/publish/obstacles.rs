@@ -5,7 +5,7 @@ use crate::apply::Apply;
 use crate::events::EventTopic;
 use crate::sessions::Share;
 use crate::store::{Cost, Quota, Room};
-use crate::{Delivery, DiscardCause, Matches, Message, Refusal};
+use crate::{Delivery, DiscardCause, Matches, Message, Refusal, events};
 
 impl Apply<'_> {
     /// Refuses a message whose publisher learns of that, if its sender or one of its queues has reached a limit.
@@ -73,7 +73,8 @@ impl Apply<'_> {
             return Ok(());
         }
         let has_devices = !matches.route.recipients.is_empty() || matches.readers > 0;
-        let may_push = has_devices && self.is_reported(message) && self.index.has_takers_of(EventTopic::Offline);
+        let may_push =
+            has_devices && events::is_reported(self, message) && self.index.has_takers_of(EventTopic::Offline);
         let is_input = self.shares_of(matches).any(|share| share.kind().is_backend);
         if is_input || may_push { self.check_input_quota() } else { Ok(()) }
     }

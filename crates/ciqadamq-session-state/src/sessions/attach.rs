@@ -7,7 +7,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{Quota, window_max};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Handle, Owner, Refusal, Reply, Session, SessionId,
-    SessionIdentity, streams,
+    SessionIdentity, events, streams,
 };
 
 impl Apply<'_> {
@@ -34,8 +34,8 @@ impl Apply<'_> {
                 streams::unstream(self, id, &self.room(Quota::Stored));
             }
             // These losses belong to the time before this login.
-            self.check_stream_loss(id);
-            self.note_losses();
+            events::check_stream_loss(self, id);
+            events::note_losses(self);
             self.data.sessions.remove(&id)
         });
         let (is_present, epoch) = (resumed.is_some(), Epoch(self.data.next_id()));
@@ -88,7 +88,7 @@ impl Apply<'_> {
         streams::move_reader(self, handle.session, reader);
         self.refill(handle.session);
         if let Some(userid) = &attach.owner.userid {
-            self.device_connected(userid);
+            events::device_connected(self, userid);
         }
         Ok(Reply::Attached { handle, is_present })
     }

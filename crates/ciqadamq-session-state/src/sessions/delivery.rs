@@ -14,7 +14,7 @@ use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
     Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Session,
-    SessionId, ShareId, streams,
+    SessionId, ShareId, events, streams,
 };
 
 impl Apply<'_> {
@@ -42,8 +42,8 @@ impl Apply<'_> {
     }
 
     pub(crate) fn acknowledge(&mut self, id: SessionId, acks: &[(u64, Ack)]) {
-        if self.awaits_acknowledgements() {
-            acks.iter().for_each(|(position, _)| self.note_acknowledgement(id, *position));
+        if events::awaits_acknowledgements(self) {
+            acks.iter().for_each(|(position, _)| events::note_acknowledgement(self, id, *position));
         }
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         for &(position, ack) in acks {
@@ -64,7 +64,7 @@ impl Apply<'_> {
             match window.and_then(|window| window.settle(position)) {
                 Some(delivery) if decline == Decline::Return => self.give_back(delivery, false),
                 Some(delivery) => {
-                    self.push_discarded(id, delivery.payload);
+                    events::push_discarded(self, id, delivery.payload);
                     self.out.unused.push(delivery.payload);
                 }
                 None => {}
@@ -81,7 +81,7 @@ impl Apply<'_> {
 
     /// Fills a window from the session's backlog, streams and groups. The oldest message goes first, so none starves.
     pub(crate) fn refill(&mut self, id: SessionId) {
-        self.check_stream_loss(id);
+        events::check_stream_loss(self, id);
         let streams = &self.data.streams;
         let Some(session) = self.data.sessions.get_mut(&id) else { return };
         let lanes = if session.has_room() { streams.unread_lanes(session) } else { Vec::new() };

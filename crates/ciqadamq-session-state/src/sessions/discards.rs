@@ -3,7 +3,7 @@
 use super::share::Share;
 use crate::apply::Apply;
 use crate::store::Room;
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, streams};
+use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, events, streams};
 
 impl Apply<'_> {
     /// Takes over the references of messages that have left a group or a queue, or that it has not taken.
@@ -58,7 +58,7 @@ impl Apply<'_> {
     pub(crate) fn purge(&mut self, id: SessionId) -> usize {
         streams::unstream(self, id, &Room::Unlimited);
         // A purged message causes no push event.
-        self.leave_watches(id);
+        events::leave_watches(self, id);
         let Some(session) = self.data.sessions.get_mut(&id) else { return 0 };
         let mut purged = session.backlog.truncate(0);
         if session.link.is_none() {

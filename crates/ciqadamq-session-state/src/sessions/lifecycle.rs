@@ -8,7 +8,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice, delayed, retained, streams,
+    Session, SessionId, StreamNotice, delayed, events, retained, streams,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -80,11 +80,11 @@ impl Apply<'_> {
             }
         }
         if let Some(userid) = session.owner.userid.clone() {
-            self.device_left(&userid, visit);
+            events::device_left(self, &userid, visit);
         }
         streams::move_reader(self, id, reader);
-        self.check_stream_loss(id);
-        self.renew_loss_report(id);
+        events::check_stream_loss(self, id);
+        events::renew_loss_report(self, id);
         self.take_back(id, &link, leave.unsent.max(link.start));
         self.leave_queues(id);
         if !self.index.watched.is_empty() {
@@ -99,9 +99,11 @@ impl Apply<'_> {
             self.make_will_due(id);
         }
         match reason {
-            EndReason::Expired if self.has_unacknowledged(id) => self.note_loss(id, LossReason::SessionExpired),
+            EndReason::Expired if self.has_unacknowledged(id) => {
+                events::note_loss(self, id, LossReason::SessionExpired)
+            }
             // Its messages cause no push event.
-            EndReason::Revoked | EndReason::Deleted => drop(self.leave_watches(id)),
+            EndReason::Revoked | EndReason::Deleted => drop(events::leave_watches(self, id)),
             _ => {}
         }
         let unread = streams::skip_unread(self, id);
@@ -184,7 +186,7 @@ impl Apply<'_> {
             session.standing.is_suspended = is_suspended;
         }
         if is_suspended {
-            self.leave_watches(id);
+            events::leave_watches(self, id);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::sessions::reading_work;
 use crate::store::{QueueKind, Room};
 use crate::{
     Broadcast, Delivery, DiscardCause, DropReason, LossReason, Message, PayloadId, Session, SessionId, StreamNotice,
-    Usage,
+    Usage, events,
 };
 
 /// The readers of one stream that are served before the next stream has its turn.
@@ -125,7 +125,7 @@ pub(crate) fn move_reader(cx: &mut Apply<'_>, id: SessionId, before: Reader) {
 
 /// Moves a session's unread messages to its backlog, as far as the limits allow, and its cursor to the end.
 pub(crate) fn unstream(cx: &mut Apply<'_>, id: SessionId, room: &Room) {
-    cx.check_stream_loss(id);
+    events::check_stream_loss(cx, id);
     let streams = &cx.data.streams;
     let Some(session) = cx.data.sessions.get(&id) else { return };
     let len_max = session.stream_limit(cx.limits.queue_messages);
@@ -144,7 +144,7 @@ pub(crate) fn unstream(cx: &mut Apply<'_>, id: SessionId, room: &Room) {
         cx.trace_session(id, DiscardCause::QueueFull, skipped as u64);
     }
     if has_lost {
-        cx.note_loss(id, LossReason::QueueFull);
+        events::note_loss(cx, id, LossReason::QueueFull);
     }
     skip_unread(cx, id);
     if has_unread {
@@ -236,7 +236,7 @@ pub(super) fn change_stream(cx: &mut Apply<'_>, filter: &str, mut change: impl F
 }
 
 fn serve(cx: &mut Apply<'_>, id: SessionId) {
-    cx.check_stream_loss(id);
+    events::check_stream_loss(cx, id);
     let work = cx.data.sessions.get(&id).map_or(1, |session| reading_work(cx.data.rules, session));
     match cx.data.sessions.get(&id).filter(|session| session.cursor < cx.data.streams.newest) {
         Some(session) if session.has_room() => cx.refill(id),

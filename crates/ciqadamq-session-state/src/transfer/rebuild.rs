@@ -11,7 +11,7 @@ use crate::state::{Data, Index};
 use crate::store::{Cost, Counts, Resource};
 use crate::streams::Streams;
 use crate::timers::Timer;
-use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, delayed, retained, streams};
+use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, delayed, events, retained, streams};
 
 /// The tables whose values a snapshot holds in several parts, while they are decoded.
 #[derive(Default)]
@@ -94,15 +94,12 @@ impl Index {
         for (delayed, message) in data.delayed.iter() {
             delayed::index_delayed(&mut index, *delayed, message);
         }
-        data.reports.watches.iter().for_each(|(key, watch)| index.add_watch(*key, watch));
+        events::index_reports(data, &mut index);
         for (user, (_, until)) in data.revocations.iter() {
             index.timers.set(Timer::Revocation(user.clone()), *until);
         }
-        for (user, absence) in data.absences.iter() {
-            index.add_absence(user, *absence);
-        }
+        events::index_presence(data, &mut index);
         index.add_stored_charges(data);
-        data.stubs.values().for_each(|(stub, size)| index.payloads.hold(*stub, *size));
         data.purged.iter().for_each(|backlog| index.payloads.hold_all(backlog.items().iter()));
         index.announce_bindings();
         index
@@ -135,11 +132,6 @@ impl Index {
     }
 
     fn add_stored_session(&mut self, session: &Session) {
-        if session.link.is_some()
-            && let Some(userid) = &session.owner.userid
-        {
-            self.presence.add_device(userid);
-        }
         self.list_session(session);
         self.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
         self.timers.set(Timer::Session(session.id), session.deadline());

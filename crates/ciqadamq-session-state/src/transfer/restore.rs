@@ -11,8 +11,8 @@ use crate::sessions::Role;
 use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, retained,
-    streams,
+    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, events,
+    retained, streams,
 };
 
 impl Apply<'_> {
@@ -70,8 +70,10 @@ impl Apply<'_> {
             SavedExtra::Delayed(topic, delivery) => self.restore_delayed(topic, &delivery, None),
             SavedExtra::OwnedDelayed(topic, delivery, owner) => self.restore_delayed(topic, &delivery, Some(owner)),
             SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| self.restore_role(id)),
-            SavedExtra::Receipts(receipts) => self.data.reports.receipts.0.extend(receipts),
-            SavedExtra::Stubs(stubs) => stubs.iter().for_each(|(message, stub)| self.restore_stub(*message, stub)),
+            SavedExtra::Receipts(receipts) => events::restore_receipts(self, receipts),
+            SavedExtra::Stubs(stubs) => {
+                stubs.iter().for_each(|(message, stub)| events::restore_stub(self, *message, stub))
+            }
             SavedExtra::RoutingHeaders(_, routing) => {
                 routed.inspect(|payload| self.keep_routing_headers(*payload, routing));
             }
@@ -109,14 +111,6 @@ impl Apply<'_> {
         for delivery in letters {
             self.index.payloads.hold(delivery.payload, delivery.size);
             self.send_dead_letter(DeadLetter { queue, giver: giver.clone(), delivery });
-        }
-    }
-
-    pub(crate) fn restore_stub(&mut self, message: PayloadId, stub: &Delivery) {
-        let has_receipt = self.data.reports.receipts.0.range((message, 0)..=(message, u64::MAX)).next().is_some();
-        if has_receipt && !self.data.stubs.contains_key(&message) {
-            self.index.payloads.hold(stub.payload, stub.size);
-            self.data.stubs.insert(message, (stub.payload, stub.size));
         }
     }
 
