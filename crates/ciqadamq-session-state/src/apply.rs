@@ -15,7 +15,7 @@ use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
     Applied, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, events, streams,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, events, sessions, store, streams,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -85,7 +85,7 @@ impl State {
         if let Some(history) = &mut self.data.history {
             history.absorb([log_index, (*checksum).into()]);
             // These reveal a replica that got another result from the same entries.
-            history.absorb([self.data.last_id, self.data.sessions.len() as u64, self.index.payloads.usage.bytes]);
+            history.absorb([self.data.last_id, self.data.sessions.len() as u64, self.index.payloads.usage().bytes]);
         }
         Ok(applied)
     }
@@ -217,19 +217,15 @@ impl Apply<'_> {
     pub(crate) fn settle(&mut self) {
         self.release_unused();
         while !self.out.dropped.is_empty() {
-            self.drop_events_of_dropped();
+            store::drop_events_of_dropped(self);
             self.release_unused();
         }
-        let Data { input, shares, .. } = &mut *self.data;
-        if input.has_work() {
-            let first_in = |id| Some(shares.get(&id)?.backlog.items().front()?.order());
-            input.forget_taken(&mut self.budgets.releases, first_in);
-        }
+        store::forget_taken_input(self);
     }
 
     /// Brings the counts and the timers of the changed sessions, groups and streams up to date.
     pub(crate) fn recount(&mut self) {
-        self.index.counts.update(self.data, &mut self.index.timers);
+        sessions::recount_sessions(self.data, self.index);
         streams::recount_streams(self.data, self.index);
     }
 
@@ -259,7 +255,7 @@ impl Apply<'_> {
 
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
     pub(crate) fn finish(mut self) -> Applied {
-        self.release_purged();
+        store::release_purged(&mut self);
         if self.data.queue_policies.unreviewed.is_some() {
             self.continue_work(Self::review_policies);
         }

@@ -38,8 +38,8 @@ pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use sessions::{DueWill, GroupSummary, Session};
-pub use state::{BEAT_SECS, QueueHolder, QueueSummary, State, Violation};
-pub use store::{Account, RoutingHeaders, SavedCreation, Totals, Usage};
+pub use state::{BEAT_SECS, State, Violation};
+pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Totals, Usage};
 pub use streams::{Broadcast, StreamNotice};
 pub use transfer::{
     Addressee, BackupId, EncodingError, FORMAT_VERSION, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter,

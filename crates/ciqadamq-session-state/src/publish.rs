@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage, events, retained, streams,
+    Route, RoutedMessage, SessionId, Usage, events, retained, store, streams,
 };
 
 impl Apply<'_> {
@@ -127,7 +127,7 @@ impl Apply<'_> {
         }
         let may_reach_backend =
             !matches.queues.is_empty() || !matches.route.shares.is_empty() || self.index.has_event_takers();
-        self.sender = if may_reach_backend { self.sender_of(message, quota) } else { None };
+        self.sender = if may_reach_backend { store::sender_of(self, message, quota) } else { None };
         if entering.is_refusable {
             self.check_recipients(message, &matches, quota, entering)?;
             // The limit that has not refused it must not drop a copy either.
@@ -137,14 +137,14 @@ impl Apply<'_> {
         let absent_users = events::absent_users(self, message, &matches);
         let mut demand = self.demand(message, &matches, quota, absent_users.len());
         demand.usage += stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
-        self.admit(&demand)?;
+        store::admit(self, &demand)?;
         // The queues must decide as the checks above did, or an accepted message would be dropped.
-        let admitted = self.data.rules.fixes_room_at_admission.then(|| self.room(quota));
+        let admitted = self.data.rules.fixes_room_at_admission.then(|| store::room(self, quota));
         let mut delivery = self.store_message(message, after(self.now, self.session_expiry_secs(message)));
         delivery.is_fanout = self.data.rules.marks_fanout && self.data.policy.is_fanout(&message.topic);
         retained::retain(self, message, &delivery, self.now);
         events::await_acknowledgements(self, message, stub, &delivery, &matches);
-        let room = admitted.unwrap_or_else(|| self.room(quota));
+        let room = admitted.unwrap_or_else(|| store::room(self, quota));
         let room = if entering.is_refusable { room.without_refusals() } else { room };
         let Matches { mut route, streams, queues, .. } = matches;
         let for_groups = (!route.shares.is_empty()).then(|| self.with_affinity(&delivery, message));
@@ -181,7 +181,7 @@ impl Apply<'_> {
     pub(crate) fn store_message(&mut self, message: &Message, expires_at: Millis) -> Delivery {
         let (size, retain) = (message.size.get(), message.retain != Retain::No);
         Delivery {
-            payload: self.store(&message.content, size),
+            payload: store::store(self, &message.content, size),
             size,
             expires_at,
             qos: message.qos,

@@ -11,7 +11,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
-use crate::{Delivery, Message, Millis, Owner, Refusal, Retain};
+use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, store};
 
 owner!(ByRetained);
 
@@ -135,7 +135,7 @@ pub(crate) fn check_retained(cx: &Apply<'_>, message: &Message, quota: Quota) ->
     let replaced = cx.data.retained.get(&message.topic).filter(|_| is_own);
     let is_counted_out = !is_own && count_max > 0 && topics.is_some_and(|topics| topics.len() >= count_max);
     let grows = replaced.is_none_or(|replaced| replaced.delivery.size < message.size.get());
-    if is_counted_out || grows && cx.owns_too_much(&owner.username) {
+    if is_counted_out || grows && store::owns_too_much(cx, &owner.username) {
         return Err(Refusal::TooManyRetained);
     }
     Ok(())

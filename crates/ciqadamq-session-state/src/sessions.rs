@@ -5,6 +5,7 @@ mod delivery;
 mod discards;
 mod eviction;
 mod groups;
+mod index;
 mod lifecycle;
 mod node_loss;
 mod session;
@@ -13,6 +14,7 @@ mod subscribe;
 mod wills;
 
 pub(crate) use self::delivery::reading_work;
+pub(crate) use self::index::recount_sessions;
 pub use self::session::Session;
 pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;

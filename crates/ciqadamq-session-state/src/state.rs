@@ -10,7 +10,6 @@ use ciqadamq_core::Revision;
 use serde::{Deserialize, Serialize};
 
 pub use self::invariants::Violation;
-pub use self::listing::{QueueHolder, QueueSummary};
 use self::listing::{owner_key, username_key, with_hash_of};
 use crate::amqp::{Bindings, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};
@@ -22,14 +21,14 @@ use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
 use crate::sessions::Share;
-use crate::store::{Accounts, COPY_BYTES, Counts, Creation, Input, Payer, Payloads, Resource};
+use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::Migration;
 use crate::{
     AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, GroupSummary, Handle,
     ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained,
-    Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, Totals, Usage, retained,
+    Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, retained,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -75,14 +74,14 @@ pub(crate) struct Data {
     /// The limits of the last entry, which the ranking of the queues depends on.
     pub(crate) limits: Option<Limits>,
     /// The messages that a full store has dropped.
-    pub(crate) evicted: u64,
+    pub(crate) evicted: Owned<u64, ByStore>,
     pub(crate) reports: Owned<Reports, ByEvents>,
     pub(crate) exchanges: Exchanges,
     pub(crate) account_policy: AccountPolicy,
     pub(crate) creations: Table<Resource, Creation>,
-    pub(crate) input: Input,
+    pub(crate) input: Owned<Input, ByStore>,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.
-    pub(crate) deferred_senders: Table<PayloadId, Payer>,
+    pub(crate) deferred_senders: Owned<Table<PayloadId, Payer>, ByStore>,
     /// By message, for those that a queue may dead-letter.
     pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,
     /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
@@ -92,7 +91,7 @@ pub(crate) struct Data {
     pub(crate) referred: Outgoing,
     pub(crate) queue_policies: Policies,
     /// The backlogs of purges, whose references later entries release. None is empty.
-    pub(crate) purged: VecDeque<Backlog>,
+    pub(crate) purged: Owned<VecDeque<Backlog>, ByStore>,
 }
 
 /// A process that was marked down, and may still have sessions.
@@ -175,11 +174,6 @@ impl State {
         &self.data.account_policy
     }
 
-    /// What the backend's queues hold, without push events and receipts. A message counts once for each queue.
-    pub fn backend_load(&self) -> Usage {
-        self.index.counts.ranking.backend_load
-    }
-
     /// Whether applying these changes may publish an event. They must then be on disk first, or a power failure could
     /// repeat the event with another time.
     pub fn may_publish_events(&self, changes: &[Change]) -> bool {
@@ -191,11 +185,6 @@ impl State {
         self.data.rules.keeps_stubs && self.index.has_takers_of(EventTopic::Delivered)
     }
 
-    /// The number of messages that a full store has dropped since version 4.
-    pub fn evicted(&self) -> u64 {
-        self.data.evicted
-    }
-
     /// Whether work is left that the next entry continues. The leader then writes one, which may be empty.
     pub fn has_work(&self) -> bool {
         let Data { departures, streams, reports, .. } = &self.data;
@@ -204,11 +193,6 @@ impl State {
         let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
         let has_queue_work = self.data.has_dead_letters() || self.is_applying_policies();
         !departures.is_empty() || has_readers || has_losses || has_releases || has_queue_work
-    }
-
-    /// The counts of each node's sessions.
-    pub fn totals(&self) -> impl Iterator<Item = (NodeId, &Totals)> {
-        self.index.counts.by_node.iter().map(|(node, totals)| (*node, totals))
     }
 
     /// A digest that is equal on all replicas that have applied the same entries. `None` under version 1.
@@ -373,39 +357,6 @@ impl State {
         self.index.timers.next()
     }
 
-    /// The content that must accompany a snapshot of this state, in ascending order.
-    pub fn payloads(&self) -> impl Iterator<Item = PayloadId> {
-        self.index.payloads.ids()
-    }
-
-    /// Whether this is one of [`Self::payloads`].
-    pub fn has_payload(&self, id: PayloadId) -> bool {
-        self.index.payloads.contains(id)
-    }
-
-    /// The use of the store.
-    pub fn usage(&self) -> Usage {
-        self.index.payloads.usage
-    }
-
-    /// The same as the quotas count it. From version 3 on, each further queue that holds a message adds some bytes.
-    pub fn charged(&self) -> Usage {
-        self.index.charged(&self.data)
-    }
-
-    /// Whether the store has reached a quota and refuses messages for offline sessions.
-    pub fn is_full(&self, limits: &Limits) -> bool {
-        let has_reached = |used: u64, limit: u64| limit > 0 && used >= limit;
-        let usage = self.charged();
-        let ranking = &self.index.counts.ranking;
-        let can_drop = || match self.data.rules.has_one_admission {
-            true => ranking.victim().is_some() || !ranking.event_queues.is_empty(),
-            false => !ranking.offline_queues.is_empty(),
-        };
-        (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
-            && !(self.policy().overflow == crate::Overflow::DropOldest && can_drop())
-    }
-
     /// The progress of a node's import.
     pub fn import_phase(&self, node: NodeId) -> ImportPhase {
         self.data.migration.phases.get(&node).copied().unwrap_or_default()
@@ -454,11 +405,6 @@ impl Index {
     /// Whether a queue or any subscriber matches, clean ones included.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         self.routes.has_match(topic) || !self.queues_of(topic).is_empty()
-    }
-
-    pub(crate) fn charged(&self, data: &Data) -> Usage {
-        let copies = if data.rules.charges_copies { self.payloads.copies() } else { 0 };
-        Usage { bytes: self.payloads.usage.bytes + copies * COPY_BYTES, ..self.payloads.usage }
     }
 
     pub(crate) fn has_subscribers(&self, data: &Data, filter: &str, limit: usize) -> bool {

@@ -9,6 +9,8 @@ mod eviction;
 mod input;
 mod legacy;
 mod payloads;
+mod purged;
+mod queries;
 mod ranking;
 mod room;
 mod senders;
@@ -17,13 +19,22 @@ mod totals;
 pub use self::account_listing::Account;
 pub(crate) use self::accounts::{Accounts, Creation, Payer, Resource, user_key};
 pub use self::accounts::{RoutingHeaders, SavedCreation};
-pub(crate) use self::admission::{Demand, Quota, with_reserve};
+pub(crate) use self::admission::{Demand, Quota, admit, fits, fits_beside, owns_too_much, room, store, with_reserve};
 pub(crate) use self::cost::{Cost, Object};
+pub(crate) use self::event_eviction::drop_events_of_dropped;
 pub(crate) use self::input::Input;
 pub use self::payloads::Usage;
 pub(crate) use self::payloads::{COPY_BYTES, Payloads, WHOLE};
-pub(crate) use self::ranking::{Holding, QueueId};
+pub(crate) use self::purged::{drop_unreadable_purged, release_later, release_purged};
+pub use self::queries::{QueueHolder, QueueSummary};
+pub(crate) use self::ranking::Holding;
 pub(crate) use self::room::{FAIR_SHARE, QueueKind, Room, window_max};
-pub(crate) use self::senders::Sender;
+pub(crate) use self::senders::{
+    Sender, as_sender, charge_input, check_input_quota, defer_sender, forget_deferred_sender, forget_input,
+    forget_taken_input, sender_of,
+};
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};
+use crate::collections::{Owned, owner};
+
+owner!(ByStore);

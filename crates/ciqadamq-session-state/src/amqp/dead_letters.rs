@@ -14,7 +14,7 @@ use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;
 use crate::store::{Cost, Demand, FAIR_SHARE, Quota};
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId};
+use crate::{Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId, store};
 
 /// The most entries of `x-death`. A chain of delay queues has one for each bit of the delay.
 const DEATHS_MAX: usize = 64;
@@ -118,7 +118,7 @@ impl Apply<'_> {
     }
 
     pub(crate) fn route_dead_letter(&mut self, letter: DeadLetter, permit: Permit<'_>) -> Attempt {
-        let sender = letter.giver.payer.clone().map(|payer| self.as_sender(payer));
+        let sender = letter.giver.payer.clone().map(|payer| store::as_sender(self, payer));
         let previous = std::mem::replace(&mut self.sender, sender);
         let mut work: usize = 1;
         let still_waits: bool = self.try_route(letter, permit, &mut work);
@@ -204,8 +204,8 @@ impl Apply<'_> {
     /// The copies that find no room count as discards of `source`. Only the first fires a hook, as there may be thousands.
     pub(crate) fn enqueue_dead_letter(&mut self, letter: Delivery, source: &str, queues: &[(ShareId, Via)]) {
         // The first copy takes the place of the message, so even a full store has room for it.
-        let is_admitted = self.admit(&Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored)).is_ok();
-        let room = self.room(Quota::Stored);
+        let is_admitted = store::admit(self, &Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored)).is_ok();
+        let room = store::room(self, Quota::Stored);
         let mut is_whole = true;
         for (number, (id, via)) in queues.iter().enumerate() {
             let copy: Delivery = letter.clone().arriving(*via);

@@ -6,7 +6,7 @@ use super::route::Via;
 use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::{Cost, Demand, Quota};
-use crate::{Delivery, DiscardCause, Millis, ShareId};
+use crate::{Delivery, DiscardCause, Millis, ShareId, store};
 
 const RETRY_MILLIS: Millis = 1000;
 /// A round ends when this many letters still wait. They go to the back, so the next round tries others.
@@ -15,7 +15,7 @@ const MISSES_MAX: usize = 256;
 impl Apply<'_> {
     /// Whether a target has no room. As for a publisher, another user's queue counts only if it is the only target.
     pub(crate) fn is_blocked(&self, letter: &DeadLetter, queues: &[(ShareId, Via)], has_subscribers: bool) -> bool {
-        let room = self.room(Quota::Stored);
+        let room = store::room(self, Quota::Stored);
         let is_only_target: bool = queues.len() == 1 && !has_subscribers;
         let sender: Option<u64> = letter.giver.payer.as_ref().map(|payer| payer.key);
         let blocks = |(id, via): &(ShareId, Via)| {
@@ -24,7 +24,7 @@ impl Apply<'_> {
             share.is_some_and(|share| self.obstacle(share, &letter.delivery.clone().arriving(*via), &room).is_some())
         };
         let copies = Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored);
-        queues.iter().any(blocks) || !self.fits(&copies, copies.reserve_tenths())
+        queues.iter().any(blocks) || !store::fits(self, &copies, copies.reserve_tenths())
     }
 
     /// Whether a user's queue holds letters, and the account has no room for another. It then takes no new message.
@@ -79,7 +79,7 @@ impl Apply<'_> {
         if !letters.items().is_empty() {
             self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letters(&letters));
             self.trace_shared(id, cause, letters.items().len());
-            self.data.purged.push_back(letters);
+            store::release_later(self, letters);
         }
     }
 

@@ -8,7 +8,7 @@ use ciqadamq_core::DeathReason;
 use super::trail::Trail;
 use crate::apply::Apply;
 use crate::store::{Demand, Quota};
-use crate::{Delivery, DropReason, PayloadId, ShareId};
+use crate::{Delivery, DropReason, PayloadId, ShareId, store};
 
 /// The most entries of `x-death`.
 const DEATHS_MAX: usize = 16;
@@ -61,14 +61,14 @@ impl Apply<'_> {
             return self.discard_dead(delivery, reason);
         }
         // The first copy takes the place of the message, so even a full store has room for it.
-        if self.admit(&Demand::of_copies(queues.len() - 1, Quota::Stored)).is_err() {
+        if store::admit(self, &Demand::of_copies(queues.len() - 1, Quota::Stored)).is_err() {
             for _ in queues.drain(1..) {
                 self.out.report_dropped(None, delivery.clone(), DropReason::QueueFull, None);
             }
         }
         trail.place = Some((PayloadId(self.data.next_id()), 0));
         let letter = delivery.with_trail(Some(Arc::new(trail)));
-        let room = self.room(Quota::Stored);
+        let room = store::room(self, Quota::Stored);
         for id in queues {
             self.enqueue_named(id, &letter, None, &room);
         }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use super::Apply;
 use crate::store::Cost;
-use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, events, retained, streams};
+use crate::{
+    Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, events, retained, store, streams,
+};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
@@ -30,7 +32,7 @@ impl Apply<'_> {
             }
             let dropped = share.backlog.extract(is_lost);
             self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
-            dropped.iter().for_each(|delivery| self.data.input.remove((id, delivery.order())));
+            dropped.iter().for_each(|delivery| store::forget_input(self, id, delivery));
             self.changed_shares.insert(id);
         }
         self.drop_from_unfinished_work(&lost);
@@ -56,10 +58,7 @@ impl Apply<'_> {
             self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
             self.out.unused.push(letter.payload);
         }
-        for backlog in &mut self.data.purged {
-            self.out.unused.extend(backlog.extract(is_lost).iter().map(|delivery| delivery.payload));
-        }
-        self.data.purged.retain(|backlog| !backlog.items().is_empty());
+        store::drop_unreadable_purged(self, lost);
         events::drop_unreadable_stubs(self, lost);
     }
 
@@ -77,7 +76,7 @@ impl Apply<'_> {
         let exchanges = session.window.slots().iter().filter(|slot| is_lost(&slot.delivery));
         let exchanges: Vec<u64> = exchanges.map(|slot| slot.position).collect();
         for &position in &exchanges {
-            let empty = self.store(&Blob::default(), 0);
+            let empty = store::store(self, &Blob::default(), 0);
             let window = self.data.sessions.get_mut(&id).map(|session| &mut session.window);
             self.out.unused.extend(window.and_then(|window| window.skip_to_release(position, empty)));
         }

@@ -8,7 +8,7 @@ use crate::state::Index;
 use crate::store::{Demand, Quota};
 use crate::types::after;
 use crate::{
-    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, retained,
+    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, retained, store,
 };
 
 pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Delay) -> Outcome {
@@ -30,11 +30,11 @@ pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Del
     }
     cx.check_delayed_input(message)?;
     let size = message.size.get();
-    cx.admit(&Demand::new(Usage::of(size), Quota::Client))?;
-    let payload = cx.store(&message.content, size);
+    store::admit(cx, &Demand::new(Usage::of(size), Quota::Client))?;
+    let payload = store::store(cx, &message.content, size);
     let delayed = Delayed { due_at: after(cx.now, *secs), payload };
     add_delayed(cx, delayed, DelayedMessage { topic: message.topic.clone(), size, owner });
-    cx.defer_sender(payload, payer);
+    store::defer_sender(cx, payload, payer);
     cx.out.unused.push(payload);
     if let Some((handle, Some(inbound))) = publisher
         && let Some(session) = cx.data.sessions.get_mut(&handle.session)
@@ -84,7 +84,7 @@ pub(crate) fn index_delayed(index: &mut Index, delayed: Delayed, message: &Delay
 
 pub(crate) fn remove_delayed(cx: &mut Apply<'_>, delayed: Delayed) {
     let Some(DelayedMessage { size, owner, .. }) = cx.data.delayed.edit().remove(&delayed) else { return };
-    cx.data.deferred_senders.remove(&delayed.payload);
+    store::forget_deferred_sender(cx, delayed.payload);
     cx.out.unused.push(delayed.payload);
     let Some(owner) = owner else { return };
     cx.index.accounts.remove_owned(&owner.username, size);
@@ -109,5 +109,5 @@ pub(crate) fn remove_delayed_of(cx: &mut Apply<'_>, username: &str, before: Revi
 fn has_too_many_delayed(cx: &Apply<'_>, owner: &Owner) -> bool {
     let count_max = cx.data.delivery_policy.delayed_per_user as usize;
     let count = cx.index.delayed_by_user.get(&owner.username).map_or(0, |owned| owned.len());
-    count_max > 0 && count >= count_max || cx.owns_too_much(&owner.username)
+    count_max > 0 && count >= count_max || store::owns_too_much(cx, &owner.username)
 }

@@ -6,7 +6,7 @@ use super::event::EventTopic;
 use super::publication::{is_reported, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{Demand, Quota};
-use crate::{Matches, Message, QoS, SessionId, UserEvent};
+use crate::{Matches, Message, QoS, SessionId, UserEvent, store};
 
 /// The users without a device online who get this message, and whose event has a subscriber.
 pub(crate) fn absent_users(cx: &Apply<'_>, message: &Message, matches: &Matches) -> BTreeSet<Box<str>> {
@@ -43,5 +43,5 @@ pub(super) fn admit_event_by_itself(cx: &mut Apply<'_>, matches: &Matches) -> bo
     demand.is_for_online = cx.are_all_online(matches, QoS::AtLeastOnce);
     // An event can keep a payload for a long time, so it needs room even if it adds nothing.
     demand.usage.bytes += u64::from(copies > 0);
-    cx.admit(&demand).is_ok()
+    store::admit(cx, &demand).is_ok()
 }

@@ -7,7 +7,7 @@ use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
 use crate::{
-    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, streams,
+    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, store, streams,
 };
 
 /// Losses that wait beyond one for each session. They are those of sessions that have ended.
@@ -139,11 +139,11 @@ fn has_room_for(cx: &Apply<'_>, event: &Message) -> bool {
     let usage = Usage { messages: 1, bytes: u64::from(event.size.get()) + copies as u64 * COPY_BYTES };
     let is_for_online = cx.are_all_online(&matches, event.qos);
     let demand = Demand { is_for_online, ..Demand::new(usage, Quota::Event) };
-    let room = cx.room(Quota::Event);
+    let room = store::room(cx, Quota::Event);
     let mut shares = route.shares.iter().chain(queues).filter_map(|id| cx.data.shares.get(id));
     let is_blocked = shares.any(|share| {
         let must_drop = !room.keeps_all(share.kind()) && room.is_full(share.backlog.load(), share.kind());
         must_drop || room.is_closed(share)
     });
-    copies == 0 || !is_blocked && cx.fits(&demand, demand.reserve_tenths())
+    copies == 0 || !is_blocked && store::fits(cx, &demand, demand.reserve_tenths())
 }

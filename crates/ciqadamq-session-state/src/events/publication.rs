@@ -10,7 +10,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::{
     Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, QoS,
-    Refusal, Retain, StreamNotice, UserEvent, streams,
+    Refusal, Retain, StreamNotice, UserEvent, store, streams,
 };
 
 pub(crate) enum PendingEvent {
@@ -81,7 +81,7 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
     let Matches { route, queues, .. } = &matches;
     let is_admitted = cx.data.rules.admits_events_with_messages;
     if is_admitted || admit_event_by_itself(cx, &matches) {
-        let room = if is_admitted { cx.room(Quota::Stored) } else { cx.room(Quota::Event) };
+        let room = if is_admitted { store::room(cx, Quota::Stored) } else { store::room(cx, Quota::Event) };
         let left_millis = delivery.expires_at.saturating_sub(cx.now).max(1).unsigned_abs();
         let expiry_millis = has_own_expiry.then_some(left_millis);
         let entering = Entering { expiry_millis, is_refusable: false, reaches_sessions: true, route: None };

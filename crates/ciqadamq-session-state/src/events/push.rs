@@ -12,6 +12,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     Blob, Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, SessionId,
+    store,
 };
 
 pub(crate) fn awaits_acknowledgements(cx: &Apply<'_>) -> bool {
@@ -46,7 +47,7 @@ pub(crate) fn await_acknowledgements(
     }
     if let Some(stub) = stub.filter(|_| !receipts.is_empty()) {
         let size = stub.0.len() as u32;
-        let stored = cx.store(stub, size);
+        let stored = store::store(cx, stub, size);
         cx.data.stubs.edit().insert(delivery.payload, (stored, size));
     }
     cx.data.reports.edit().receipts.0.extend(receipts);

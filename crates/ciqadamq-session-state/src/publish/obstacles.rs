@@ -5,7 +5,7 @@ use crate::apply::Apply;
 use crate::events::EventTopic;
 use crate::sessions::Share;
 use crate::store::{Cost, Quota, Room};
-use crate::{Delivery, DiscardCause, Matches, Message, Refusal, events};
+use crate::{Delivery, DiscardCause, Matches, Message, Refusal, events, store};
 
 impl Apply<'_> {
     /// Refuses a message whose publisher learns of that, if its sender or one of its queues has reached a limit.
@@ -25,7 +25,7 @@ impl Apply<'_> {
         if matches.queues.is_empty() && matches.route.shares.is_empty() {
             return Ok(());
         }
-        let room = self.room(quota);
+        let room = store::room(self, quota);
         let bytes = entering.route.and_then(|route| route.body_bytes).unwrap_or(message.size.get());
         let is_only_recipient = !entering.reaches_sessions && matches.queues.len() == 1;
         let sender = self.sender.as_ref().map(|sender| sender.payer.key);
@@ -40,13 +40,13 @@ impl Apply<'_> {
 
     /// Refuses a user's delayed message that the backend's queues would not take now. They must take it when it is due.
     pub(crate) fn check_delayed_input(&mut self, message: &Message) -> Result<(), Refusal> {
-        self.sender = self.sender_of(message, Quota::Client);
+        self.sender = store::sender_of(self, message, Quota::Client);
         if self.sender.is_none() {
             return Ok(());
         }
         let matches = self.index.matches(self.data, &message.topic, &message.publisher);
         self.check_sender(message, &matches)?;
-        let room = self.room(Quota::Client);
+        let room = store::room(self, Quota::Client);
         let closed = self.shares_of(&matches).find(|share| room.is_closed(share)).map(Share::label);
         let Some((holder, name)) = closed else { return Ok(()) };
         self.out.refuse(holder, &name, DiscardCause::BackendFull);
@@ -76,7 +76,7 @@ impl Apply<'_> {
         let may_push =
             has_devices && events::is_reported(self, message) && self.index.has_takers_of(EventTopic::Offline);
         let is_input = self.shares_of(matches).any(|share| share.kind().is_backend);
-        if is_input || may_push { self.check_input_quota() } else { Ok(()) }
+        if is_input || may_push { store::check_input_quota(self) } else { Ok(()) }
     }
 
     /// `bytes` is what the message counts as against the queue's own limits.
@@ -96,7 +96,7 @@ impl Apply<'_> {
             return Some(DiscardCause::AccountFull);
         }
         // A queue that is full by itself drops its oldest message instead.
-        let is_user_full = |user: &u64| room.is_user_full(self.index.counts.ranking.user_load(*user));
+        let is_user_full = |user: &u64| room.is_user_full(self.index.counts.user_load(*user));
         let user = share.creator().filter(is_user_full);
         user.filter(|_| !room.is_full(share.backlog.load(), share.kind())).map(|_| DiscardCause::AccountFull)
     }

@@ -7,7 +7,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{Quota, window_max};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Handle, Owner, Refusal, Reply, Session, SessionId,
-    SessionIdentity, events, streams,
+    SessionIdentity, events, store, streams,
 };
 
 impl Apply<'_> {
@@ -31,7 +31,7 @@ impl Apply<'_> {
         let resumed = self.take_over(attach)?.and_then(|id| {
             if streams::lags(self, id) && self.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
                 // One cursor cannot skip a different number of messages in each lane.
-                streams::unstream(self, id, &self.room(Quota::Stored));
+                streams::unstream(self, id, &store::room(self, Quota::Stored));
             }
             // These losses belong to the time before this login.
             events::check_stream_loss(self, id);

@@ -3,7 +3,7 @@
 use super::share::Share;
 use crate::apply::Apply;
 use crate::store::Room;
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, events, streams};
+use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, events, store, streams};
 
 impl Apply<'_> {
     /// Takes over the references of messages that have left a group or a queue, or that it has not taken.
@@ -16,7 +16,7 @@ impl Apply<'_> {
         let mut count = 0;
         for delivery in all {
             count += 1;
-            self.data.input.remove((id, delivery.order()));
+            store::forget_input(self, id, &delivery);
             self.out.discard(None, [delivery], reason);
         }
         self.trace_shared(id, cause, count);
@@ -48,8 +48,8 @@ impl Apply<'_> {
         if !self.data.rules.budgets_purges {
             self.out.unused.extend(purged.items().iter().map(|delivery| delivery.payload));
         } else if count > 0 {
-            self.data.purged.push_back(purged);
-            self.release_purged();
+            store::release_later(self, purged);
+            store::release_purged(self);
         }
         count
     }

@@ -2,11 +2,12 @@
 
 use crate::apply::Apply;
 use crate::queue::Class;
-use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId};
+use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId, store};
 
 impl Apply<'_> {
-    pub(crate) fn evict_from_session(&mut self, id: SessionId) {
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+    /// Returns whether it has dropped a message that the client had not received.
+    pub(crate) fn evict_from_session(&mut self, id: SessionId) -> bool {
+        let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         // Messages in the window are older than the waiting ones of their class.
         let sent = session.window.oldest_message().filter(|_| session.may_drop_sent());
         let sent = sent.map(|slot| (slot.position, slot.delivery.class()));
@@ -25,22 +26,23 @@ impl Apply<'_> {
                 DropReason::QueueFull,
                 Some(LossReason::StoreFull),
             );
-            self.data.evicted += 1;
+            true
         } else if let Some((position, _)) = sent {
-            self.evict_sent(id, position);
+            self.evict_sent(id, position)
         } else {
             // The connections of one user hold more than a fair share, and only their end frees their windows.
             self.close(id, CloseReason::Snapshot);
             self.check_deadlines(id);
+            false
         }
     }
 
-    pub(crate) fn evict_sent(&mut self, id: SessionId, position: u64) {
+    pub(crate) fn evict_sent(&mut self, id: SessionId, position: u64) -> bool {
         let slot = self.data.sessions.get(&id).and_then(|session| session.window.get(position));
-        let Some(slot) = slot.cloned() else { return };
+        let Some(slot) = slot.cloned() else { return false };
         // The client may hold the Packet Identifier of a QoS 2 message, so that exchange still needs its PUBREL.
-        let empty = (slot.delivery.qos == QoS::ExactlyOnce).then(|| self.store(&Blob::default(), 0));
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+        let empty = (slot.delivery.qos == QoS::ExactlyOnce).then(|| store::store(self, &Blob::default(), 0));
+        let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         match empty {
             Some(empty) => drop(session.window.skip_to_release(position, empty)),
             None => drop(session.window.settle(position)),
@@ -49,15 +51,14 @@ impl Apply<'_> {
         if !slot.is_received {
             let loss = Some(LossReason::StoreFull);
             self.out.report_dropped(Some(&session.client_id), slot.delivery, DropReason::QueueFull, loss);
-            self.data.evicted += 1;
         }
+        !slot.is_received
     }
 
     pub(crate) fn evict_from_share(&mut self, id: ShareId) {
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let dropped = share.backlog.drop_one(Class::Private);
         self.discard_shared(id, dropped, DiscardCause::StoreFull);
-        self.data.evicted += 1;
     }
 
     pub(crate) fn drop_events(&mut self, id: ShareId, position: usize, count: usize, cause: DiscardCause) {

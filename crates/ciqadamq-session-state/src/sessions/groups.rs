@@ -12,7 +12,7 @@ use crate::queue::{Slot, Source};
 use crate::store::{QueueKind, Quota, Room, window_max};
 use crate::{
     Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
-    ShareId, SubscriptionKey,
+    ShareId, SubscriptionKey, store,
 };
 
 impl Apply<'_> {
@@ -68,7 +68,7 @@ impl Apply<'_> {
 
     /// Takes over the message's reference.
     pub(crate) fn append_shared(&mut self, id: ShareId, delivery: Delivery, room: &Room) {
-        self.charge_input(id, &delivery);
+        store::charge_input(self, id, &delivery);
         let Some(share) = self.data.shares.get_mut(&id) else { return };
         let kind = share.kind();
         let dropped = room.push(&mut share.backlog, delivery, kind);
@@ -120,7 +120,7 @@ impl Apply<'_> {
     pub(crate) fn dispatch_by_affinity(&mut self, id: ShareId) -> bool {
         let Some(share) = self.data.shares.get(&id) else { return false };
         let Some(key) = share.backlog.items().front().and_then(Delivery::affinity) else { return false };
-        let room = self.room(Quota::Stored);
+        let room = store::room(self, Quota::Stored);
         // Rendezvous hashing: a change of members moves only the keys of those members.
         let score = |member: &SessionId| mix(mix(member.0) ^ u64::from(key));
         let member = self.pinned_member(share, key, &room).or_else(|| share.online.iter().copied().max_by_key(score));
@@ -158,7 +158,7 @@ impl Apply<'_> {
 
     /// Returns a member's message to its place in the group or queue that it came from.
     pub(crate) fn give_back(&mut self, delivery: Delivery, was_sent: bool) {
-        let room = self.room(Quota::Stored);
+        let room = store::room(self, Quota::Stored);
         let origin = delivery.source().and_then(|source| Some((source, self.data.shares.get_mut(&source.share)?)));
         let Some((source, share)) = origin else { return self.out.unused.push(delivery.payload) };
         let returned = match &share.queue {

@@ -9,7 +9,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
-    SessionId, ShareId, Subscription, SubscriptionKey, retained, streams,
+    SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -48,7 +48,7 @@ impl Apply<'_> {
             .get(&id)
             .is_some_and(|session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options));
         if key.share.is_none() && !is_unchanged {
-            streams::unstream(self, id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &store::room(self, Quota::Stored));
         }
         let share_id = key
             .share
@@ -90,7 +90,7 @@ impl Apply<'_> {
     /// Returns whether the subscription existed. Messages that the session already has stay with it.
     pub(crate) fn unsubscribe(&mut self, id: SessionId, key: &SubscriptionKey) -> bool {
         if key.share.is_none() && self.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
-            streams::unstream(self, id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &store::room(self, Quota::Stored));
         }
         let Some(session) = self.data.sessions.get_mut(&id) else { return false };
         let Ok(at) = session.find(key) else { return false };
@@ -165,12 +165,12 @@ impl Apply<'_> {
         let copies: Vec<_> = copies.filter(|copy| copy.expires_at > self.now).collect();
         if !copies.is_empty() {
             // The copies have old identifiers, and would overtake the unread messages.
-            streams::unstream(self, id, &self.room(Quota::Stored));
+            streams::unstream(self, id, &store::room(self, Quota::Stored));
         }
         let demand = Demand::of_copies(copies.len(), Quota::Stored);
-        let fits = !self.data.rules.limits_retained_replay || self.fits(&demand, demand.reserve_tenths());
+        let fits = !self.data.rules.limits_retained_replay || store::fits(self, &demand, demand.reserve_tenths());
         let Some(session) = self.data.sessions.get(&id) else { return };
-        if fits && !self.room(Quota::Stored).is_full(session.backlog.load(), session.kind()) {
+        if fits && !store::room(self, Quota::Stored).is_full(session.backlog.load(), session.kind()) {
             return copies.into_iter().for_each(|copy| self.enqueue(id, copy, &Room::Unlimited));
         }
         let loss = if fits { LossReason::QueueFull } else { LossReason::StoreFull };

@@ -7,7 +7,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
-use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will};
+use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will, store};
 
 /// How long a process has to publish a Will before the leader is asked too.
 const WILL_RETRY_SECS: u32 = 2;
@@ -46,7 +46,7 @@ impl Apply<'_> {
             DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: Millis::MAX };
         let client_id = session.client_id.clone();
         let payer = session.payer();
-        self.defer_sender(payload, payer);
+        store::defer_sender(self, payload, payer);
         self.data.wills.insert(client_id.clone(), will);
         self.ask_for_will(&client_id);
     }
@@ -62,12 +62,12 @@ impl Apply<'_> {
     pub(crate) fn clear_will(&mut self, client_id: &str) {
         let Some(will) = self.data.wills.remove(client_id) else { return };
         self.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
-        self.data.deferred_senders.remove(&will.payload);
+        store::forget_deferred_sender(self, will.payload);
         self.out.unused.push(will.payload);
         self.out.woken.extend(self.holder(client_id).and_then(Session::connection));
     }
 
     pub(crate) fn store_will(&mut self, will: &Will) -> Box<StoredWill> {
-        Box::new(StoredWill { payload: self.store(&will.content, 0), delay_secs: will.delay_secs })
+        Box::new(StoredWill { payload: store::store(self, &will.content, 0), delay_secs: will.delay_secs })
     }
 }

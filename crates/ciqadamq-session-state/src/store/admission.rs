@@ -1,6 +1,7 @@
 //! Decides whether the store takes something.
 
-use super::legacy::LegacyRoom;
+use super::eviction::evict_for;
+use super::legacy::{LegacyRoom, admit_by_size};
 use super::payloads::{COPY_BYTES, WHOLE};
 use super::room::{Budget, Closed, FAIR_SHARE, Room};
 use crate::apply::Apply;
@@ -60,79 +61,76 @@ impl Demand {
     }
 }
 
-impl Apply<'_> {
-    /// Makes room if the policy allows that. This may drop messages and end connections.
-    pub(crate) fn admit(&mut self, demand: &Demand) -> Result<(), Refusal> {
-        if !self.data.rules.has_one_admission {
-            return self.admit_by_size(demand);
-        }
-        let reserve = demand.reserve_tenths();
-        if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
-            // A new message that will wait takes the place of others before it takes a reserve.
-            let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
-            self.evict_for(demand, if is_lasting { 0 } else { reserve });
-        }
-        if self.fits(demand, reserve) { Ok(()) } else { Err(Refusal::StoreFull) }
+/// Makes room if the policy allows that. This may drop messages and end connections.
+pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> {
+    if !cx.data.rules.has_one_admission {
+        return admit_by_size(cx, demand);
     }
+    let reserve = demand.reserve_tenths();
+    if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
+        // A new message that will wait takes the place of others before it takes a reserve.
+        let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
+        evict_for(cx, demand, if is_lasting { 0 } else { reserve });
+    }
+    if fits(cx, demand, reserve) { Ok(()) } else { Err(Refusal::StoreFull) }
+}
 
-    pub(crate) fn fits(&self, demand: &Demand, reserve_tenths: u64) -> bool {
-        self.fits_beside(self.index.charged(self.data), demand.usage, reserve_tenths)
-    }
+pub(crate) fn fits(cx: &Apply<'_>, demand: &Demand, reserve_tenths: u64) -> bool {
+    fits_beside(cx, cx.index.charged(cx.data), demand.usage, reserve_tenths)
+}
 
-    pub(crate) fn fits_beside(&self, used: Usage, added: Usage, reserve_tenths: u64) -> bool {
-        let fits = |used: u64, added: u64, limit: u64| {
-            limit == 0 || added == 0 || used + added <= with_reserve(limit, reserve_tenths)
-        };
-        fits(used.messages, added.messages, self.limits.store_messages)
-            && fits(used.bytes, added.bytes, self.limits.store_bytes)
-    }
+pub(crate) fn fits_beside(cx: &Apply<'_>, used: Usage, added: Usage, reserve_tenths: u64) -> bool {
+    let fits = |used: u64, added: u64, limit: u64| {
+        limit == 0 || added == 0 || used + added <= with_reserve(limit, reserve_tenths)
+    };
+    fits(used.messages, added.messages, cx.limits.store_messages)
+        && fits(used.bytes, added.bytes, cx.limits.store_bytes)
+}
 
-    /// Whether an empty store would take it.
-    pub(crate) fn could_fit(&self, demand: &Demand) -> bool {
-        self.fits_beside(Usage::default(), demand.usage, 0)
-    }
+/// Whether an empty store would take it.
+pub(super) fn could_fit(cx: &Apply<'_>, demand: &Demand) -> bool {
+    fits_beside(cx, Usage::default(), demand.usage, 0)
+}
 
-    /// The limits of the queues for the next message.
-    pub(crate) fn room(&self, quota: Quota) -> Room {
-        let usage = self.index.charged(self.data);
-        let budget = Budget::left(&self.limits, usage);
-        if !self.data.rules.budgets_backlogs {
-            return Room::Legacy(LegacyRoom::new(self.limits, budget));
-        }
-        let keeps_backend_input = self.data.rules.keeps_backend_input;
-        // Queues that give way when the store is full need no earlier limit.
-        let may_close = keeps_backend_input || self.data.policy.overflow == Overflow::Refuse;
-        let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
-        let closed = if may_close && !is_accepted { self.closed_queues(usage) } else { Closed::None };
-        Room::Limited { limits: self.limits, budget, closed, keeps_backend_input }
+/// The limits of the queues for the next message.
+pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
+    let usage = cx.index.charged(cx.data);
+    let budget = Budget::left(&cx.limits, usage);
+    if !cx.data.rules.budgets_backlogs {
+        return Room::Legacy(LegacyRoom::new(cx.limits, budget));
     }
+    let keeps_backend_input = cx.data.rules.keeps_backend_input;
+    // Queues that give way when the store is full need no earlier limit.
+    let may_close = keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
+    let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
+    let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
+    Room::Limited { limits: cx.limits, budget, closed, keeps_backend_input }
+}
 
-    pub(crate) fn closed_queues(&self, usage: Usage) -> Closed {
-        let ranking = &self.index.counts.ranking;
-        if !ranking.is_backend_over_half() || usage.share(&self.limits) < WHOLE / 4 * 3 {
-            return Closed::None;
-        }
-        // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
-        let is_nearly_full = usage.share(&self.limits) >= WHOLE / 8 * 7;
-        let closes_all =
-            self.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
-        if closes_all { Closed::Waiting } else { Closed::Large }
+fn closed_queues(cx: &Apply<'_>, usage: Usage) -> Closed {
+    let ranking = &cx.index.counts.ranking;
+    if !ranking.is_backend_over_half() || usage.share(&cx.limits) < WHOLE / 4 * 3 {
+        return Closed::None;
     }
+    // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
+    let is_nearly_full = usage.share(&cx.limits) >= WHOLE / 8 * 7;
+    let closes_all = cx.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
+    if closes_all { Closed::Waiting } else { Closed::Large }
+}
 
-    /// A user's retained and delayed messages cannot be dropped, so together they stop growing as a backlog does.
-    pub(crate) fn owns_too_much(&self, username: &str) -> bool {
-        let budget = Budget::left(&self.limits, self.index.charged(self.data));
-        let owned = self.index.accounts.owned(username).filter(|_| self.data.rules.limits_owned_messages);
-        owned.is_some_and(|owned| owned.share(&self.limits) >= FAIR_SHARE && budget.is_exceeded_by(owned))
-    }
+/// A user's retained and delayed messages cannot be dropped, so together they stop growing as a backlog does.
+pub(crate) fn owns_too_much(cx: &Apply<'_>, username: &str) -> bool {
+    let budget = Budget::left(&cx.limits, cx.index.charged(cx.data));
+    let owned = cx.index.accounts.owned(username).filter(|_| cx.data.rules.limits_owned_messages);
+    owned.is_some_and(|owned| owned.share(&cx.limits) >= FAIR_SHARE && budget.is_exceeded_by(owned))
+}
 
-    /// Hands content to the driver. The caller owns one reference.
-    pub(crate) fn store(&mut self, content: &Blob, size: u32) -> PayloadId {
-        let id = PayloadId(self.data.next_id());
-        self.index.payloads.hold(id, size);
-        self.out.effects.stored.push((id, content.clone()));
-        id
-    }
+/// Hands content to the driver. The caller owns one reference.
+pub(crate) fn store(cx: &mut Apply<'_>, content: &Blob, size: u32) -> PayloadId {
+    let id = PayloadId(cx.data.next_id());
+    cx.index.payloads.hold(id, size);
+    cx.out.effects.stored.push((id, content.clone()));
+    id
 }
 
 pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {

@@ -12,46 +12,39 @@ const MESSAGES_PER_SEARCH_STEP: usize = 4096;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WaitingEvent {
     pub(super) payload: PayloadId,
-    queue: ShareId,
-    position: usize,
+    pub(super) queue: ShareId,
+    pub(super) position: usize,
 }
 
-impl Apply<'_> {
-    /// The oldest among the first events of the queues.
-    pub(crate) fn oldest_event(&self) -> Option<WaitingEvent> {
-        let first_in = |queue: &ShareId| {
-            let (position, payload) = self.data.shares.get(queue)?.backlog.items().first_event()?;
-            Some(WaitingEvent { payload, queue: *queue, position })
-        };
-        self.index.counts.ranking.event_queues.iter().filter_map(first_in).min()
-    }
+/// The oldest among the first events of the queues.
+pub(super) fn oldest_event(cx: &Apply<'_>) -> Option<WaitingEvent> {
+    let first_in = |queue: &ShareId| {
+        let (position, payload) = cx.data.shares.get(queue)?.backlog.items().first_event()?;
+        Some(WaitingEvent { payload, queue: *queue, position })
+    };
+    cx.index.counts.ranking.event_queues.iter().filter_map(first_in).min()
+}
 
-    pub(crate) fn evict_event(&mut self, event: WaitingEvent) {
-        self.drop_events(event.queue, event.position, 1, DiscardCause::StoreFull);
-        self.data.evicted += 1;
-    }
-
-    /// Drops the events about messages that full queues have dropped, if no device holds the message any more.
-    ///
-    /// It finds the events that were published with their messages. The others stay until [`Self::oldest_event`] names them.
-    pub(crate) fn drop_events_of_dropped(&mut self) {
-        for payload in std::mem::take(&mut self.out.dropped) {
-            let references = self.index.payloads.references(payload);
-            if references == 0 || self.budgets.event_searches == 0 {
-                continue;
-            }
-            let mut found = Vec::new();
-            for id in &self.index.counts.ranking.event_queues {
-                let Some(items) = self.data.shares.get(id).map(|share| share.backlog.items()) else { continue };
-                let positions = items.events_about(payload);
-                let work = positions.start / MESSAGES_PER_SEARCH_STEP;
-                self.budgets.event_searches = self.budgets.event_searches.saturating_sub(work);
-                found.push((*id, positions));
-            }
-            if found.iter().map(|(_, positions)| positions.len()).sum::<usize>() == references {
-                for (id, positions) in found {
-                    self.drop_events(id, positions.start, positions.len(), DiscardCause::MessageDropped);
-                }
+/// Drops the events about messages that full queues have dropped, if no device holds the message any more.
+///
+/// It finds the events that were published with their messages. The others stay until [`Self::oldest_event`] names them.
+pub(crate) fn drop_events_of_dropped(cx: &mut Apply<'_>) {
+    for payload in std::mem::take(&mut cx.out.dropped) {
+        let references = cx.index.payloads.references(payload);
+        if references == 0 || cx.budgets.event_searches == 0 {
+            continue;
+        }
+        let mut found = Vec::new();
+        for id in &cx.index.counts.ranking.event_queues {
+            let Some(items) = cx.data.shares.get(id).map(|share| share.backlog.items()) else { continue };
+            let positions = items.events_about(payload);
+            let work = positions.start / MESSAGES_PER_SEARCH_STEP;
+            cx.budgets.event_searches = cx.budgets.event_searches.saturating_sub(work);
+            found.push((*id, positions));
+        }
+        if found.iter().map(|(_, positions)| positions.len()).sum::<usize>() == references {
+            for (id, positions) in found {
+                cx.drop_events(id, positions.start, positions.len(), DiscardCause::MessageDropped);
             }
         }
     }

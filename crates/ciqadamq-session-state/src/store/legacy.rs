@@ -1,6 +1,6 @@
 //! The limits of earlier cluster versions. Their results must not change.
 
-use super::admission::{Demand, Quota};
+use super::admission::{Demand, Quota, could_fit, fits};
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
@@ -16,63 +16,60 @@ enum Victim {
     Lane(Box<str>, usize),
 }
 
-impl Apply<'_> {
-    /// Without `Rules::has_one_admission`, a full store drops from the largest queue that nobody reads.
-    pub(crate) fn admit_by_size(&mut self, demand: &Demand) -> Result<(), Refusal> {
-        if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
-            return Ok(());
-        }
-        if self.data.policy.overflow == Overflow::DropOldest && self.could_fit(demand) {
-            self.drop_from_largest(demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
-        }
-        if self.fits(demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }
+/// Without `Rules::has_one_admission`, a full store drops from the largest queue that nobody reads.
+pub(super) fn admit_by_size(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> {
+    if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
+        return Ok(());
     }
-
-    pub(crate) fn drop_from_largest(&mut self, demand: &Demand, reserve_tenths: u64) {
-        let mut shared = None;
-        for _ in 0..DROPS_MAX {
-            if self.fits(demand, reserve_tenths) {
-                return;
-            }
-            let own = self.index.counts.ranking.offline_queues.last().copied();
-            let largest_shared = shared.get_or_insert_with(|| self.largest_shared_queue());
-            let is_larger = |(weight, _): &mut (u64, Victim)| own.is_none_or(|(own, _)| own < *weight);
-            if let Some((_, victim)) = largest_shared.take_if(is_larger) {
-                shared = None;
-                self.drop_from(victim);
-            } else if let Some((_, id)) = own {
-                self.drop_from(Victim::Session(id));
-            } else {
-                return;
-            }
-            self.settle();
-        }
+    if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
+        drop_from_largest(cx, demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
     }
+    if fits(cx, demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }
+}
 
-    pub(crate) fn largest_shared_queue(&self) -> Option<(u64, Victim)> {
-        let shares = self.data.shares.iter().filter(|(_, share)| share.online.is_empty());
-        let share =
-            shares.map(|(id, share)| (share.backlog.load().weight(), *id)).max().filter(|(weight, _)| *weight > 0);
-        let lanes = self.data.streams.by_filter.iter().flat_map(|(filter, stream)| {
-            let unprotected = stream.lanes.iter().enumerate().filter(|(_, lane)| lane.is_front_unprotected());
-            unprotected.map(move |(at, lane)| (lane.load().weight(), filter, at))
-        });
-        let lane = lanes.max().map(|(weight, filter, at)| (weight, Victim::Lane(filter.clone(), at)));
-        share.map(|(weight, id)| (weight, Victim::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
-    }
-
-    pub(crate) fn drop_from(&mut self, victim: Victim) {
-        match victim {
-            Victim::Session(id) => {
-                let Some(session) = self.data.sessions.get_mut(&id) else { return };
-                self.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
-            }
-            Victim::Share(id) => {
-                let Some(share) = self.data.shares.get_mut(&id) else { return };
-                self.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
-            }
-            Victim::Lane(filter, at) => streams::evict_from_stream(self, &filter, Some(at)),
+fn drop_from_largest(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) {
+    let mut shared = None;
+    for _ in 0..DROPS_MAX {
+        if fits(cx, demand, reserve_tenths) {
+            return;
         }
+        let own = cx.index.counts.ranking.offline_queues.last().copied();
+        let largest_shared = shared.get_or_insert_with(|| largest_shared_queue(cx));
+        let is_larger = |(weight, _): &mut (u64, Victim)| own.is_none_or(|(own, _)| own < *weight);
+        if let Some((_, victim)) = largest_shared.take_if(is_larger) {
+            shared = None;
+            drop_from(cx, victim);
+        } else if let Some((_, id)) = own {
+            drop_from(cx, Victim::Session(id));
+        } else {
+            return;
+        }
+        cx.settle();
+    }
+}
+
+fn largest_shared_queue(cx: &Apply<'_>) -> Option<(u64, Victim)> {
+    let shares = cx.data.shares.iter().filter(|(_, share)| share.online.is_empty());
+    let share = shares.map(|(id, share)| (share.backlog.load().weight(), *id)).max().filter(|(weight, _)| *weight > 0);
+    let lanes = cx.data.streams.by_filter.iter().flat_map(|(filter, stream)| {
+        let unprotected = stream.lanes.iter().enumerate().filter(|(_, lane)| lane.is_front_unprotected());
+        unprotected.map(move |(at, lane)| (lane.load().weight(), filter, at))
+    });
+    let lane = lanes.max().map(|(weight, filter, at)| (weight, Victim::Lane(filter.clone(), at)));
+    share.map(|(weight, id)| (weight, Victim::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
+}
+
+fn drop_from(cx: &mut Apply<'_>, victim: Victim) {
+    match victim {
+        Victim::Session(id) => {
+            let Some(session) = cx.data.sessions.get_mut(&id) else { return };
+            cx.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
+        }
+        Victim::Share(id) => {
+            let Some(share) = cx.data.shares.get_mut(&id) else { return };
+            cx.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
+        }
+        Victim::Lane(filter, at) => streams::evict_from_stream(cx, &filter, Some(at)),
     }
 }
 

@@ -83,7 +83,7 @@ const SMALL_TABLE: usize = 64;
 pub(crate) struct Payloads {
     /// By identifier divided by [`BLOCK_IDS`]. None is empty.
     blocks: HashMap<u64, Block, RandomState>,
-    pub(crate) usage: Usage,
+    usage: Usage,
     /// The references to each content after its first.
     copies: u64,
 }
@@ -135,6 +135,7 @@ impl Payloads {
 
     /// Removes a reference, and returns whether it was the last.
     pub(crate) fn release(&mut self, id: PayloadId) -> bool {
+        debug_assert!(self.contains(id), "{id:?} is released more often than it was held");
         let (number, bit) = split(id);
         let Entry::Occupied(mut entry) = self.blocks.entry(number) else { return false };
         let block = entry.get_mut();
@@ -172,6 +173,10 @@ impl Payloads {
 
     pub(crate) fn copies(&self) -> u64 {
         self.copies
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// In ascending order.

@@ -57,18 +57,18 @@ pub(crate) struct Ranking {
     /// See `Rules::keeps_backend_input`.
     keeps_backend_input: bool,
     /// All queues that hold messages, by [`size_class`]. Only listings read it.
-    pub(crate) by_size: BTreeSet<(u64, QueueId)>,
+    pub(super) by_size: BTreeSet<(u64, QueueId)>,
     /// Those of devices and streams by age, and their sum.
-    pub(crate) by_age: BTreeSet<(PayloadId, QueueId)>,
+    pub(super) by_age: BTreeSet<(PayloadId, QueueId)>,
     device_load: Usage,
     /// Those among them that are over a limit, by their share of the store.
     backlogs: BTreeSet<(u64, QueueId)>,
     /// The backend's queues by their share, by age, and their sum.
     backend: BTreeSet<(u64, QueueId)>,
-    pub(crate) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
-    pub(crate) backend_load: Usage,
+    pub(super) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
+    pub(super) backend_load: Usage,
     /// Those among them that hold push events or receipts, from version 5 on. The events are not part of their loads.
-    pub(crate) event_queues: BTreeSet<ShareId>,
+    pub(super) event_queues: BTreeSet<ShareId>,
     /// By user key.
     user_loads: HashMap<u64, Usage, RandomState>,
     /// The same for the memory of the dead letters in the users' queues.
@@ -78,7 +78,7 @@ pub(crate) struct Ranking {
     /// Each user's queues by age.
     by_user: BTreeSet<(u64, PayloadId, QueueId)>,
     /// Before version 4: the offline sessions with waiting messages, by weight.
-    pub(crate) offline_queues: BTreeSet<(u64, SessionId)>,
+    pub(super) offline_queues: BTreeSet<(u64, SessionId)>,
 }
 
 /// The keys of one queue in the sets of the [`Ranking`], and its part of the sums. A new message changes few of them.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::ByStore;
+use super::input::Input;
 use super::ranking::{Holding, QueueId, Ranking};
-use crate::collections::{Counted, Difference};
+use crate::collections::{Counted, Difference, Owned};
 use crate::state::Data;
-use crate::timers::{Timer, Timers};
-use crate::{NodeId, SessionId};
+use crate::{NodeId, SessionId, ShareId, Usage};
 
 /// The sessions that were last connected to one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,8 +32,8 @@ pub struct Totals {
 /// Derived from the sessions, groups and streams.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    pub(crate) by_node: BTreeMap<NodeId, Totals>,
-    pub(crate) ranking: Ranking,
+    pub(super) by_node: BTreeMap<NodeId, Totals>,
+    pub(super) ranking: Ranking,
 }
 
 /// One session's part of the [`Counts`].
@@ -75,19 +76,21 @@ impl Counts {
         counts
     }
 
-    pub(crate) fn update(&mut self, data: &mut Data, timers: &mut Timers) {
-        data.sessions.take_differences(timers, |id| Timer::Session(*id), |difference| self.change_session(difference));
-        data.shares.take_differences(
-            timers,
-            |id| Timer::Share(*id),
-            |Difference { key, before, after }| {
-                self.ranking.change(&QueueId::Share(key), before.flatten(), after.flatten());
-                data.input.note_change(key);
-            },
-        );
+    /// What a user's sessions, groups and queues hold. A message counts once for each of them.
+    pub(crate) fn user_load(&self, user: u64) -> Usage {
+        self.ranking.user_load(user)
     }
 
-    fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
+    pub(crate) fn change_share(
+        &mut self,
+        input: &mut Owned<Input, ByStore>,
+        change: Difference<ShareId, Option<Holding>>,
+    ) {
+        self.ranking.change(&QueueId::Share(change.key), change.before.flatten(), change.after.flatten());
+        input.edit().note_change(change.key);
+    }
+
+    pub(crate) fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
         match (&before, &after) {
             (Some(before), Some(after)) if before.node == after.node => {
                 self.change_node(after.node, &before.totals, &after.totals);

@@ -4,7 +4,7 @@ use super::import::{Migration, Rank, SessionCopy};
 use crate::apply::{Apply, Outcome};
 use crate::{
     Blob, Delivery, EndReason, Epoch, Import, ImportPhase, ImportedDelivery, ImportedSession, Message, Millis,
-    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage, retained,
+    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage, retained, store,
 };
 
 impl Apply<'_> {
@@ -156,7 +156,7 @@ impl Apply<'_> {
                     message.clone()
                 }
                 // The old store drops the content at PUBREC.
-                None => Delivery { payload: self.store(&Blob::default(), 0), ..Delivery::default() },
+                None => Delivery { payload: store::store(self, &Blob::default(), 0), ..Delivery::default() },
             };
             let delivery = message.with(item.qos, item.retain, &item.subscription_ids);
             if session.queued() == 0 {

@@ -12,7 +12,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, events,
-    retained, streams,
+    retained, store, streams,
 };
 
 impl Apply<'_> {
@@ -206,7 +206,7 @@ impl Apply<'_> {
             Saved::Content(_, size, _) if !self.has_room_to_restore(size) => return Err(Refusal::StoreFull),
             Saved::Content(id, size, content) => {
                 if progress.payloads.get(&id).is_none() {
-                    progress.payloads.insert(id, (self.store(&content, size), size));
+                    progress.payloads.insert(id, (store::store(self, &content, size), size));
                 }
             }
             Saved::Session(session) if self.holder(&session.client_id).is_some() => return Err(Refusal::Conflict),
@@ -227,7 +227,7 @@ impl Apply<'_> {
     pub(crate) fn has_room_to_restore(&self, size: u32) -> bool {
         let demand = Demand::new(Usage::of(size), Quota::Stored);
         let is_limited = self.data.rules.limits_restore && size > 0;
-        !is_limited || self.fits_beside(self.index.payloads.usage, demand.usage, demand.reserve_tenths())
+        !is_limited || store::fits_beside(self, self.index.payloads.usage(), demand.usage, demand.reserve_tenths())
     }
 
     pub(crate) fn restore_session(&mut self, saved: SavedSession) {

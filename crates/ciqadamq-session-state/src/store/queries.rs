@@ -1,0 +1,163 @@
+//! The use of the store, and the queues that hold the most of it.
+
+use std::cmp::Reverse;
+
+use super::payloads::COPY_BYTES;
+use super::ranking::QueueId;
+use crate::state::{Data, Index};
+use crate::{Delivery, Limits, NodeId, PayloadId, Session, State, SubscriptionKey, Totals, Usage};
+
+/// The most queues of one size class that a listing sorts.
+const SORTED_MAX: usize = 1024;
+
+/// A queue that holds messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSummary<'a> {
+    /// Whose it is.
+    pub holder: QueueHolder<'a>,
+    /// Its messages. Those of a session include its window.
+    pub load: Usage,
+    /// The first of them.
+    pub oldest: &'a Delivery,
+    /// Whether a client reads it now.
+    pub is_online: bool,
+    /// Whether it holds the backend's input.
+    pub is_backend: bool,
+}
+
+/// The holder of a [`QueueSummary`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueueHolder<'a> {
+    /// A session.
+    Session(&'a Session),
+    /// The group of a Shared Subscription.
+    Group(&'a SubscriptionKey),
+    /// The named queue with this name.
+    Queue(&'a str),
+    /// The stream of this filter. Its QoS 0 messages are a queue of their own.
+    Stream(&'a str),
+}
+
+impl State {
+    /// What the backend's queues hold, without push events and receipts. A message counts once for each queue.
+    pub fn backend_load(&self) -> Usage {
+        self.index.counts.ranking.backend_load
+    }
+
+    /// The number of messages that a full store has dropped since version 4.
+    pub fn evicted(&self) -> u64 {
+        *self.data.evicted
+    }
+
+    /// The counts of each node's sessions.
+    pub fn totals(&self) -> impl Iterator<Item = (NodeId, &Totals)> {
+        self.index.counts.by_node.iter().map(|(node, totals)| (*node, totals))
+    }
+
+    /// The content that must accompany a snapshot of this state, in ascending order.
+    pub fn payloads(&self) -> impl Iterator<Item = PayloadId> {
+        self.index.payloads.ids()
+    }
+
+    /// Whether this is one of [`Self::payloads`].
+    pub fn has_payload(&self, id: PayloadId) -> bool {
+        self.index.payloads.contains(id)
+    }
+
+    /// The use of the store.
+    pub fn usage(&self) -> Usage {
+        self.index.payloads.usage()
+    }
+
+    /// The same as the quotas count it. From version 3 on, each further queue that holds a message adds some bytes.
+    pub fn charged(&self) -> Usage {
+        self.index.charged(&self.data)
+    }
+
+    /// Whether the store has reached a quota and refuses messages for offline sessions.
+    pub fn is_full(&self, limits: &Limits) -> bool {
+        let has_reached = |used: u64, limit: u64| limit > 0 && used >= limit;
+        let usage = self.charged();
+        let ranking = &self.index.counts.ranking;
+        let can_drop = || match self.data.rules.has_one_admission {
+            true => ranking.victim().is_some() || !ranking.event_queues.is_empty(),
+            false => !ranking.offline_queues.is_empty(),
+        };
+        (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
+            && !(self.policy().overflow == crate::Overflow::DropOldest && can_drop())
+    }
+
+    /// The queues with waiting messages, largest first. If over a thousand differ by less than a quarter, their order
+    /// is approximate.
+    pub fn largest_queues(&self) -> impl Iterator<Item = QueueSummary<'_>> {
+        let mut ranked = self.index.counts.ranking.by_size.iter().rev().peekable();
+        let next_group = move || {
+            let (size_class, _) = *ranked.peek()?;
+            let similar = std::iter::from_fn(|| ranked.next_if(|(class, _)| class == size_class));
+            let mut group: Vec<_> = similar.take(SORTED_MAX).filter_map(|(_, id)| self.summarize(id)).collect();
+            group.sort_by_key(|queue| Reverse(queue.load.weight()));
+            Some(group)
+        };
+        std::iter::from_fn(next_group).flatten()
+    }
+
+    /// At most `limit` of them, the one that has waited longest first.
+    pub fn oldest_queues(&self, limit: usize) -> impl Iterator<Item = QueueSummary<'_>> {
+        let ranking = &self.index.counts.ranking;
+        let mut oldest: Vec<_> =
+            ranking.by_age.iter().take(limit).chain(ranking.backend_by_age.iter().take(limit)).collect();
+        oldest.sort_unstable();
+        oldest.into_iter().take(limit).filter_map(|(_, id)| self.summarize(id))
+    }
+
+    fn summarize(&self, id: &QueueId) -> Option<QueueSummary<'_>> {
+        Some(match id {
+            QueueId::Session(id) => {
+                let session = self.session_by_id(*id)?;
+                let sent = session.window.oldest_message().map(|slot| &slot.delivery);
+                QueueSummary {
+                    holder: QueueHolder::Session(session),
+                    load: session.backlog.load() + session.window.load(),
+                    oldest: sent.or(session.backlog.items().front())?,
+                    is_online: session.link.is_some(),
+                    is_backend: session.holds_backend_input(),
+                }
+            }
+            QueueId::Share(id) => {
+                let share = self.data.shares.get(id)?;
+                let is_named = share.queue.is_some();
+                QueueSummary {
+                    holder: if is_named {
+                        QueueHolder::Queue(&share.key.filter)
+                    } else {
+                        QueueHolder::Group(&share.key)
+                    },
+                    load: share.backlog.load(),
+                    oldest: share.backlog.items().front()?,
+                    is_online: !share.online.is_empty(),
+                    is_backend: share.kind().is_backend,
+                }
+            }
+            QueueId::Lane(lane) => {
+                let (filter, stream) = self.data.streams.by_filter.get_entry(&lane.0)?;
+                let lane = &stream.lanes[lane.1];
+                QueueSummary {
+                    holder: QueueHolder::Stream(filter),
+                    load: lane.load(),
+                    oldest: &lane.after(PayloadId(0)).next()?.delivery,
+                    is_online: self.index.readers.get(filter).is_some_and(|readers| !readers.online.is_empty()),
+                    is_backend: false,
+                }
+            }
+        })
+    }
+}
+
+impl Index {
+    pub(crate) fn charged(&self, data: &Data) -> Usage {
+        let copies = if data.rules.charges_copies { self.payloads.copies() } else { 0 };
+        Usage { bytes: self.payloads.usage().bytes + copies * COPY_BYTES, ..self.payloads.usage() }
+    }
+}
