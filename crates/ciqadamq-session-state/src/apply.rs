@@ -15,7 +15,7 @@ use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
     Applied, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, events, sessions, store, streams,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store, streams,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -114,8 +114,7 @@ impl State {
             stream_notices: Vec::new(),
             losses: None,
             offline_notices: OfflineNotices::Report,
-            traces_discards: self.data.rules.traces_discards,
-            counts_traffic: self.data.rules.counts_traffic,
+            rules: self.data.rules,
             dropped: Vec::new(),
         };
         Apply {
@@ -196,7 +195,7 @@ impl Apply<'_> {
             while let Some(share) = self.changed_shares.pop_first() {
                 self.dispatch(share);
             }
-            if self.publish_legacy_dead_letters() || self.route_dead_letters() {
+            if amqp::publish_legacy_dead_letters(self) || amqp::route_dead_letters(self) {
                 continue;
             }
             // Making room for an event can end a connection, which causes further events.
@@ -239,7 +238,7 @@ impl Apply<'_> {
             if events::awaits_acknowledgements(self) || !self.data.routing_headers.is_empty() {
                 for at in known..self.out.effects.released.len() {
                     events::forget_acknowledgements(self, self.out.effects.released[at]);
-                    self.forget_routing_headers(self.out.effects.released[at]);
+                    amqp::forget_routing_headers(self, self.out.effects.released[at]);
                 }
             }
         }
@@ -257,7 +256,7 @@ impl Apply<'_> {
     pub(crate) fn finish(mut self) -> Applied {
         store::release_purged(&mut self);
         if self.data.queue_policies.unreviewed.is_some() {
-            self.continue_work(Self::review_policies);
+            self.continue_work(amqp::review_policies);
         }
         self.continue_work(Self::continue_departures);
         self.continue_work(streams::serve_streams);

@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage, events, retained, store, streams,
+    Route, RoutedMessage, SessionId, Usage, amqp, events, retained, store, streams,
 };
 
 impl Apply<'_> {
@@ -60,7 +60,7 @@ impl Apply<'_> {
             route: None,
         };
         if !self.data.rules.routes_through_exchanges {
-            matches.queues = self.queues_without_exchanges(key, *is_direct);
+            matches.queues = amqp::queues_without_exchanges(self, key, *is_direct);
             return self.distribute(message, None, Quota::Client, matches, entering);
         }
         // It was proposed before the upgrade.
@@ -156,7 +156,7 @@ impl Apply<'_> {
         }
         self.fan_out(&delivery, for_groups.as_ref(), &route, &room);
         if !queues.is_empty() {
-            self.enqueue_all(&queues, &delivery, &message.topic, entering, &room);
+            amqp::enqueue_all(self, &queues, &delivery, &message.topic, entering, &room);
         }
         streams::append(self, &streams, message, &delivery, &room);
         self.out.unused.push(delivery.payload);

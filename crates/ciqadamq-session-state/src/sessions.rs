@@ -7,6 +7,7 @@ mod eviction;
 mod groups;
 mod index;
 mod lifecycle;
+mod named;
 mod node_loss;
 mod session;
 mod share;
@@ -20,3 +21,6 @@ pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;
 pub(crate) use self::share::Share;
 pub use self::wills::DueWill;
+use crate::collections::{Owned, owner};
+
+owner!(BySessions);

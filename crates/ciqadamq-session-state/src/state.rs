@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::invariants::Violation;
 use self::listing::{owner_key, username_key, with_hash_of};
-use crate::amqp::{Bindings, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
+use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
 use crate::entry::History;
@@ -20,7 +20,7 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::Share;
+use crate::sessions::{BySessions, Share};
 use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
@@ -51,7 +51,7 @@ pub(crate) struct Data {
     pub(crate) last_will_index: u64,
     pub(crate) members: BTreeMap<NodeId, Member>,
     pub(crate) sessions: Tracked<SessionId, Session>,
-    pub(crate) shares: Tracked<ShareId, Share>,
+    pub(crate) shares: Owned<Tracked<ShareId, Share>, BySessions>,
     pub(crate) retained: Owned<Table<Box<str>, Retained>, ByRetained>,
     /// By Client Identifier.
     pub(crate) wills: Table<Box<str>, DueWill>,
@@ -76,20 +76,20 @@ pub(crate) struct Data {
     /// The messages that a full store has dropped.
     pub(crate) evicted: Owned<u64, ByStore>,
     pub(crate) reports: Owned<Reports, ByEvents>,
-    pub(crate) exchanges: Exchanges,
+    pub(crate) exchanges: Owned<Exchanges, ByAmqp>,
     pub(crate) account_policy: AccountPolicy,
-    pub(crate) creations: Table<Resource, Creation>,
+    pub(crate) creations: Owned<Table<Resource, Creation>, ByAmqp>,
     pub(crate) input: Owned<Input, ByStore>,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.
     pub(crate) deferred_senders: Owned<Table<PayloadId, Payer>, ByStore>,
     /// By message, for those that a queue may dead-letter.
-    pub(crate) routing_headers: Table<PayloadId, RoutingHeaders>,
+    pub(crate) routing_headers: Owned<Table<PayloadId, RoutingHeaders>, ByAmqp>,
     /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
     pub(crate) stubs: Owned<Table<PayloadId, (PayloadId, u32)>, ByEvents>,
-    pub(crate) dead_letters: DeadLetters,
+    pub(crate) dead_letters: Owned<DeadLetters, ByAmqp>,
     /// The dead letters that wait for the driver.
-    pub(crate) referred: Outgoing,
-    pub(crate) queue_policies: Policies,
+    pub(crate) referred: Owned<Outgoing, ByAmqp>,
+    pub(crate) queue_policies: Owned<Policies, ByAmqp>,
     /// The backlogs of purges, whose references later entries release. None is empty.
     pub(crate) purged: Owned<VecDeque<Backlog>, ByStore>,
 }
@@ -114,10 +114,10 @@ pub(crate) struct Index {
     pub(crate) owners: BTreeSet<(u64, SessionId)>,
     pub(crate) shares: BTreeMap<SubscriptionKey, ShareId>,
     /// Named queues by name, by binding key, and by the sessions that are their members.
-    pub(crate) queues: BTreeMap<Box<str>, ShareId>,
-    pub(crate) bindings: Bindings,
-    pub(crate) memberships: BTreeSet<(SessionId, ShareId)>,
-    pub(crate) exchanges: ExchangeIndex,
+    pub(crate) queues: Owned<BTreeMap<Box<str>, ShareId>, ByAmqp>,
+    pub(crate) bindings: Owned<Bindings, ByAmqp>,
+    pub(crate) memberships: Owned<BTreeSet<(SessionId, ShareId)>, ByAmqp>,
+    pub(crate) exchanges: Owned<ExchangeIndex, ByAmqp>,
     /// Set in a copy of the state that must publish no event with new content.
     pub(crate) are_events_muted: bool,
     pub(crate) retained_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Box<str>>>, ByRetained>,
@@ -443,10 +443,5 @@ impl Index {
     pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
         let candidates = with_hash_of(&self.users, username).filter_map(|id| data.sessions.get(&id));
         candidates.filter(move |session| *session.owner.username == *username)
-    }
-
-    /// Tells the [`Estimator`] whether a named queue may get a message that is published to a topic.
-    pub(crate) fn announce_bindings(&self) {
-        self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
     }
 }

@@ -3,13 +3,17 @@
 //! A dead letter shares the payload of its message. It enters the MQTT exchange only after the driver has judged it.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ciqadamq_core::{Address, Death, DeathReason};
 
+use super::held_letters::{hold, is_blocked};
+use super::legacy::give_up_within_change;
 use super::letters::DeadLetter;
+use super::messages::enqueue_named;
 use super::queue::NamedQueue;
+use super::resolution::refer;
 use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;
@@ -39,208 +43,212 @@ pub(super) struct Attempt {
     pub(super) still_waits: bool,
 }
 
-impl Apply<'_> {
-    /// Dead-letters or discards a message that has left a queue. It takes over the message's reference.
-    pub(crate) fn give_up(&mut self, id: ShareId, delivery: Delivery, reason: DeathReason) {
-        if !self.data.rules.budgets_dead_letters {
-            return self.give_up_within_change(id, delivery, reason);
+/// Dead-letters or discards a message that has left a queue. It takes over the message's reference.
+pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {
+    if !cx.data.rules.budgets_dead_letters {
+        return give_up_within_change(cx, id, delivery, reason);
+    }
+    let Some(trail) = trail_after_death(cx, id, &delivery, reason, DEATHS_MAX) else {
+        cx.trace_shared(id, cause_of_death(reason), 1);
+        return discard_dead(cx, delivery, reason);
+    };
+    let letter = delivery.with(delivery.qos, false, &[]).with_trail(Some(Arc::new(trail)));
+    let cost = Cost::of_waiting_dead_letter(&letter);
+    let giver = cx.data.giver(id);
+    if giver.payer.as_ref().is_some_and(|payer| !may_keep_dead_letter(cx, payer.key, &cost)) {
+        cx.trace_shared(id, DiscardCause::AccountFull, 1);
+        return discard_dead(cx, letter, reason);
+    }
+    send_dead_letter(cx, DeadLetter { queue: id, giver, delivery: letter });
+}
+
+/// Lets it wait for the budget.
+pub(crate) fn send_dead_letter(cx: &mut Apply<'_>, DeadLetter { queue, giver, delivery }: DeadLetter) {
+    let cost = Cost::of_waiting_dead_letter(&delivery);
+    let payer = cx.data.dead_letters.edit()[usize::from(giver.payer.is_some())].push(queue, giver, delivery);
+    cx.index.accounts.add(payer, &cost);
+}
+
+/// `None` if the queue has no dead-letter exchange.
+pub(super) fn trail_after_death(
+    cx: &Apply<'_>,
+    id: ShareId,
+    delivery: &Delivery,
+    reason: DeathReason,
+    deaths_max: usize,
+) -> Option<Trail> {
+    let share = cx.data.shares.get(&id)?;
+    let target = share.queue.as_ref()?.dead_lettering.as_ref()?;
+    let mut trail: Cow<'_, Trail> = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
+    if trail.address.is_none() && cx.data.rules.refers_dead_letters {
+        trail.to_mut().open_gap(target);
+    }
+    trail.after_death(&share.key.filter, target, reason, cx.now, deaths_max)
+}
+
+/// Whether a queue should give up no more messages until its dead letters are routed.
+pub(super) fn has_many_dead_letters(cx: &Apply<'_>, id: ShareId) -> bool {
+    cx.data.unrouted_letters(id) >= cx.work_per_entry()
+}
+
+/// Routes waiting dead letters until the entry's budgets are spent. Returns whether it has routed any.
+pub(crate) fn route_dead_letters(cx: &mut Apply<'_>) -> bool {
+    let mut has_routed = false;
+    for kind in 0..cx.data.dead_letters.len() {
+        while cx.budgets.dead_letters[kind] > 0
+            && !cx.data.dead_letters[kind].is_empty()
+            && let Some(letter) = cx.data.dead_letters.edit()[kind].pop()
+        {
+            cx.index.accounts.remove(letter.giver.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter.delivery));
+            let work: usize = route_dead_letter(cx, letter, Permit::Unknown).work;
+            cx.budgets.dead_letters[kind] = cx.budgets.dead_letters[kind].saturating_sub(work);
+            has_routed = true;
         }
-        let Some(trail) = self.trail_after_death(id, &delivery, reason, DEATHS_MAX) else {
-            self.trace_shared(id, cause_of_death(reason), 1);
-            return self.discard_dead(delivery, reason);
-        };
-        let letter = delivery.with(delivery.qos, false, &[]).with_trail(Some(Arc::new(trail)));
-        let cost = Cost::of_waiting_dead_letter(&letter);
-        let giver = self.data.giver(id);
-        if giver.payer.as_ref().is_some_and(|payer| !self.may_keep_dead_letter(payer.key, &cost)) {
-            self.trace_shared(id, DiscardCause::AccountFull, 1);
-            return self.discard_dead(letter, reason);
+    }
+    has_routed
+}
+
+pub(super) fn discard_dead(cx: &mut Apply<'_>, delivery: Delivery, reason: DeathReason) {
+    match reason {
+        DeathReason::Expired => cx.out.discard(None, [delivery], DropReason::Expired),
+        DeathReason::Overflowed => cx.out.discard(None, [delivery], DropReason::QueueFull),
+        DeathReason::DeliveryLimit => cx.out.discard(None, [delivery], DropReason::Ended),
+        // A consumer has had it, so no hook hears of it.
+        _ => cx.out.unused.push(delivery.payload),
+    }
+}
+
+pub(crate) fn drop_unreadable_letters(cx: &mut Apply<'_>, lost: &BTreeSet<PayloadId>) {
+    let all = cx.data.dead_letters.edit().iter_mut().chain([cx.data.referred.edit()]);
+    for (payer, letter) in all.flat_map(|outgoing| outgoing.extract(|letter| lost.contains(&letter.payload))) {
+        cx.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
+        cx.out.unused.push(letter.payload);
+    }
+}
+
+pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>) -> Attempt {
+    let sender = letter.giver.payer.clone().map(|payer| store::as_sender(cx, payer));
+    let previous = std::mem::replace(&mut cx.sender, sender);
+    let mut work: usize = 1;
+    let still_waits: bool = try_route(cx, letter, permit, &mut work);
+    // The next admission must see that the letter's own reference is gone.
+    cx.settle();
+    cx.sender = previous;
+    Attempt { work, still_waits }
+}
+
+/// Returns [`Attempt::still_waits`].
+fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &mut usize) -> bool {
+    let mut trail: Trail = letter.delivery.trail().cloned().unwrap_or_default();
+    let Some((address, death)) = trail.address.as_ref().zip(trail.deaths.first().cloned()) else {
+        cx.out.unused.push(letter.delivery.payload);
+        return false;
+    };
+    let is_denied = matches!(permit, Permit::Denied);
+    let address = with_routing_headers(cx, address, letter.delivery.payload);
+    let reach = cx.index.reach(&address, !is_denied);
+    *work += reach.work() + address.headers.len();
+    if trail.marks.gap.is_some() || reach.has_entered_mqtt && matches!(permit, Permit::Unknown) {
+        refer(cx, letter);
+        return true;
+    }
+
+    let message: Option<&Message> = match permit {
+        Permit::Granted(message) if reach.has_entered_mqtt => message,
+        _ => None,
+    };
+    let has_route: bool = !reach.queues.is_empty() || message.is_some();
+    let queues = without_cycles(cx, reach.queues, &trail, &death, letter.delivery.payload);
+    let may_wait: bool = cx.data.queue(letter.queue).is_some_and(NamedQueue::holds_dead_letters);
+    if may_wait && (!has_route || is_blocked(cx, &letter, &queues, message.is_some())) {
+        hold(cx, letter);
+        return true;
+    }
+    if let Some(message) = message {
+        match cx.publish_to_subscribers(message) {
+            Ok(Reply::Published(count)) => *work += count,
+            _ if may_wait => {
+                hold(cx, letter);
+                return true;
+            }
+            _ => cx.out.trace(HolderKind::Queue, &death.queue, DiscardCause::StoreFull, 1),
         }
-        self.send_dead_letter(DeadLetter { queue: id, giver, delivery: letter });
+        cx.out.effects.wills.push(message.clone());
     }
 
-    /// Lets it wait for the budget.
-    pub(crate) fn send_dead_letter(&mut self, DeadLetter { queue, giver, delivery }: DeadLetter) {
-        let cost = Cost::of_waiting_dead_letter(&delivery);
-        let payer = self.data.dead_letters[usize::from(giver.payer.is_some())].push(queue, giver, delivery);
-        self.index.accounts.add(payer, &cost);
+    let is_lost: bool = queues.is_empty() && message.is_none();
+    if is_denied {
+        cx.out.trace(HolderKind::Queue, &death.queue, DiscardCause::Forbidden, 1);
+    } else if is_lost {
+        let cause = if has_route { DiscardCause::Cycle } else { DiscardCause::Unroutable };
+        cx.out.trace(HolderKind::Queue, &death.queue, cause, 1);
     }
-
-    /// `None` if the queue has no dead-letter exchange.
-    pub(crate) fn trail_after_death(
-        &self,
-        id: ShareId,
-        delivery: &Delivery,
-        reason: DeathReason,
-        deaths_max: usize,
-    ) -> Option<Trail> {
-        let share = self.data.shares.get(&id)?;
-        let target = share.queue.as_ref()?.dead_lettering.as_ref()?;
-        let mut trail: Cow<'_, Trail> = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
-        if trail.address.is_none() && self.data.rules.refers_dead_letters {
-            trail.to_mut().open_gap(target);
-        }
-        trail.after_death(&share.key.filter, target, reason, self.now, deaths_max)
+    if is_lost {
+        discard_dead(cx, letter.delivery, death.reason);
+    } else {
+        trail.place = Some((PayloadId(cx.data.next_id()), 0));
+        enqueue_dead_letter(cx, letter.delivery.with_trail(Some(Arc::new(trail))), &death.queue, &queues);
     }
+    false
+}
 
-    /// Whether a queue should give up no more messages until its dead letters are routed.
-    pub(crate) fn has_many_dead_letters(&self, id: ShareId) -> bool {
-        self.data.unrouted_letters(id) >= self.work_per_entry()
+fn without_cycles(
+    cx: &mut Apply<'_>,
+    queues: BTreeMap<ShareId, Via>,
+    trail: &Trail,
+    death: &Death,
+    payload: PayloadId,
+) -> Vec<(ShareId, Via)> {
+    let is_open =
+        |id: &ShareId| cx.data.shares.get(id).is_some_and(|to| !trail.would_circle(&to.key.filter, DEATHS_MAX));
+    let mut queues: Vec<_> = queues.into_iter().filter(|(id, _)| is_open(id)).collect();
+    let is_cascade = trail.automatic_deaths().nth(1).is_some();
+    if is_cascade && queues.len() > 1 && cx.index.payloads.references(payload) >= COPIES_MAX {
+        cx.out.trace(HolderKind::Queue, &death.queue, DiscardCause::Cycle, queues.len() as u64 - 1);
+        queues.truncate(1);
     }
+    queues
+}
 
-    /// Routes waiting dead letters until the entry's budgets are spent. Returns whether it has routed any.
-    pub(crate) fn route_dead_letters(&mut self) -> bool {
-        let mut has_routed = false;
-        for kind in 0..self.data.dead_letters.len() {
-            while self.budgets.dead_letters[kind] > 0
-                && !self.data.dead_letters[kind].is_empty()
-                && let Some(letter) = self.data.dead_letters[kind].pop()
-            {
-                self.index
-                    .accounts
-                    .remove(letter.giver.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter.delivery));
-                let work: usize = self.route_dead_letter(letter, Permit::Unknown).work;
-                self.budgets.dead_letters[kind] = self.budgets.dead_letters[kind].saturating_sub(work);
-                has_routed = true;
+/// The copies that find no room count as discards of `source`. Only the first fires a hook, as there may be thousands.
+fn enqueue_dead_letter(cx: &mut Apply<'_>, letter: Delivery, source: &str, queues: &[(ShareId, Via)]) {
+    // The first copy takes the place of the message, so even a full store has room for it.
+    let is_admitted = store::admit(cx, &Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored)).is_ok();
+    let room = store::room(cx, Quota::Stored);
+    let mut is_whole = true;
+    for (number, (id, via)) in queues.iter().enumerate() {
+        let copy: Delivery = letter.clone().arriving(*via);
+        let share = cx.data.shares.get(id);
+        let obstacle = share.and_then(|share| cx.obstacle(share, &copy, &room));
+        match obstacle.or((number > 0 && !is_admitted).then_some(DiscardCause::StoreFull)) {
+            Some(cause) => {
+                cx.out.trace(HolderKind::Queue, source, cause, 1);
+                is_whole = false;
+            }
+            None => {
+                enqueue_named(cx, *id, &copy, None, &room);
+                // The next queue may have the same creator, whose account must show this copy.
+                cx.recount();
             }
         }
-        has_routed
     }
-
-    pub(crate) fn discard_dead(&mut self, delivery: Delivery, reason: DeathReason) {
-        match reason {
-            DeathReason::Expired => self.out.discard(None, [delivery], DropReason::Expired),
-            DeathReason::Overflowed => self.out.discard(None, [delivery], DropReason::QueueFull),
-            DeathReason::DeliveryLimit => self.out.discard(None, [delivery], DropReason::Ended),
-            // A consumer has had it, so no hook hears of it.
-            _ => self.out.unused.push(delivery.payload),
-        }
+    if is_whole {
+        cx.out.unused.push(letter.payload);
+    } else {
+        cx.out.discard(None, [letter], DropReason::QueueFull);
     }
+}
 
-    pub(crate) fn route_dead_letter(&mut self, letter: DeadLetter, permit: Permit<'_>) -> Attempt {
-        let sender = letter.giver.payer.clone().map(|payer| store::as_sender(self, payer));
-        let previous = std::mem::replace(&mut self.sender, sender);
-        let mut work: usize = 1;
-        let still_waits: bool = self.try_route(letter, permit, &mut work);
-        // The next admission must see that the letter's own reference is gone.
-        self.settle();
-        self.sender = previous;
-        Attempt { work, still_waits }
+fn with_routing_headers<'t>(cx: &Apply<'_>, address: &'t Address, payload: PayloadId) -> Cow<'t, Address> {
+    match cx.data.routing_headers.get(&payload) {
+        Some(routing) => Cow::Owned(Address { headers: routing.headers.clone(), ..address.clone() }),
+        None => Cow::Borrowed(address),
     }
+}
 
-    /// Returns [`Attempt::still_waits`].
-    pub(crate) fn try_route(&mut self, letter: DeadLetter, permit: Permit<'_>, work: &mut usize) -> bool {
-        let mut trail: Trail = letter.delivery.trail().cloned().unwrap_or_default();
-        let Some((address, death)) = trail.address.as_ref().zip(trail.deaths.first().cloned()) else {
-            self.out.unused.push(letter.delivery.payload);
-            return false;
-        };
-        let is_denied = matches!(permit, Permit::Denied);
-        let address = self.with_routing_headers(address, letter.delivery.payload);
-        let reach = self.index.reach(&address, !is_denied);
-        *work += reach.work() + address.headers.len();
-        if trail.marks.gap.is_some() || reach.has_entered_mqtt && matches!(permit, Permit::Unknown) {
-            self.refer(letter);
-            return true;
-        }
-
-        let message: Option<&Message> = match permit {
-            Permit::Granted(message) if reach.has_entered_mqtt => message,
-            _ => None,
-        };
-        let has_route: bool = !reach.queues.is_empty() || message.is_some();
-        let queues = self.without_cycles(reach.queues, &trail, &death, letter.delivery.payload);
-        let may_wait: bool = self.data.queue(letter.queue).is_some_and(NamedQueue::holds_dead_letters);
-        if may_wait && (!has_route || self.is_blocked(&letter, &queues, message.is_some())) {
-            self.hold(letter);
-            return true;
-        }
-        if let Some(message) = message {
-            match self.publish_to_subscribers(message) {
-                Ok(Reply::Published(count)) => *work += count,
-                _ if may_wait => {
-                    self.hold(letter);
-                    return true;
-                }
-                _ => self.out.trace(HolderKind::Queue, &death.queue, DiscardCause::StoreFull, 1),
-            }
-            self.out.effects.wills.push(message.clone());
-        }
-
-        let is_lost: bool = queues.is_empty() && message.is_none();
-        if is_denied {
-            self.out.trace(HolderKind::Queue, &death.queue, DiscardCause::Forbidden, 1);
-        } else if is_lost {
-            let cause = if has_route { DiscardCause::Cycle } else { DiscardCause::Unroutable };
-            self.out.trace(HolderKind::Queue, &death.queue, cause, 1);
-        }
-        if is_lost {
-            self.discard_dead(letter.delivery, death.reason);
-        } else {
-            trail.place = Some((PayloadId(self.data.next_id()), 0));
-            self.enqueue_dead_letter(letter.delivery.with_trail(Some(Arc::new(trail))), &death.queue, &queues);
-        }
-        false
-    }
-
-    pub(crate) fn without_cycles(
-        &mut self,
-        queues: BTreeMap<ShareId, Via>,
-        trail: &Trail,
-        death: &Death,
-        payload: PayloadId,
-    ) -> Vec<(ShareId, Via)> {
-        let is_open =
-            |id: &ShareId| self.data.shares.get(id).is_some_and(|to| !trail.would_circle(&to.key.filter, DEATHS_MAX));
-        let mut queues: Vec<_> = queues.into_iter().filter(|(id, _)| is_open(id)).collect();
-        let is_cascade = trail.automatic_deaths().nth(1).is_some();
-        if is_cascade && queues.len() > 1 && self.index.payloads.references(payload) >= COPIES_MAX {
-            self.out.trace(HolderKind::Queue, &death.queue, DiscardCause::Cycle, queues.len() as u64 - 1);
-            queues.truncate(1);
-        }
-        queues
-    }
-
-    /// The copies that find no room count as discards of `source`. Only the first fires a hook, as there may be thousands.
-    pub(crate) fn enqueue_dead_letter(&mut self, letter: Delivery, source: &str, queues: &[(ShareId, Via)]) {
-        // The first copy takes the place of the message, so even a full store has room for it.
-        let is_admitted = store::admit(self, &Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored)).is_ok();
-        let room = store::room(self, Quota::Stored);
-        let mut is_whole = true;
-        for (number, (id, via)) in queues.iter().enumerate() {
-            let copy: Delivery = letter.clone().arriving(*via);
-            let share = self.data.shares.get(id);
-            let obstacle = share.and_then(|share| self.obstacle(share, &copy, &room));
-            match obstacle.or((number > 0 && !is_admitted).then_some(DiscardCause::StoreFull)) {
-                Some(cause) => {
-                    self.out.trace(HolderKind::Queue, source, cause, 1);
-                    is_whole = false;
-                }
-                None => {
-                    self.enqueue_named(*id, &copy, None, &room);
-                    // The next queue may have the same creator, whose account must show this copy.
-                    self.recount();
-                }
-            }
-        }
-        if is_whole {
-            self.out.unused.push(letter.payload);
-        } else {
-            self.out.discard(None, [letter], DropReason::QueueFull);
-        }
-    }
-
-    pub(crate) fn with_routing_headers<'t>(&self, address: &'t Address, payload: PayloadId) -> Cow<'t, Address> {
-        match self.data.routing_headers.get(&payload) {
-            Some(routing) => Cow::Owned(Address { headers: routing.headers.clone(), ..address.clone() }),
-            None => Cow::Borrowed(address),
-        }
-    }
-
-    pub(crate) fn may_keep_dead_letter(&self, user: u64, cost: &Cost) -> bool {
-        let has_fair_share = self.index.accounts.dead_letters(user).share(&self.limits) >= FAIR_SHARE;
-        !has_fair_share && self.index.can_afford(self.data, user, cost)
-    }
+pub(super) fn may_keep_dead_letter(cx: &Apply<'_>, user: u64, cost: &Cost) -> bool {
+    let has_fair_share = cx.index.accounts.dead_letters(user).share(&cx.limits) >= FAIR_SHARE;
+    !has_fair_share && cx.index.can_afford(cx.data, user, cost)
 }
 
 pub(super) fn cause_of_death(reason: DeathReason) -> DiscardCause {

@@ -1,101 +1,113 @@
 //! `at-least-once`: a queue keeps a dead letter until all its targets take it, and tries again every second.
 
-use super::dead_letters::Permit;
+use std::collections::BTreeSet;
+
+use super::dead_letters::{Permit, may_keep_dead_letter, route_dead_letter};
 use super::letters::{DeadLetter, Held};
 use super::route::Via;
 use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::{Cost, Demand, Quota};
-use crate::{Delivery, DiscardCause, Millis, ShareId, store};
+use crate::{Delivery, DiscardCause, Millis, PayloadId, ShareId, store};
 
 const RETRY_MILLIS: Millis = 1000;
 /// A round ends when this many letters still wait. They go to the back, so the next round tries others.
 const MISSES_MAX: usize = 256;
 
-impl Apply<'_> {
-    /// Whether a target has no room. As for a publisher, another user's queue counts only if it is the only target.
-    pub(crate) fn is_blocked(&self, letter: &DeadLetter, queues: &[(ShareId, Via)], has_subscribers: bool) -> bool {
-        let room = store::room(self, Quota::Stored);
-        let is_only_target: bool = queues.len() == 1 && !has_subscribers;
-        let sender: Option<u64> = letter.giver.payer.as_ref().map(|payer| payer.key);
-        let blocks = |(id, via): &(ShareId, Via)| {
-            let may_block = |share: &&Share| share.creator().is_none_or(|user| is_only_target || sender == Some(user));
-            let share = self.data.shares.get(id).filter(may_block);
-            share.is_some_and(|share| self.obstacle(share, &letter.delivery.clone().arriving(*via), &room).is_some())
-        };
-        let copies = Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored);
-        queues.iter().any(blocks) || !store::fits(self, &copies, copies.reserve_tenths())
-    }
+/// Whether a target has no room. As for a publisher, another user's queue counts only if it is the only target.
+pub(super) fn is_blocked(
+    cx: &Apply<'_>,
+    letter: &DeadLetter,
+    queues: &[(ShareId, Via)],
+    has_subscribers: bool,
+) -> bool {
+    let room = store::room(cx, Quota::Stored);
+    let is_only_target: bool = queues.len() == 1 && !has_subscribers;
+    let sender: Option<u64> = letter.giver.payer.as_ref().map(|payer| payer.key);
+    let blocks = |(id, via): &(ShareId, Via)| {
+        let may_block = |share: &&Share| share.creator().is_none_or(|user| is_only_target || sender == Some(user));
+        let share = cx.data.shares.get(id).filter(may_block);
+        share.is_some_and(|share| cx.obstacle(share, &letter.delivery.clone().arriving(*via), &room).is_some())
+    };
+    let copies = Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored);
+    queues.iter().any(blocks) || !store::fits(cx, &copies, copies.reserve_tenths())
+}
 
-    /// Whether a user's queue holds letters, and the account has no room for another. It then takes no new message.
-    pub(crate) fn holds_too_much(&self, share: &Share) -> bool {
-        let first: Option<&Delivery> =
-            share.queue.as_ref().and_then(|queue| queue.extension.held.letters.items().front());
-        let Some((user, letter)) = share.creator().zip(first) else { return false };
-        !self.may_keep_dead_letter(user, &Cost::of_waiting_dead_letter(letter))
-    }
+/// Whether a user's queue holds letters, and the account has no room for another. It then takes no new message.
+pub(crate) fn holds_too_much(cx: &Apply<'_>, share: &Share) -> bool {
+    let first: Option<&Delivery> = share.queue.as_ref().and_then(|queue| queue.extension.held.letters.items().front());
+    let Some((user, letter)) = share.creator().zip(first) else { return false };
+    !may_keep_dead_letter(cx, user, &Cost::of_waiting_dead_letter(letter))
+}
 
-    pub(crate) fn hold(&mut self, DeadLetter { queue: id, giver, delivery }: DeadLetter) {
-        let Some(queue) = self.data.queue_mut(id) else { return self.out.unused.push(delivery.payload) };
-        let held: &mut Held = &mut queue.extension.held;
-        if held.letters.items().is_empty() {
-            held.payer = giver.payer;
-            held.retry_at = self.now.saturating_add(RETRY_MILLIS);
+pub(super) fn hold(cx: &mut Apply<'_>, DeadLetter { queue: id, giver, delivery }: DeadLetter) {
+    let Some(queue) = cx.data.queue_mut(id) else { return cx.out.unused.push(delivery.payload) };
+    let held: &mut Held = &mut queue.extension.held;
+    if held.letters.items().is_empty() {
+        held.payer = giver.payer;
+        held.retry_at = cx.now.saturating_add(RETRY_MILLIS);
+    }
+    cx.index.accounts.add(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&delivery));
+    held.letters.insert(usize::MAX, delivery);
+    cx.changed_shares.insert(id);
+}
+
+pub(super) fn retry_held(cx: &mut Apply<'_>, id: ShareId) {
+    let held: Option<&Held> = cx.data.queue(id).map(|queue| &queue.extension.held);
+    let Some(held) = held.filter(|held| held.deadline() <= cx.now) else { return };
+    let mut untried: usize = held.letters.items().len();
+    let mut misses: usize = 0;
+    while untried > 0
+        && misses < MISSES_MAX
+        && cx.budget > 0
+        && let Some(letter) = take_held(cx, id)
+    {
+        let attempt = route_dead_letter(cx, letter, Permit::Unknown);
+        cx.spend(attempt.work);
+        misses += usize::from(attempt.still_waits);
+        untried -= 1;
+    }
+    if let Some(queue) = cx.data.queue_mut(id).filter(|_| misses > 0) {
+        queue.extension.held.retry_at = cx.now.saturating_add(RETRY_MILLIS);
+    }
+}
+
+/// Whether an unused queue must stay, because its end could lose dead letters.
+pub(super) fn awaits_dead_letters(cx: &Apply<'_>, id: ShareId) -> bool {
+    let Some(queue) = cx.data.queue(id).filter(|queue| queue.holds_dead_letters()) else { return false };
+    !queue.extension.held.letters.items().is_empty() || cx.data.unrouted_letters(id) > 0
+}
+
+pub(crate) fn purge_held(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) {
+    let Some(queue) = cx.data.queue_mut(id) else { return };
+    let Held { payer, letters, .. } = std::mem::take(&mut queue.extension.held);
+    if !letters.items().is_empty() {
+        cx.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letters(&letters));
+        cx.trace_shared(id, cause, letters.items().len());
+        store::release_later(cx, letters);
+    }
+}
+
+pub(crate) fn drop_unreadable_held(cx: &mut Apply<'_>, id: ShareId, lost: &BTreeSet<PayloadId>) {
+    let Some(held) = cx.data.queue_mut(id).map(|queue| &mut queue.extension.held) else { return };
+    for letter in held.letters.extract(|letter| lost.contains(&letter.payload)) {
+        cx.index.accounts.remove(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
+        cx.out.unused.push(letter.payload);
+    }
+}
+
+/// The letter gets the queue's present target, which a policy may have corrected.
+fn take_held(cx: &mut Apply<'_>, id: ShareId) -> Option<DeadLetter> {
+    let giver = cx.data.giver(id);
+    let queue = cx.data.queue_mut(id)?;
+    let letter: Delivery = queue.extension.held.letters.pop()?;
+    cx.index.accounts.remove(queue.extension.held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
+    let delivery: Delivery = letter.with_changed_trail(|trail| {
+        let Some((address, target)) = trail.address.as_mut().zip(queue.dead_lettering.as_ref()) else { return };
+        address.exchange.clone_from(&target.exchange);
+        if let Some(key) = &target.key {
+            address.key.clone_from(key);
         }
-        self.index.accounts.add(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&delivery));
-        held.letters.insert(usize::MAX, delivery);
-        self.changed_shares.insert(id);
-    }
-
-    pub(crate) fn retry_held(&mut self, id: ShareId) {
-        let held: Option<&Held> = self.data.queue(id).map(|queue| &queue.extension.held);
-        let Some(held) = held.filter(|held| held.deadline() <= self.now) else { return };
-        let mut untried: usize = held.letters.items().len();
-        let mut misses: usize = 0;
-        while untried > 0
-            && misses < MISSES_MAX
-            && self.budget > 0
-            && let Some(letter) = self.take_held(id)
-        {
-            let attempt = self.route_dead_letter(letter, Permit::Unknown);
-            self.spend(attempt.work);
-            misses += usize::from(attempt.still_waits);
-            untried -= 1;
-        }
-        if let Some(queue) = self.data.queue_mut(id).filter(|_| misses > 0) {
-            queue.extension.held.retry_at = self.now.saturating_add(RETRY_MILLIS);
-        }
-    }
-
-    /// Whether an unused queue must stay, because its end could lose dead letters.
-    pub(crate) fn awaits_dead_letters(&self, id: ShareId) -> bool {
-        let Some(queue) = self.data.queue(id).filter(|queue| queue.holds_dead_letters()) else { return false };
-        !queue.extension.held.letters.items().is_empty() || self.data.unrouted_letters(id) > 0
-    }
-
-    pub(crate) fn purge_held(&mut self, id: ShareId, cause: DiscardCause) {
-        let Some(queue) = self.data.queue_mut(id) else { return };
-        let Held { payer, letters, .. } = std::mem::take(&mut queue.extension.held);
-        if !letters.items().is_empty() {
-            self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letters(&letters));
-            self.trace_shared(id, cause, letters.items().len());
-            store::release_later(self, letters);
-        }
-    }
-
-    /// The letter gets the queue's present target, which a policy may have corrected.
-    pub(crate) fn take_held(&mut self, id: ShareId) -> Option<DeadLetter> {
-        let giver = self.data.giver(id);
-        let queue = self.data.queue_mut(id)?;
-        let letter: Delivery = queue.extension.held.letters.pop()?;
-        self.index.accounts.remove(queue.extension.held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
-        let delivery: Delivery = letter.with_changed_trail(|trail| {
-            let Some((address, target)) = trail.address.as_mut().zip(queue.dead_lettering.as_ref()) else { return };
-            address.exchange.clone_from(&target.exchange);
-            if let Some(key) = &target.key {
-                address.key.clone_from(key);
-            }
-        });
-        Some(DeadLetter { queue: id, giver, delivery })
-    }
+    });
+    Some(DeadLetter { queue: id, giver, delivery })
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use ciqadamq_core::DeathReason;
 
+use super::dead_letters::{discard_dead, trail_after_death};
+use super::messages::enqueue_named;
 use super::trail::Trail;
 use crate::apply::Apply;
 use crate::store::{Demand, Quota};
@@ -38,63 +40,61 @@ impl LegacyDeadLetters {
     }
 }
 
-impl Apply<'_> {
-    pub(crate) fn give_up_within_change(&mut self, id: ShareId, delivery: Delivery, reason: DeathReason) {
-        match self.trail_after_death(id, &delivery, reason, DEATHS_MAX) {
-            Some(trail) => self.legacy_dead_letters.waiting.push_back(LegacyLetter { delivery, trail, reason }),
-            None => self.discard_dead(delivery, reason),
+pub(super) fn give_up_within_change(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {
+    match trail_after_death(cx, id, &delivery, reason, DEATHS_MAX) {
+        Some(trail) => cx.legacy_dead_letters.waiting.push_back(LegacyLetter { delivery, trail, reason }),
+        None => discard_dead(cx, delivery, reason),
+    }
+}
+
+/// Returns whether there were any.
+pub(crate) fn publish_legacy_dead_letters(cx: &mut Apply<'_>) -> bool {
+    let has_any = !cx.legacy_dead_letters.waiting.is_empty();
+    while let Some(letter) = cx.legacy_dead_letters.waiting.pop_front() {
+        publish_dead_letter(cx, letter);
+    }
+    has_any
+}
+
+fn publish_dead_letter(cx: &mut Apply<'_>, LegacyLetter { delivery, mut trail, reason }: LegacyLetter) {
+    let mut queues = dead_letter_queues(cx, &trail, reason);
+    if queues.is_empty() {
+        return discard_dead(cx, delivery, reason);
+    }
+    // The first copy takes the place of the message, so even a full store has room for it.
+    if store::admit(cx, &Demand::of_copies(queues.len() - 1, Quota::Stored)).is_err() {
+        for _ in queues.drain(1..) {
+            cx.out.report_dropped(None, delivery.clone(), DropReason::QueueFull, None);
         }
     }
-
-    /// Returns whether there were any.
-    pub(crate) fn publish_legacy_dead_letters(&mut self) -> bool {
-        let has_any = !self.legacy_dead_letters.waiting.is_empty();
-        while let Some(letter) = self.legacy_dead_letters.waiting.pop_front() {
-            self.publish_dead_letter(letter);
-        }
-        has_any
+    trail.place = Some((PayloadId(cx.data.next_id()), 0));
+    let letter = delivery.with_trail(Some(Arc::new(trail)));
+    let room = store::room(cx, Quota::Stored);
+    for id in queues {
+        enqueue_named(cx, id, &letter, None, &room);
     }
+    cx.out.unused.push(letter.payload);
+    // The next admission must see that this reference is gone.
+    cx.settle();
+}
 
-    pub(crate) fn publish_dead_letter(&mut self, LegacyLetter { delivery, mut trail, reason }: LegacyLetter) {
-        let mut queues = self.dead_letter_queues(&trail, reason);
-        if queues.is_empty() {
-            return self.discard_dead(delivery, reason);
-        }
-        // The first copy takes the place of the message, so even a full store has room for it.
-        if store::admit(self, &Demand::of_copies(queues.len() - 1, Quota::Stored)).is_err() {
-            for _ in queues.drain(1..) {
-                self.out.report_dropped(None, delivery.clone(), DropReason::QueueFull, None);
-            }
-        }
-        trail.place = Some((PayloadId(self.data.next_id()), 0));
-        let letter = delivery.with_trail(Some(Arc::new(trail)));
-        let room = store::room(self, Quota::Stored);
-        for id in queues {
-            self.enqueue_named(id, &letter, None, &room);
-        }
-        self.out.unused.push(letter.payload);
-        // The next admission must see that this reference is gone.
-        self.settle();
-    }
+fn dead_letter_queues(cx: &mut Apply<'_>, trail: &Trail, reason: DeathReason) -> Vec<ShareId> {
+    let is_overflow = reason == DeathReason::Overflowed;
+    let has_run_out = is_overflow && cx.legacy_dead_letters.overflow_work >= OVERFLOW_WORK_MAX;
+    let Some(address) = trail.address.as_ref().filter(|_| !has_run_out) else { return Vec::new() };
+    let reach = cx.index.reach(address, false);
+    let work = reach.queues.len() + reach.exchanges;
+    cx.spend(work);
+    cx.legacy_dead_letters.overflow_work += if is_overflow { work } else { 0 };
+    let is_open =
+        |id: &ShareId| cx.data.shares.get(id).is_some_and(|to| !trail.would_circle(&to.key.filter, DEATHS_MAX));
+    reach.queues.into_keys().filter(is_open).collect()
+}
 
-    pub(crate) fn dead_letter_queues(&mut self, trail: &Trail, reason: DeathReason) -> Vec<ShareId> {
-        let is_overflow = reason == DeathReason::Overflowed;
-        let has_run_out = is_overflow && self.legacy_dead_letters.overflow_work >= OVERFLOW_WORK_MAX;
-        let Some(address) = trail.address.as_ref().filter(|_| !has_run_out) else { return Vec::new() };
-        let reach = self.index.reach(address, false);
-        let work = reach.queues.len() + reach.exchanges;
-        self.spend(work);
-        self.legacy_dead_letters.overflow_work += if is_overflow { work } else { 0 };
-        let is_open =
-            |id: &ShareId| self.data.shares.get(id).is_some_and(|to| !trail.would_circle(&to.key.filter, DEATHS_MAX));
-        reach.queues.into_keys().filter(is_open).collect()
-    }
-
-    /// Without `Rules::routes_through_exchanges`.
-    pub(crate) fn queues_without_exchanges(&self, key: &str, is_direct: bool) -> Vec<ShareId> {
-        match is_direct {
-            true => self.index.queues.get(key).copied().into_iter().collect(),
-            false => self.index.bindings.matching(key.split('.')),
-        }
+/// Without `Rules::routes_through_exchanges`.
+pub(crate) fn queues_without_exchanges(cx: &Apply<'_>, key: &str, is_direct: bool) -> Vec<ShareId> {
+    match is_direct {
+        true => cx.index.queues.get(key).copied().into_iter().collect(),
+        false => cx.index.bindings.matching(key.split('.')),
     }
 }

@@ -81,14 +81,14 @@ impl Data {
 
     /// The number of a queue's dead letters that wait for the budget or for the driver.
     pub(crate) fn unrouted_letters(&self, id: ShareId) -> usize {
-        self.dead_letters.iter().chain([&self.referred]).map(|outgoing| outgoing.len_of(id)).sum()
+        self.dead_letters.iter().chain([&*self.referred]).map(|outgoing| outgoing.len_of(id)).sum()
     }
 
     /// All dead letters that are in no queue's backlog, with their payers.
     pub(crate) fn waiting_letters(&self) -> impl Iterator<Item = (Option<&Payer>, Delivery)> {
         let held = self.queues().map(|(_, queue)| &queue.extension.held);
         let held = held.flat_map(|held| held.letters.items().iter().map(|letter| (held.payer.as_ref(), letter)));
-        self.dead_letters.iter().chain([&self.referred]).flat_map(Outgoing::iter).chain(held)
+        self.dead_letters.iter().chain([&*self.referred]).flat_map(Outgoing::iter).chain(held)
     }
 
     /// The held and the referred letters, in parts of this length.

@@ -10,12 +10,17 @@ use ciqadamq_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::ByAmqp;
+use super::exchange_index::ExchangeIndex;
 use super::letters::Held;
 use super::policies::Governed;
 use super::turns::Turns;
+use crate::collections::Owned;
 use crate::queue::Backlog;
-use crate::state::Data;
-use crate::{Creator, Handle, Message, Operation, Refusal, Reply, SessionId, ShareId, State};
+use crate::rules::Rules;
+use crate::state::{Data, Index};
+use crate::store::Cost;
+use crate::{Creator, Delivery, Handle, Message, Millis, Operation, Refusal, Reply, SessionId, ShareId, State};
 
 /// A request about a queue. [`queue_result`] explains its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +100,9 @@ pub(crate) struct NamedQueue {
     #[serde(skip)]
     pub(crate) extension: Extension,
 }
+
+/// The field of a [`Share`] that makes it a named queue.
+pub(crate) type QueuePart = Owned<Option<Box<NamedQueue>>, ByAmqp>;
 
 /// The part of a [`NamedQueue`] that version 5 adds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -259,11 +267,59 @@ impl Data {
         self.shares.get(&id)?.queue.as_deref()
     }
 
-    pub(crate) fn queue_mut(&mut self, id: ShareId) -> Option<&mut NamedQueue> {
-        self.shares.get_mut(&id)?.queue.as_deref_mut()
+    pub(super) fn queue_mut(&mut self, id: ShareId) -> Option<&mut NamedQueue> {
+        self.shares.queue_part(id)?.edit().as_deref_mut()
     }
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = (ShareId, &NamedQueue)> {
         self.shares.iter().filter_map(|(id, share)| Some((*id, share.queue.as_deref()?)))
+    }
+}
+
+impl QueuePart {
+    /// Counts a message that has left the backlog for a session. Returns whether the session is a member of a queue.
+    pub(crate) fn count_assignment(
+        &mut self,
+        session: SessionId,
+        delivery: &Delivery,
+        now: Millis,
+        rules: Rules,
+    ) -> bool {
+        let Some(queue) = self.edit() else { return false };
+        let count = u64::from(delivery.expires_at > now);
+        if rules.counts_traffic {
+            queue.extension.traffic.delivered += count;
+            queue.extension.traffic.redelivered += if delivery.deliveries() > 0 { count } else { 0 };
+        }
+        let Some(member) = queue.members.get_mut(&session) else { return false };
+        member.assigned += count;
+        member.unsettled += count;
+        true
+    }
+}
+
+/// Indexes the queues, the exchanges and the dead letters of a snapshot, and charges the accounts for them.
+pub(crate) fn index_amqp(data: &Data, index: &mut Index) {
+    *index.exchanges.edit() = ExchangeIndex::of(&data.exchanges);
+    for (name, governed) in data.queue_policies.exchanges.iter() {
+        if let Some(settings) = data.exchanges.settings(name) {
+            index.exchanges.edit().set_policy_alternate(name, settings.kind, governed.alternate.clone());
+        }
+    }
+    for (id, share) in data.shares.iter() {
+        let Some(queue) = &*share.queue else { continue };
+        index.queues.edit().insert(share.key.filter.clone(), *id);
+        queue.bindings.iter().for_each(|key| index.bindings.edit().insert(key, *id));
+        index.memberships.edit().extend(queue.members.keys().map(|session| (*session, *id)));
+    }
+    for creation in data.creations.values() {
+        index.accounts.add(creation.payer.as_ref(), &creation.cost);
+    }
+    for routing in data.routing_headers.values() {
+        index.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));
+    }
+    for (payer, letter) in data.waiting_letters() {
+        index.accounts.add(payer, &Cost::of_waiting_dead_letter(&letter));
+        index.payloads.hold(letter.payload, letter.size);
     }
 }

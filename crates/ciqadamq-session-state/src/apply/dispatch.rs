@@ -7,7 +7,7 @@ use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request, delayed, events, retained, streams,
+    Request, amqp, delayed, events, retained, streams,
 };
 
 impl Apply<'_> {
@@ -32,22 +32,22 @@ impl Apply<'_> {
                 return delayed::publish_delayed(self, *delayed, message.as_deref());
             }
             Operation::Restore(restore) => return self.restore_extra(restore.0, restore.1, &restore.2),
-            Operation::Queue(command) => return self.queue_command(command, None),
-            Operation::QueueFor(command, user) => return self.queue_command(command, Some(user)),
-            Operation::Resolve(ticket, resolution) => return Ok(self.resolve(*ticket, resolution)),
+            Operation::Queue(command) => return amqp::queue_command(self, command, None),
+            Operation::QueueFor(command, user) => return amqp::queue_command(self, command, Some(user)),
+            Operation::Resolve(ticket, resolution) => return Ok(amqp::resolve(self, *ticket, resolution)),
             Operation::SetPolicy(..) if self.data.is_restoring() => return Err(Refusal::Restoring),
-            Operation::SetPolicy(name, policy) => return self.change_policy(name, policy.as_deref()),
+            Operation::SetPolicy(name, policy) => return amqp::change_policy(self, name, policy.as_deref()),
             Operation::PublishKeyed(_, keyed) => return self.publish_keyed(keyed),
-            Operation::Exchange(command) => return self.exchange_command(command),
+            Operation::Exchange(command) => return amqp::exchange_command(self, command),
             Operation::PublishRouted(_, routed) => return self.publish_routed(routed, 0),
             Operation::PublishWithPriority(_, routed, priority) => return self.publish_routed(routed, *priority),
-            Operation::QueueFlow(handle, flow) => self.apply_queue_flow(handle.session, flow),
+            Operation::QueueFlow(handle, flow) => amqp::apply_queue_flow(self, handle.session, flow),
             Operation::Yield(handle, detach, unsent) => {
                 let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };
                 self.detach(handle.session, leave);
             }
             Operation::Leave(handle, leave) => self.detach(handle.session, *leave),
-            Operation::Flow(handle, flow) => self.apply_flow(handle.session, flow),
+            Operation::Flow(handle, flow) => amqp::apply_flow(self, handle.session, flow),
             Operation::Decline(handle, declined) => self.decline(handle.session, declined),
             Operation::ReportLoss(handle, reason) => events::note_loss(self, handle.session, *reason),
             Operation::Suspend(handle, is_suspended) => self.suspend(handle.session, *is_suspended),
@@ -70,7 +70,7 @@ impl Apply<'_> {
                         Member { boot: process.boot, sequence: 0, is_down: false, seen: self.now },
                     );
                     if process == self.leader {
-                        self.renew_queues_after_start();
+                        amqp::renew_queues_after_start(self);
                     }
                 }
             }
@@ -162,7 +162,7 @@ impl Apply<'_> {
                 Timer::Absence(userid) => events::check_absence(self, userid),
                 Timer::Watch(key) => events::push_overdue(self, *key),
                 Timer::Session(id) => self.check_deadlines(*id),
-                Timer::Share(id) if self.data.queue(*id).is_some() => self.expire_queue(*id),
+                Timer::Share(id) if self.data.queue(*id).is_some() => amqp::expire_queue(self, *id),
                 Timer::Share(id) => self.expire_share(*id),
                 Timer::Retained(topic) => retained::clear_retained(self, topic),
                 Timer::Will(client_id) => self.ask_for_will(client_id),

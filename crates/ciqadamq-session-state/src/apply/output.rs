@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::events::Losses;
+use crate::rules::Rules;
 use crate::{
     ConnectionId, Delivery, Discard, DiscardCause, DropReason, Effect, Effects, HolderKind, LossReason, Notice,
     OfflineNotices, PayloadId, Process, Session, StreamNotice,
@@ -22,8 +23,7 @@ pub(crate) struct Output {
     /// `None` while nobody subscribes to their events.
     pub(crate) losses: Option<Losses>,
     pub(crate) offline_notices: OfflineNotices,
-    pub(crate) traces_discards: bool,
-    pub(crate) counts_traffic: bool,
+    pub(crate) rules: Rules,
     /// The messages that a full queue or a full store has dropped in the current change.
     pub(crate) dropped: Vec<PayloadId>,
 }
@@ -65,7 +65,7 @@ impl Output {
         if let (Some(losses), Some(client_id), Some(loss)) = (&mut self.losses, client_id, loss) {
             losses.of_session(client_id, delivery.qos, loss);
         }
-        if self.traces_discards {
+        if self.rules.traces_discards {
             self.dropped.extend((reason == DropReason::QueueFull).then_some(delivery.payload));
             client_id.inspect(|client_id| self.trace(HolderKind::Session, client_id, cause_of(loss), 1));
         }
@@ -73,7 +73,7 @@ impl Output {
     }
 
     pub(crate) fn trace(&mut self, holder: HolderKind, name: &str, cause: DiscardCause, count: u64) {
-        if !self.traces_discards {
+        if !self.rules.traces_discards {
             return;
         }
         if let Some((origin, StreamNotice::Discarded(last))) = self.stream_notices.last_mut()
@@ -87,7 +87,7 @@ impl Output {
 
     /// Tells the operator which limit has refused a request.
     pub(crate) fn refuse(&mut self, holder: HolderKind, name: &str, cause: DiscardCause) {
-        if self.traces_discards {
+        if self.rules.traces_discards {
             let limit = Discard { holder, name: name.into(), cause, count: 1 };
             self.notify(StreamNotice::Refused(self.sequence, limit));
         }

@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Apply;
-use crate::store::Cost;
-use crate::{
-    Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, ShareId, delayed, events, retained, store, streams,
-};
+use crate::{Blob, CloseReason, Delivery, PayloadId, QoS, SessionId, amqp, delayed, events, retained, store, streams};
 
 impl Apply<'_> {
     /// Visits all sessions, which is acceptable because it happens only after damage to a disk.
@@ -22,20 +19,13 @@ impl Apply<'_> {
         for id in affected.map(|session| session.id).collect::<Vec<_>>() {
             self.drop_from_session(id, &lost);
         }
-        for id in self.data.shares.keys().copied().collect::<Vec<ShareId>>() {
-            let Some(share) = self.data.shares.get_mut(&id) else { continue };
-            if let Some(held) = share.queue.as_mut().map(|queue| &mut queue.extension.held) {
-                for letter in held.letters.extract(is_lost) {
-                    self.index.accounts.remove(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
-                    self.out.unused.push(letter.payload);
-                }
-            }
-            let dropped = share.backlog.extract(is_lost);
-            self.out.unused.extend(dropped.iter().map(|delivery| delivery.payload));
-            dropped.iter().for_each(|delivery| store::forget_input(self, id, delivery));
-            self.changed_shares.insert(id);
+        for id in self.data.shares.keys().copied().collect::<Vec<_>>() {
+            amqp::drop_unreadable_held(self, id, &lost);
+            self.drop_unreadable_shared(id, &lost);
         }
-        self.drop_from_unfinished_work(&lost);
+        amqp::drop_unreadable_letters(self, &lost);
+        store::drop_unreadable_purged(self, &lost);
+        events::drop_unreadable_stubs(self, &lost);
         streams::extract_from_streams(self, |payload| lost.contains(&payload));
         let delayed = self.data.delayed.keys().filter(|delayed| lost.contains(&delayed.payload));
         for delayed in delayed.copied().collect::<Vec<_>>() {
@@ -49,17 +39,6 @@ impl Apply<'_> {
         for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
             self.clear_will(&client_id);
         }
-    }
-
-    pub(crate) fn drop_from_unfinished_work(&mut self, lost: &BTreeSet<PayloadId>) {
-        let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
-        let all = self.data.dead_letters.iter_mut().chain([&mut self.data.referred]);
-        for (payer, letter) in all.flat_map(|outgoing| outgoing.extract(is_lost)) {
-            self.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
-            self.out.unused.push(letter.payload);
-        }
-        store::drop_unreadable_purged(self, lost);
-        events::drop_unreadable_stubs(self, lost);
     }
 
     pub(crate) fn drop_from_session(&mut self, id: SessionId, lost: &BTreeSet<PayloadId>) {

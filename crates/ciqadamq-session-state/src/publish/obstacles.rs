@@ -5,7 +5,7 @@ use crate::apply::Apply;
 use crate::events::EventTopic;
 use crate::sessions::Share;
 use crate::store::{Cost, Quota, Room};
-use crate::{Delivery, DiscardCause, Matches, Message, Refusal, events, store};
+use crate::{Delivery, DiscardCause, Matches, Message, Refusal, amqp, events, store};
 
 impl Apply<'_> {
     /// Refuses a message whose publisher learns of that, if its sender or one of its queues has reached a limit.
@@ -19,8 +19,8 @@ impl Apply<'_> {
         entering: Entering<'_>,
     ) -> Result<(), Refusal> {
         self.check_sender(message, matches)?;
-        if let Some(headers) = self.routing_headers_to_keep(&matches.queues, entering) {
-            self.check_routing_headers(headers)?;
+        if let Some(headers) = amqp::routing_headers_to_keep(self, &matches.queues, entering) {
+            amqp::check_routing_headers(self, headers)?;
         }
         if matches.queues.is_empty() && matches.route.shares.is_empty() {
             return Ok(());
@@ -92,7 +92,7 @@ impl Apply<'_> {
         if room.is_closed(share) {
             return Some(DiscardCause::BackendFull);
         }
-        if self.holds_too_much(share) {
+        if amqp::holds_too_much(self, share) {
             return Some(DiscardCause::AccountFull);
         }
         // A queue that is full by itself drops its oldest message instead.

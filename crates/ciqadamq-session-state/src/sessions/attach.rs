@@ -73,7 +73,7 @@ impl Apply<'_> {
             receive_max,
         }));
         for id in session.shares.iter() {
-            if let Some(share) = self.data.shares.get_mut(id) {
+            if let Some(share) = self.data.shares.edit().get_mut(id) {
                 share.note_login(&session);
             }
         }

@@ -60,8 +60,7 @@ impl Apply<'_> {
 
     pub(crate) fn decline(&mut self, id: SessionId, declined: &[(u64, Decline)]) {
         for &(position, decline) in declined {
-            let window = self.data.sessions.get_mut(&id).map(|session| &mut session.window);
-            match window.and_then(|window| window.settle(position)) {
+            match self.take_from_window(id, position) {
                 Some(delivery) if decline == Decline::Return => self.give_back(delivery, false),
                 Some(delivery) => {
                     events::push_discarded(self, id, delivery.payload);
@@ -102,8 +101,8 @@ impl Apply<'_> {
                     self.out.offer(session, delivery, self.now);
                 }
                 (Some((_, Next::Share(id))), _) => {
-                    let Some(share) = self.data.shares.get_mut(&id) else { break };
-                    self.out.offer_shared(session, id, share, self.now);
+                    let Some(share) = self.data.shares.edit().get_mut(&id) else { break };
+                    offer_shared(&mut self.out, session, (id, share), self.now);
                     fronts.pop();
                     fronts.extend(front_of(id, share));
                 }
@@ -167,6 +166,11 @@ impl Apply<'_> {
         dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
         self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
     }
+
+    /// Removes a message from a session's window. The caller takes over its reference.
+    pub(crate) fn take_from_window(&mut self, id: SessionId, position: u64) -> Option<Delivery> {
+        self.data.sessions.get_mut(&id)?.window.settle(position)
+    }
 }
 
 /// The queue that holds a session's oldest message.
@@ -208,26 +212,17 @@ impl Output {
         session.window.push(delivery);
         self.wake(session);
     }
+}
 
-    pub(crate) fn offer_shared(&mut self, session: &mut Session, id: ShareId, share: &mut Share, now: Millis) {
-        let Some(delivery) = share.backlog.pop() else { return };
-        if let Some(queue) = share.queue.as_mut().filter(|_| self.counts_traffic && delivery.expires_at > now) {
-            queue.extension.traffic.delivered += 1;
-            queue.extension.traffic.redelivered += u64::from(delivery.deliveries() > 0);
-        }
-        let copy = match share.queue.as_mut().and_then(|queue| queue.members.get_mut(&session.id)) {
-            Some(member) => {
-                let count = u64::from(delivery.expires_at > now);
-                member.assigned += count;
-                member.unsettled += count;
-                delivery.for_consumer(id)
-            }
-            None => {
-                let Some(options) = share.members.get(&session.id) else { return };
-                delivery.copy_for_member(id, &Recipient::new(session.id, options))
-            }
-        };
-        share.last_served = session.id;
-        self.offer(session, copy, now);
-    }
+/// Moves the first message of a group or a queue to a member's window, unless it has expired.
+pub(super) fn offer_shared(out: &mut Output, session: &mut Session, (id, share): (ShareId, &mut Share), now: Millis) {
+    let Some(delivery) = share.backlog.pop() else { return };
+    let copy = if share.queue.count_assignment(session.id, &delivery, now, out.rules) {
+        delivery.for_consumer(id)
+    } else {
+        let Some(options) = share.members.get(&session.id) else { return };
+        delivery.copy_for_member(id, &Recipient::new(session.id, options))
+    };
+    share.last_served = session.id;
+    out.offer(session, copy, now);
 }

@@ -1,9 +1,13 @@
 //! Discards the messages of groups and named queues, and leaves a trace of every discard.
 
+use std::collections::BTreeSet;
+
 use super::share::Share;
 use crate::apply::Apply;
 use crate::store::Room;
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, QoS, SessionId, ShareId, events, store, streams};
+use crate::{
+    Delivery, DiscardCause, DropReason, HolderKind, PayloadId, QoS, SessionId, ShareId, amqp, events, store, streams,
+};
 
 impl Apply<'_> {
     /// Takes over the references of messages that have left a group or a queue, or that it has not taken.
@@ -39,8 +43,8 @@ impl Apply<'_> {
 
     /// Empties a group or a queue, and returns the number of messages that waited. No hook hears of them.
     pub(crate) fn purge_share(&mut self, id: ShareId, cause: DiscardCause) -> usize {
-        self.purge_held(id, cause);
-        let Some(share) = self.data.shares.get_mut(&id) else { return 0 };
+        amqp::purge_held(self, id, cause);
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return 0 };
         let purged = std::mem::take(&mut share.backlog);
         let count = purged.items().len();
         self.trace_shared(id, cause, count);
@@ -70,6 +74,15 @@ impl Apply<'_> {
         self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
         self.trace_session(id, DiscardCause::Purged, purged.len() as u64);
         purged.len()
+    }
+
+    pub(crate) fn drop_unreadable_shared(&mut self, id: ShareId, lost: &BTreeSet<PayloadId>) {
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
+        for dropped in share.backlog.extract(|delivery| lost.contains(&delivery.payload)) {
+            self.out.unused.push(dropped.payload);
+            store::forget_input(self, id, &dropped);
+        }
+        self.changed_shares.insert(id);
     }
 }
 

@@ -56,13 +56,13 @@ impl Apply<'_> {
     }
 
     pub(crate) fn evict_from_share(&mut self, id: ShareId) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
         let dropped = share.backlog.drop_one(Class::Private);
         self.discard_shared(id, dropped, DiscardCause::StoreFull);
     }
 
     pub(crate) fn drop_events(&mut self, id: ShareId, position: usize, count: usize, cause: DiscardCause) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
         let dropped: Vec<_> = (0..count).filter_map(|_| share.backlog.remove(position)).collect();
         self.discard_shared(id, dropped, cause);
     }

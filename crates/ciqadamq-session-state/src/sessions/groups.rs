@@ -12,7 +12,7 @@ use crate::queue::{Slot, Source};
 use crate::store::{QueueKind, Quota, Room, window_max};
 use crate::{
     Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
-    ShareId, SubscriptionKey, store,
+    ShareId, SubscriptionKey, amqp, store,
 };
 
 impl Apply<'_> {
@@ -69,7 +69,7 @@ impl Apply<'_> {
     /// Takes over the message's reference.
     pub(crate) fn append_shared(&mut self, id: ShareId, delivery: Delivery, room: &Room) {
         store::charge_input(self, id, &delivery);
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
         let kind = share.kind();
         let dropped = room.push(&mut share.backlog, delivery, kind);
         self.discard_shared(id, dropped, DiscardCause::QueueFull);
@@ -83,7 +83,7 @@ impl Apply<'_> {
     /// Gives the backlog of a group or a queue to the connected members.
     pub(crate) fn dispatch(&mut self, id: ShareId) {
         while self.dispatch_by_affinity(id) || self.dispatch_in_turn(id) {}
-        self.trim_queue(id);
+        amqp::trim_queue(self, id);
     }
 
     /// Whether a named queue may give a session another message. A user's consumer has at most a fair share of the store.
@@ -100,19 +100,16 @@ impl Apply<'_> {
             return false;
         }
         if share.queue.is_some() && self.data.rules.ranks_consumers {
-            return self.dispatch_by_rank(id);
+            return amqp::dispatch_by_rank(self, id);
         }
-        let is_ready = |session: &Session| match &share.queue {
+        let is_ready = |session: &Session| match &*share.queue {
             Some(queue) => queue.has_credit(session.id) && self.may_consume(session),
             None => session.has_room_for_shared() && !is_behind(&self.data.streams, session),
         };
         let last = share.last_served;
         let mut members = share.online.range((Excluded(last), Unbounded)).chain(share.online.range(..=last));
         let Some(&next) = members.find(|id| self.data.sessions.get(*id).is_some_and(is_ready)) else { return false };
-        let Some((session, share)) = self.data.sessions.get_mut(&next).zip(self.data.shares.get_mut(&id)) else {
-            return false;
-        };
-        self.out.offer_shared(session, id, share, self.now);
+        self.offer_first(id, next);
         true
     }
 
@@ -130,7 +127,7 @@ impl Apply<'_> {
         if self.data.sessions.get(&member).is_none_or(|session| room.is_full(session.backlog.load(), session.kind())) {
             return false;
         }
-        let Some(delivery) = self.data.shares.get_mut(&id).and_then(|share| share.backlog.pop()) else { return false };
+        let Some(delivery) = self.pop_shared(id) else { return false };
         self.pin(id, member, &delivery);
         self.enqueue(member, delivery.copy_for_member(id, &to), &room);
         self.out.unused.push(delivery.payload);
@@ -147,7 +144,7 @@ impl Apply<'_> {
     pub(crate) fn pin(&mut self, id: ShareId, member: SessionId, delivery: &Delivery) {
         /// From this number on, outdated pins are removed whenever their number reaches a power of two.
         const PRUNED_MIN: usize = 64;
-        let Some((key, share)) = delivery.affinity().zip(self.data.shares.get_mut(&id)) else { return };
+        let Some((key, share)) = delivery.affinity().zip(self.data.shares.edit().get_mut(&id)) else { return };
         if !share.pins.contains_key(&key) && share.pins.len() >= PRUNED_MIN && share.pins.len().is_power_of_two() {
             let sessions = &self.data.sessions;
             let is_current = |member, last| sessions.get(&member).is_some_and(|session| holds_up_to(session, last));
@@ -159,15 +156,16 @@ impl Apply<'_> {
     /// Returns a member's message to its place in the group or queue that it came from.
     pub(crate) fn give_back(&mut self, delivery: Delivery, was_sent: bool) {
         let room = store::room(self, Quota::Stored);
-        let origin = delivery.source().and_then(|source| Some((source, self.data.shares.get_mut(&source.share)?)));
+        let origin =
+            delivery.source().and_then(|source| Some((source, self.data.shares.edit().get_mut(&source.share)?)));
         let Some((source, share)) = origin else { return self.out.unused.push(delivery.payload) };
-        let returned = match &share.queue {
+        let returned = match &*share.queue {
             None => delivery.with(source.qos, source.retain, &[]),
             Some(queue) => {
                 let deliveries = delivery.deliveries().saturating_add(was_sent.into());
                 let limit = queue.delivery_limit(self.data.account_policy.quorum_delivery_limit);
                 if limit.is_some_and(|limit| u64::from(deliveries) > limit) {
-                    return self.give_up(source.share, delivery, DeathReason::DeliveryLimit);
+                    return amqp::give_up(self, source.share, delivery, DeathReason::DeliveryLimit);
                 }
                 delivery.with_deliveries(deliveries)
             }

@@ -7,5 +7,5 @@ use crate::timers::Timer;
 pub(crate) fn recount_sessions(data: &mut Data, Index { timers, counts, .. }: &mut Index) {
     let Data { sessions, shares, input, .. } = data;
     sessions.take_differences(timers, |id| Timer::Session(*id), |change| counts.change_session(change));
-    shares.take_differences(timers, |id| Timer::Share(*id), |change| counts.change_share(input, change));
+    shares.edit().take_differences(timers, |id| Timer::Share(*id), |change| counts.change_share(input, change));
 }

@@ -8,7 +8,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice, delayed, events, retained, streams,
+    Session, SessionId, StreamNotice, amqp, delayed, events, retained, streams,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -75,7 +75,7 @@ impl Apply<'_> {
             self.out.unused.extend(session.will.take().map(|will| will.payload));
         }
         for share in session.shares.iter() {
-            if let Some(share) = self.data.shares.get_mut(share) {
+            if let Some(share) = self.data.shares.edit().get_mut(share) {
                 share.online.remove(&id);
             }
         }
@@ -86,7 +86,7 @@ impl Apply<'_> {
         events::check_stream_loss(self, id);
         events::renew_loss_report(self, id);
         self.take_back(id, &link, leave.unsent.max(link.start));
-        self.leave_queues(id);
+        amqp::leave_queues(self, id);
         if !self.index.watched.is_empty() {
             self.departed_sessions.push(id);
         }

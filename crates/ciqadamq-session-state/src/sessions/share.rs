@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::BySessions;
 use super::session::Role;
-use crate::amqp::NamedQueue;
-use crate::collections::Counted;
+use crate::amqp::{NamedQueue, QueuePart};
+use crate::collections::{Counted, Owned, Tracked};
 use crate::queue::Backlog;
 use crate::store::{Holding, QueueKind};
 use crate::{Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage};
@@ -22,7 +23,7 @@ pub(crate) struct Share {
     pub(crate) ends_at: Millis,
     /// Version 3 encodes it apart from the other fields.
     #[serde(skip)]
-    pub(crate) queue: Option<Box<NamedQueue>>,
+    pub(crate) queue: QueuePart,
     /// Empty for a queue.
     #[serde(skip)]
     pub(crate) members: BTreeMap<SessionId, Options>,
@@ -45,7 +46,7 @@ impl Share {
             backlog: Backlog::default(),
             last_served: SessionId::default(),
             ends_at: Millis::MAX,
-            queue: None,
+            queue: QueuePart::default(),
             members: BTreeMap::new(),
             online: BTreeSet::new(),
             users: BTreeMap::new(),
@@ -133,11 +134,18 @@ impl Counted for Share {
     }
 
     fn deadline(&self) -> Millis {
-        let expiry = match self.queue {
+        let expiry = match *self.queue {
             Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
             None => self.backlog.deadline(),
         };
         let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
         self.ends_at.min(expiry).min(retry)
+    }
+}
+
+impl Owned<Tracked<ShareId, Share>, BySessions> {
+    /// Only the owner of the named queues can change the result.
+    pub(crate) fn queue_part(&mut self, id: ShareId) -> Option<&mut QueuePart> {
+        Some(&mut self.edit().get_mut(&id)?.queue)
     }
 }

@@ -75,9 +75,9 @@ impl Apply<'_> {
             return;
         };
         if !self.data.shares.contains_key(&share_id) {
-            self.data.shares.insert(share_id, Share::new(key.clone()));
+            self.data.shares.edit().insert(share_id, Share::new(key.clone()));
         }
-        let Some(share) = self.data.shares.get_mut(&share_id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&share_id) else { return };
         if !share.members.contains_key(&id) {
             self.index.routes.add_member(&key.filter, session.is_persistent);
         }
@@ -97,7 +97,7 @@ impl Apply<'_> {
         session.subscriptions.remove(at);
         self.index.accounts.remove_subscriptions(session.limited_user(), key.memory_bytes());
         if let Some(&share_id) = self.index.shares.get(key)
-            && let Some(share) = self.data.shares.get_mut(&share_id)
+            && let Some(share) = self.data.shares.edit().get_mut(&share_id)
         {
             session.shares.remove(&share_id);
             share.members.remove(&id);
@@ -119,7 +119,7 @@ impl Apply<'_> {
 
     pub(crate) fn expire_share(&mut self, id: ShareId) {
         let work_per_entry = self.work_per_entry();
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
         self.changed_shares.insert(id);
         if self.data.rules.budgets_purges && share.backlog.items().len() > work_per_entry {
             return self.expire_long_group(id);
@@ -129,7 +129,7 @@ impl Apply<'_> {
         let left = if has_ended { share.backlog.truncate(0) } else { Vec::new() };
         self.discard_shared(id, expired, DiscardCause::Expired);
         self.discard_shared(id, left, DiscardCause::Ended);
-        if has_ended && let Some(share) = self.data.shares.remove(&id) {
+        if has_ended && let Some(share) = self.data.shares.edit().remove(&id) {
             self.index.routes.remove(&share.key.filter, Subscriber::Share(id));
             self.index.shares.remove(&share.key);
         }
@@ -138,7 +138,7 @@ impl Apply<'_> {
     /// Takes only from the front, within the budget, so the cost does not depend on the length. No member gets a message
     /// that has expired behind it.
     pub(crate) fn expire_long_group(&mut self, id: ShareId) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
+        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
         let has_ended = share.ends_at <= self.now;
         let mut removed = Vec::new();
         // At least one, because the deadline itself has taken from the budget.

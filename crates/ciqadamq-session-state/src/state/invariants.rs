@@ -125,7 +125,7 @@ impl State {
             return Err(Violation::Misgoverned(name.as_str().into()));
         }
         for share in self.data.shares.values().filter(|_| !self.is_applying_policies()) {
-            let Some(queue) = &share.queue else { continue };
+            let Some(queue) = &*share.queue else { continue };
             let mut expected = queue.clone();
             policies.govern(&share.key.filter, &mut expected, queue.declaration());
             if expected != *queue {

@@ -159,20 +159,6 @@ impl Accounts {
 }
 
 impl Index {
-    pub(crate) fn has_resource(&self, data: &Data, resource: &Resource) -> bool {
-        match resource {
-            Resource::Queue(name) => self.queues.contains_key(name),
-            Resource::Exchange(name) => data.exchanges.declared.contains_key(name),
-            Resource::Binding(Destination::Queue(name), binding) if binding.is_plain() => {
-                let queue = self.queues.get(name).and_then(|id| data.queue(*id));
-                queue.is_some_and(|queue| queue.bindings.contains(&binding.key))
-            }
-            Resource::Binding(destination, binding) => {
-                data.exchanges.bindings.get(destination).is_some_and(|all| all.contains(binding))
-            }
-        }
-    }
-
     /// The bytes in a user's account.
     pub(crate) fn account_bytes(&self, user: u64) -> u64 {
         let Accounts { subscription_bytes, others, .. } = &self.accounts;

@@ -66,8 +66,8 @@ fn drop_from(cx: &mut Apply<'_>, victim: Victim) {
             cx.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
         }
         Victim::Share(id) => {
-            let Some(share) = cx.data.shares.get_mut(&id) else { return };
-            cx.out.discard(None, share.backlog.pop(), DropReason::QueueFull);
+            let oldest = cx.pop_shared(id);
+            cx.out.discard(None, oldest, DropReason::QueueFull);
         }
         Victim::Lane(filter, at) => streams::evict_from_stream(cx, &filter, Some(at)),
     }

@@ -39,7 +39,7 @@ pub(super) fn discard_removed(
         }
         out.notify(StreamNotice::Dropped(unread_by, reason));
         out.trace(HolderKind::Stream, filter, cause_of(Some(loss)), unread_by);
-        out.dropped.extend((out.traces_discards && reason == DropReason::QueueFull).then_some(payload));
+        out.dropped.extend((out.rules.traces_discards && reason == DropReason::QueueFull).then_some(payload));
         if let Some(losses) = &mut out.losses {
             losses.of_stream(filter, qos, payload, loss);
         }

@@ -226,10 +226,10 @@ impl State {
 impl SavedItems {
     /// Copies one item at a time. The sessions come first, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Saved> + Send + use<> {
-        let Data { mut sessions, mut shares, retained, .. } = self.0.clone();
+        let Data { mut sessions, shares, retained, .. } = self.0.clone();
         let sessions = std::mem::take(sessions.uncounted()).into_entries();
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
-        let shares = std::mem::take(shares.uncounted());
+        let shares = Table::clone(&shares);
         let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
         let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
         let retained = Table::clone(&retained).into_entries().filter(|(topic, _)| !is_system(topic));
@@ -336,7 +336,7 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
         items.push(SavedExtra::Exchange(ExchangeName::Named(name.clone()), settings.clone()));
     }
     for share in data.shares.values() {
-        let Some(queue) = &share.queue else { continue };
+        let Some(queue) = &*share.queue else { continue };
         let name: Box<str> = share.key.filter.clone();
         let declaration: QueueDeclaration = queue.declaration();
         let options: QueueOptions = declaration.options;
@@ -367,7 +367,7 @@ fn save_creations(data: &Data) -> Vec<SavedExtra> {
 }
 
 fn save_queue(share: &Share) -> Vec<SavedExtra> {
-    let Some(queue) = &share.queue else { return Vec::new() };
+    let Some(queue) = &*share.queue else { return Vec::new() };
     let mut keys = queue.bindings.iter().cloned();
     let mut messages = share.backlog.items().iter();
     let has_addresses =

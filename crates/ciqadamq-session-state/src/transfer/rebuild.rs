@@ -2,22 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use crate::amqp::ExchangeIndex;
+use crate::amqp::NamedQueue;
 use crate::collections::{Counted, Owned, Table, Tracked};
 use crate::delayed::DelayedMessage;
 use crate::routes::Subscriber;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
-use crate::store::{Cost, Counts, Resource};
+use crate::store::{Counts, Resource};
 use crate::streams::Streams;
 use crate::timers::Timer;
-use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, delayed, events, retained, streams};
+use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, amqp, delayed, events, retained, streams};
 
 /// The tables whose values a snapshot holds in several parts, while they are decoded.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) sessions: Tracked<SessionId, Session>,
     pub(super) shares: Tracked<ShareId, Share>,
+    pub(super) queues: BTreeMap<ShareId, NamedQueue>,
     pub(super) streams: Streams,
     pub(super) delayed: Table<Delayed, DelayedMessage>,
 }
@@ -27,11 +28,12 @@ impl Parts {
     pub(super) fn complete(mut self, data: Data) -> Option<Data> {
         let mut groups = BTreeMap::new();
         self.shares.uncounted().for_each_mut(|id, share| {
-            if let Some(queue) = &mut share.queue {
+            if let Some(mut queue) = self.queues.remove(id) {
                 let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
                 queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
                 let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
                 share.online.extend(consuming.map(|(session, _)| *session));
+                share.queue = Owned::new(Some(Box::new(queue)));
             } else {
                 groups.insert(share.key.clone(), *id);
             }
@@ -64,8 +66,14 @@ impl Parts {
             let owner = share.queue.as_ref().and_then(|queue| self.sessions.get(&queue.owner?));
             owner.inspect(|owner| share.note_role(owner));
         });
-        let Self { sessions, shares, streams, delayed } = self;
-        is_whole.then(|| Data { sessions, shares, streams: Owned::new(streams), delayed: Owned::new(delayed), ..data })
+        let Self { sessions, shares, streams, delayed, .. } = self;
+        is_whole.then(|| Data {
+            sessions,
+            shares: Owned::new(shares),
+            streams: Owned::new(streams),
+            delayed: Owned::new(delayed),
+            ..data
+        })
     }
 }
 
@@ -73,12 +81,7 @@ impl Index {
     /// Only reads the data, so a copy goes on sharing its sessions with the original.
     pub(crate) fn of(data: &Data) -> Self {
         let mut index = Self { counts: Counts::of(data), ..Self::default() };
-        index.exchanges = ExchangeIndex::of(&data.exchanges);
-        for (name, governed) in data.queue_policies.exchanges.iter() {
-            if let Some(settings) = data.exchanges.settings(name) {
-                index.exchanges.set_policy_alternate(name, settings.kind, governed.alternate.clone());
-            }
-        }
+        amqp::index_amqp(data, &mut index);
         data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
         streams::index_streams(data, &mut index);
         data.sessions.values().for_each(|session| index.add_stored_session(session));
@@ -99,31 +102,13 @@ impl Index {
             index.timers.set(Timer::Revocation(user.clone()), *until);
         }
         events::index_presence(data, &mut index);
-        index.add_stored_charges(data);
         data.purged.iter().for_each(|backlog| index.payloads.hold_all(backlog.items().iter()));
         index.announce_bindings();
         index
     }
 
-    fn add_stored_charges(&mut self, data: &Data) {
-        for creation in data.creations.values() {
-            self.accounts.add(creation.payer.as_ref(), &creation.cost);
-        }
-        for routing in data.routing_headers.values() {
-            self.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));
-        }
-        for (payer, letter) in data.waiting_letters() {
-            self.accounts.add(payer, &Cost::of_waiting_dead_letter(&letter));
-            self.payloads.hold(letter.payload, letter.size);
-        }
-    }
-
     fn add_stored_share(&mut self, id: ShareId, share: &Share) {
-        if let Some(queue) = &share.queue {
-            self.queues.insert(share.key.filter.clone(), id);
-            queue.bindings.iter().for_each(|key| self.bindings.insert(key, id));
-            self.memberships.extend(queue.members.keys().map(|session| (*session, id)));
-        } else {
+        if share.queue.is_none() {
             self.shares.insert(share.key.clone(), id);
             self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
         }

@@ -1,17 +1,14 @@
 //! Applies the steps of a restore.
 
-use std::sync::Arc;
-
 use ciqadamq_core::{Binding, Destination};
 
-use crate::amqp::{DeadLetter, Trail};
+use crate::amqp::DeadLetter;
 use crate::apply::{Apply, Outcome};
 use crate::delayed::DelayedMessage;
-use crate::sessions::Role;
 use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
-    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, delayed, events,
+    SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, amqp, delayed, events,
     retained, store, streams,
 };
 
@@ -75,24 +72,24 @@ impl Apply<'_> {
                 stubs.iter().for_each(|(message, stub)| events::restore_stub(self, *message, stub))
             }
             SavedExtra::RoutingHeaders(_, routing) => {
-                routed.inspect(|payload| self.keep_routing_headers(*payload, routing));
+                routed.inspect(|payload| amqp::keep_routing_headers(self, *payload, routing));
             }
             SavedExtra::Creations(all) => all.into_iter().for_each(|saved| self.restore_creation(saved)),
-            SavedExtra::Exchange(name, settings) => self.create_exchange(&name, &settings)?,
-            SavedExtra::Declaration(name, declaration) => drop(self.declare_queue(&name, &declaration, None)?),
+            SavedExtra::Exchange(name, settings) => amqp::create_exchange(self, &name, &settings)?,
+            SavedExtra::Declaration(name, declaration) => drop(amqp::declare_queue(self, &name, &declaration, None)?),
             SavedExtra::FullDeclaration(name, declaration, options, creator) => {
-                let id: ShareId = self.declare_queue(&name, &declaration.with_options(options), None)?;
-                self.data.queue_mut(id).ok_or(Refusal::Stale)?.extension.creator = creator;
+                let id: ShareId = amqp::declare_queue(self, &name, &declaration.with_options(options), None)?;
+                amqp::set_creator(self, id, creator);
             }
-            SavedExtra::Policy(name, policy) => drop(self.change_policy(&name, Some(&policy))?),
+            SavedExtra::Policy(name, policy) => drop(amqp::change_policy(self, &name, Some(&policy))?),
             SavedExtra::DeadLetters(saved) => self.restore_dead_letters(saved),
             // A queue may have expired meanwhile.
             SavedExtra::Bindings(Destination::Queue(name), _) if !self.index.queues.contains_key(&name) => {}
             SavedExtra::Bindings(destination, bindings) => self.restore_bindings(&destination, &bindings)?,
             SavedExtra::Queue(name, settings, keys, messages) => {
                 let existing = self.index.queues.get(&name).copied();
-                let id = existing.map_or_else(|| self.create_queue(&name, &settings, None), Ok)?;
-                keys.iter().try_for_each(|key| self.bind_queue(id, key))?;
+                let id = existing.map_or_else(|| amqp::create_queue(self, &name, &settings, None), Ok)?;
+                keys.iter().try_for_each(|key| amqp::bind_queue(self, id, key))?;
                 self.restore_queued(id, messages);
             }
         }
@@ -110,26 +107,14 @@ impl Apply<'_> {
         let queue: ShareId = name.and_then(|name| self.index.queues.get(&name).copied()).unwrap_or(ended);
         for delivery in letters {
             self.index.payloads.hold(delivery.payload, delivery.size);
-            self.send_dead_letter(DeadLetter { queue, giver: giver.clone(), delivery });
+            amqp::send_dead_letter(self, DeadLetter { queue, giver: giver.clone(), delivery });
         }
     }
 
     /// The resource may have ended with an expired queue meanwhile.
     pub(crate) fn restore_creation(&mut self, SavedCreation(resource, creation): SavedCreation) {
         if self.index.has_resource(self.data, &resource) {
-            self.add_creation(resource, creation);
-        }
-    }
-
-    pub(crate) fn restore_role(&mut self, client_id: &str) {
-        let Some(session) = self.index.clients.get(client_id).and_then(|id| self.data.sessions.get_mut(id)) else {
-            return;
-        };
-        session.standing.role = Role::User;
-        for id in session.shares.iter() {
-            if let Some(share) = self.data.shares.get_mut(id) {
-                share.note_login(session);
-            }
+            amqp::add_creation(self, resource, creation);
         }
     }
 
@@ -140,26 +125,10 @@ impl Apply<'_> {
         }
         for binding in bindings {
             if self.data.exchanges.settings(&binding.source).is_some() {
-                self.add_binding(destination, binding)?;
+                amqp::add_binding(self, destination, binding)?;
             }
         }
         Ok(())
-    }
-
-    pub(crate) fn restore_queued(&mut self, id: ShareId, messages: Vec<Delivery>) {
-        let Some(share) = self.data.shares.get_mut(&id) else { return };
-        for mut delivery in messages {
-            self.index.payloads.hold(delivery.payload, delivery.size);
-            if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
-                // Its old place means nothing among the new identifiers.
-                let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
-                let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
-                let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
-                delivery = delivery.with_trail(Some(Arc::new(trail)));
-            }
-            share.backlog.insert_in_order(delivery);
-        }
-        self.changed_shares.insert(id);
     }
 
     pub(crate) fn restore_cursor(&mut self, client_id: &str, next: PayloadId, keeps_backlog: bool) {

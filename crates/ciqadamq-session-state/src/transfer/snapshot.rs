@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use super::encoding::{SNAPSHOT, Tag, check_header};
 use super::io::ReadFlavor;
 use super::rebuild::Parts;
-use crate::amqp::{Extension, NamedQueue};
+use crate::amqp::Extension;
 use crate::rules::Rules;
 use crate::sessions::Standing;
 use crate::state::Data;
@@ -120,11 +120,9 @@ fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
             link.receive_max = receive_max;
         }
     })?;
-    for (id, queue) in reader.next::<Vec<(ShareId, NamedQueue)>>()? {
-        let share = parts.shares.uncounted().get_mut(&id).ok_or(EncodingError::Damaged("a queue has no backlog"))?;
-        share.queue = Some(Box::new(queue));
-    }
-    Ok(())
+    parts.queues = reader.next()?;
+    let has_backlogs = parts.queues.keys().all(|id| parts.shares.contains_key(id));
+    if has_backlogs { Ok(()) } else { Err(EncodingError::Damaged("a queue has no backlog")) }
 }
 
 fn version_4(data: &Data) -> impl Serialize {
@@ -157,7 +155,7 @@ fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     }
     data.exchanges = reader.next()?;
     for (id, dead_lettering, turns) in reader.next::<Vec<(ShareId, _, _)>>()? {
-        let queue = parts.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        let queue = parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?;
         queue.dead_lettering = dead_lettering;
         queue.turns = turns;
     }
@@ -181,7 +179,7 @@ fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     data.purged = reader.next()?;
     data.deferred_senders = reader.next()?;
     for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
-        let queue = parts.shares.uncounted().get_mut(&id).and_then(|share| share.queue.as_mut()).ok_or(DISAGREEMENT)?;
+        let queue = parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?;
         queue.extension = extension;
     }
     data.referred = reader.next()?;
