@@ -193,7 +193,7 @@ impl Apply<'_> {
                 events::push_unacknowledged(self, id);
             }
             while let Some(share) = self.changed_shares.pop_first() {
-                self.dispatch(share);
+                sessions::dispatch(self, share);
             }
             if amqp::publish_legacy_dead_letters(self) || amqp::route_dead_letters(self) {
                 continue;
@@ -258,7 +258,7 @@ impl Apply<'_> {
         if self.data.queue_policies.unreviewed.is_some() {
             self.continue_work(amqp::review_policies);
         }
-        self.continue_work(Self::continue_departures);
+        self.continue_work(sessions::continue_departures);
         self.continue_work(streams::serve_streams);
         self.continue_work(events::audit_streams);
         self.continue_work(events::publish_losses);

@@ -477,7 +477,7 @@ impl Node {
             }
             connection.is_accepted = true;
             connection.outbox.open(session);
-            let (is_present, barrier) = (connection.is_present, state.data.last_will_index);
+            let (is_present, barrier) = (connection.is_present, *state.data.last_will_index);
             events.push(Event::Accepted { connection: id, is_present, barrier });
         }
         events.push(Event::Ready(id));

@@ -11,7 +11,7 @@ use crate::store::{COPY_BYTES, Demand, FAIR_SHARE, Quota, Room};
 use crate::types::after;
 use crate::{
     Audience, Blob, Delivery, Inbound, KeyedMessage, Matches, Message, Millis, QoS, Recipient, Refusal, Reply, Retain,
-    Route, RoutedMessage, SessionId, Usage, amqp, events, retained, store, streams,
+    Route, RoutedMessage, SessionId, Usage, amqp, events, retained, sessions, store, streams,
 };
 
 impl Apply<'_> {
@@ -20,9 +20,7 @@ impl Apply<'_> {
             return Ok(Reply::Duplicate);
         }
         let reply = self.publish(message, Quota::Client)?;
-        if let Some(session) = self.data.sessions.get_mut(&id) {
-            session.inbound.insert(inbound.packet_id, inbound.fingerprint);
-        }
+        sessions::add_inbound(self, id, inbound);
         Ok(reply)
     }
 
@@ -147,11 +145,11 @@ impl Apply<'_> {
         let room = admitted.unwrap_or_else(|| store::room(self, quota));
         let room = if entering.is_refusable { room.without_refusals() } else { room };
         let Matches { mut route, streams, queues, .. } = matches;
-        let for_groups = (!route.shares.is_empty()).then(|| self.with_affinity(&delivery, message));
+        let for_groups = (!route.shares.is_empty()).then(|| sessions::with_affinity(self, &delivery, message));
         if let Some(shared) = &for_groups {
             route.shares.retain(|id| {
                 let member = message.members.iter().find(|(share, _)| share == id);
-                !member.is_some_and(|(_, member)| self.assign(*id, *member, shared, &room))
+                !member.is_some_and(|(_, member)| sessions::assign(self, *id, *member, shared, &room))
             });
         }
         self.fan_out(&delivery, for_groups.as_ref(), &route, &room);
@@ -194,10 +192,10 @@ impl Apply<'_> {
     /// The groups get `for_groups`, if that is set.
     pub(crate) fn fan_out(&mut self, delivery: &Delivery, for_groups: Option<&Delivery>, route: &Route, room: &Room) {
         for recipient in &route.recipients {
-            self.enqueue(recipient.session, delivery.copy_for(recipient), room);
+            sessions::enqueue(self, recipient.session, delivery.copy_for(recipient), room);
         }
         for share in &route.shares {
-            self.enqueue_shared(*share, for_groups.unwrap_or(delivery).clone(), room);
+            sessions::enqueue_shared(self, *share, for_groups.unwrap_or(delivery).clone(), room);
         }
     }
 

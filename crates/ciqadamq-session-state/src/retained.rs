@@ -1,5 +1,6 @@
 //! Retained Messages, and the search for those that match a filter.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use ciqadamq_core::filter_matches;
@@ -11,7 +12,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
-use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, store};
+use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, State, store};
 
 owner!(ByRetained);
 
@@ -24,6 +25,55 @@ pub struct Retained {
     pub queue_expiry_secs: u32,
     /// The login that it counts against.
     pub owner: Option<Box<Owner>>,
+}
+
+impl State {
+    /// The Retained Message of a topic, even if it has expired.
+    pub fn retained_at(&self, topic: &str) -> Option<&Retained> {
+        self.data.retained.get(topic)
+    }
+
+    /// The topics of the Retained Messages that count against each user name.
+    pub fn retained_by_user(&self) -> &BTreeMap<Box<str>, BTreeSet<Box<str>>> {
+        &self.index.retained_by_user
+    }
+
+    /// The number of those topics.
+    pub fn retained_owned(&self) -> usize {
+        *self.index.retained_owned
+    }
+
+    /// The unexpired Retained Messages that match a valid filter, in topic order.
+    pub fn retained<'a>(&'a self, filter: &str, now: Millis) -> impl Iterator<Item = (&'a str, &'a Retained)> {
+        matching(&self.data.retained, filter).filter(move |(_, retained)| retained.delivery.expires_at > now)
+    }
+
+    /// All Retained Messages, including those under `$` topics.
+    pub fn all_retained(&self) -> impl ExactSizeIterator<Item = (&str, &Retained)> {
+        self.data.retained.iter().map(|(topic, retained)| (&**topic, retained))
+    }
+
+    /// Continues [`Self::retained`] after a topic.
+    pub fn retained_after<'a>(
+        &'a self,
+        filter: &str,
+        after: &str,
+        now: Millis,
+    ) -> impl Iterator<Item = (&'a str, &'a Retained)> {
+        let all = matching_after(&self.data.retained, filter, after);
+        all.filter(move |(_, retained)| retained.delivery.expires_at > now)
+    }
+
+    /// Like [`Self::retained_after`], but also yields the topics that it rejects, so that a caller can limit the work.
+    pub fn retained_visits<'a>(
+        &'a self,
+        filter: &str,
+        after: &str,
+        now: Millis,
+    ) -> impl Iterator<Item = (&'a str, Option<&'a Retained>)> {
+        let all = visits_after(&self.data.retained, filter, after);
+        all.map(move |(topic, retained)| (topic, retained.filter(|retained| retained.delivery.expires_at > now)))
+    }
 }
 
 /// The matches in topic order. The search skips each subtree that a literal level of the filter rules out.

@@ -1,5 +1,6 @@
 //! Sessions, groups, Wills and the nodes that they are connected to.
 
+mod adoption;
 mod attach;
 mod delivery;
 mod discards;
@@ -7,20 +8,43 @@ mod eviction;
 mod groups;
 mod index;
 mod lifecycle;
+mod marks;
 mod named;
-mod node_loss;
+mod nodes;
+mod queries;
 mod session;
 mod share;
 mod subscribe;
 mod wills;
 
-pub(crate) use self::delivery::reading_work;
-pub(crate) use self::index::recount_sessions;
+pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
+pub(crate) use self::attach::{attach, current, holder, is_revoked};
+pub(crate) use self::delivery::{
+    acknowledge, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
+};
+pub(crate) use self::discards::{
+    discard_shared, drop_unreadable_of_sessions, drop_unreadable_shared, purge, purge_share, trace_session,
+    trace_shared,
+};
+pub(crate) use self::eviction::{drop_events, drop_oldest, evict_from_session, evict_from_share};
+pub(crate) use self::groups::{
+    append_shared, assign, dispatch, enqueue_shared, give_back, may_consume, purge_group, with_affinity,
+    with_affinity_to,
+};
+pub(crate) use self::index::{index_sessions, recount_sessions};
+pub(crate) use self::lifecycle::{check_deadlines, cost_of, detach, end, forget_revocation, revoke, suspend};
+pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost};
+pub(crate) use self::named::{
+    add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming,
+};
+pub(crate) use self::nodes::{Departure, Member, continue_departures, join, node_down, rejoin, take_sequence};
 pub use self::session::Session;
 pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;
 pub(crate) use self::share::Share;
+pub(crate) use self::subscribe::{expire_share, subscribe, unsubscribe};
 pub use self::wills::DueWill;
+pub(crate) use self::wills::{ask_for_will, clear_will, publish_will, store_will};
 use crate::collections::{Owned, owner};
 
 owner!(BySessions);

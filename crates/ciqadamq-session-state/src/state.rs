@@ -1,16 +1,12 @@
 //! One replica and the queries on it.
 
 mod invariants;
-mod listing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound::{Excluded, Unbounded};
 
 use ciqadamq_core::Revision;
-use serde::{Deserialize, Serialize};
 
 pub use self::invariants::Violation;
-use self::listing::{owner_key, username_key, with_hash_of};
 use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
@@ -20,15 +16,15 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{BySessions, Share};
+use crate::sessions::{BySessions, Departure, Member, Share};
 use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::Migration;
 use crate::{
-    AccountPolicy, Change, ConnectionId, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, GroupSummary, Handle,
-    ImportPhase, Limits, Matches, Millis, NodeId, PayloadId, Policy, Process, Recipient, RestoreProgress, Retained,
-    Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey, retained,
+    AccountPolicy, Change, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, ImportPhase, Limits, Matches, Millis,
+    NodeId, PayloadId, Policy, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId,
+    SubscriptionKey,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -48,15 +44,15 @@ pub struct State {
 pub(crate) struct Data {
     pub(crate) applied: u64,
     pub(crate) last_id: u64,
-    pub(crate) last_will_index: u64,
-    pub(crate) members: BTreeMap<NodeId, Member>,
-    pub(crate) sessions: Tracked<SessionId, Session>,
+    pub(crate) last_will_index: Owned<u64, BySessions>,
+    pub(crate) members: Owned<BTreeMap<NodeId, Member>, BySessions>,
+    pub(crate) sessions: Owned<Tracked<SessionId, Session>, BySessions>,
     pub(crate) shares: Owned<Tracked<ShareId, Share>, BySessions>,
     pub(crate) retained: Owned<Table<Box<str>, Retained>, ByRetained>,
     /// By Client Identifier.
-    pub(crate) wills: Table<Box<str>, DueWill>,
+    pub(crate) wills: Owned<Table<Box<str>, DueWill>, BySessions>,
     /// By user name: the first valid login revision, and when it is forgotten.
-    pub(crate) revocations: Table<Box<str>, (Revision, Millis)>,
+    pub(crate) revocations: Owned<Table<Box<str>, (Revision, Millis)>, BySessions>,
     pub(crate) migration: Migration,
     pub(crate) restore: Option<RestoreProgress>,
     pub(crate) rules: Rules,
@@ -65,7 +61,7 @@ pub(crate) struct Data {
     /// [`Limits::queue_messages`] of the last entry, for queries.
     pub(crate) queue_messages: u32,
     pub(crate) streams: Owned<Streams, ByStreams>,
-    pub(crate) departures: VecDeque<Departure>,
+    pub(crate) departures: Owned<VecDeque<Departure>, BySessions>,
     /// Each holds one reference to its payload.
     pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
     /// By userid.
@@ -94,25 +90,15 @@ pub(crate) struct Data {
     pub(crate) purged: Owned<VecDeque<Backlog>, ByStore>,
 }
 
-/// A process that was marked down, and may still have sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Departure {
-    pub(crate) process: Process,
-    /// When its sessions went offline.
-    pub(crate) since: Millis,
-    /// Connections with a higher epoch have attached after the process rejoined.
-    pub(crate) last_epoch: Epoch,
-}
-
 /// Derived from [`Data`], and rebuilt when a snapshot is decoded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    pub(crate) clients: BTreeMap<Box<str>, SessionId>,
-    /// See [`username_key`].
-    pub(crate) users: BTreeSet<(u64, SessionId)>,
-    /// See [`owner_key`].
-    pub(crate) owners: BTreeSet<(u64, SessionId)>,
-    pub(crate) shares: BTreeMap<SubscriptionKey, ShareId>,
+    pub(crate) clients: Owned<BTreeMap<Box<str>, SessionId>, BySessions>,
+    /// The sessions that have a userid, by a hash of their user name.
+    pub(crate) users: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
+    /// All sessions by a hash of their userid, or of their user name if they have none.
+    pub(crate) owners: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
+    pub(crate) shares: Owned<BTreeMap<SubscriptionKey, ShareId>, BySessions>,
     /// Named queues by name, by binding key, and by the sessions that are their members.
     pub(crate) queues: Owned<BTreeMap<Box<str>, ShareId>, ByAmqp>,
     pub(crate) bindings: Owned<Bindings, ByAmqp>,
@@ -126,7 +112,7 @@ pub(crate) struct Index {
     pub(crate) delayed_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Delayed>>, ByDelayed>,
     /// The connections that each [`Watch`] waits for.
     pub(crate) watched: Owned<BTreeSet<(SessionId, WatchKey)>, ByEvents>,
-    pub(crate) connections: BTreeMap<(Process, Epoch), SessionId>,
+    pub(crate) connections: Owned<BTreeMap<(Process, Epoch), SessionId>, BySessions>,
     pub(crate) presence: Owned<PresenceIndex, ByEvents>,
     /// By the filter of their stream.
     pub(crate) readers: Owned<BTreeMap<Box<str>, Readers>, ByStreams>,
@@ -135,17 +121,6 @@ pub(crate) struct Index {
     pub(crate) routes: Routes,
     pub(crate) payloads: Payloads,
     pub(crate) timers: Timers,
-}
-
-/// The registered process of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) boot: u64,
-    /// Its last applied proposal.
-    pub(crate) sequence: u64,
-    pub(crate) is_down: bool,
-    /// When that proposal was applied.
-    pub(crate) seen: Millis,
 }
 
 impl State {
@@ -205,32 +180,6 @@ impl State {
         self.data.history.map(|history| history.time)
     }
 
-    /// The session that holds a Client Identifier.
-    pub fn session(&self, client_id: &str) -> Option<&Session> {
-        self.session_by_id(*self.index.clients.get(client_id)?)
-    }
-
-    /// A session that has not ended.
-    pub fn session_by_id(&self, id: SessionId) -> Option<&Session> {
-        self.data.sessions.get(&id)
-    }
-
-    /// The sessions whose Client Identifiers sort after this one, in order. The empty string lists all.
-    pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = &Session> {
-        let ids = self.index.clients.range::<str, _>((Excluded(client_id), Unbounded));
-        ids.filter_map(|(_, id)| self.session_by_id(*id))
-    }
-
-    /// All sessions, oldest first.
-    pub fn sessions(&self) -> impl Iterator<Item = &Session> {
-        self.data.sessions.values()
-    }
-
-    /// The sessions of a user that has a userid.
-    pub fn sessions_of(&self, username: &str) -> impl Iterator<Item = &Session> {
-        self.index.sessions_of(&self.data, username)
-    }
-
     /// The Topic Filters that have subscribers, each once.
     pub fn filters(&self) -> impl Iterator<Item = &str> {
         self.index.routes.filters()
@@ -246,61 +195,9 @@ impl State {
         self.data.last_id
     }
 
-    /// The Will of this Client Identifier that waits to be published.
-    pub fn due_will(&self, client_id: &str) -> Option<&DueWill> {
-        self.data.wills.get(client_id)
-    }
-
     /// Whether at least `limit` subscriptions have exactly this filter, with any prefix or none.
     pub fn has_subscribers(&self, filter: &str, limit: usize) -> bool {
         self.index.has_subscribers(&self.data, filter, limit)
-    }
-
-    /// The filter and name of a group, and all its members.
-    pub fn group(&self, id: ShareId) -> Option<(&SubscriptionKey, impl Iterator<Item = &Session>)> {
-        let share = self.data.shares.get(&id)?;
-        Some((&share.key, share.members.keys().filter_map(|id| self.session_by_id(*id))))
-    }
-
-    /// All groups, ordered by filter and Share Name.
-    pub fn groups(&self) -> impl Iterator<Item = GroupSummary<'_>> {
-        self.groups_after(None)
-    }
-
-    /// Continues [`Self::groups`] after a key.
-    pub fn groups_after(&self, key: Option<&SubscriptionKey>) -> impl Iterator<Item = GroupSummary<'_>> + use<'_> {
-        let ids = self.index.shares.range::<SubscriptionKey, _>((key.map_or(Unbounded, Excluded), Unbounded));
-        ids.filter_map(|(_, id)| self.data.shares.get(id)).map(|share| GroupSummary {
-            key: &share.key,
-            members: share.members.len(),
-            online: share.online.len(),
-            backlog: share.backlog.items().len(),
-        })
-    }
-
-    /// The number of messages that wait in groups and named queues.
-    pub fn queued_in_groups(&self) -> usize {
-        self.data.shares.values().map(|share| share.backlog.items().len()).sum()
-    }
-
-    /// The Retained Message of a topic, even if it has expired.
-    pub fn retained_at(&self, topic: &str) -> Option<&Retained> {
-        self.data.retained.get(topic)
-    }
-
-    /// The topics of the Retained Messages that count against each user name.
-    pub fn retained_by_user(&self) -> &BTreeMap<Box<str>, BTreeSet<Box<str>>> {
-        &self.index.retained_by_user
-    }
-
-    /// The number of those topics.
-    pub fn retained_owned(&self) -> usize {
-        *self.index.retained_owned
-    }
-
-    /// The number of sessions, clean ones included.
-    pub fn session_count(&self) -> usize {
-        self.data.sessions.len()
     }
 
     /// The recipients that a message from this Client Identifier would have if it were applied now.
@@ -325,33 +222,6 @@ impl State {
         self.index.routes.estimator().clone()
     }
 
-    /// The group of a Shared Subscription.
-    pub fn share(&self, key: &SubscriptionKey) -> Option<ShareId> {
-        self.index.shares.get(key).copied()
-    }
-
-    /// The connected members of a group. The driver picks one for a QoS 0 message.
-    pub fn online_members(&self, id: ShareId) -> impl Iterator<Item = Recipient> {
-        let share = self.data.shares.get(&id).into_iter();
-        share.flat_map(|share| share.online.iter().filter_map(|id| Some(Recipient::new(*id, share.members.get(id)?))))
-    }
-
-    /// The unexpired Retained Messages that match a valid filter, in topic order.
-    pub fn retained<'a>(&'a self, filter: &str, now: Millis) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-        retained::matching(&self.data.retained, filter).filter(move |(_, retained)| retained.delivery.expires_at > now)
-    }
-
-    /// All Retained Messages, including those under `$` topics.
-    pub fn all_retained(&self) -> impl ExactSizeIterator<Item = (&str, &Retained)> {
-        self.data.retained.iter().map(|(topic, retained)| (&**topic, retained))
-    }
-
-    /// The processes that are not marked down. The leader watches these.
-    pub fn live_processes(&self) -> impl Iterator<Item = Process> {
-        let live = self.data.members.iter().filter(|(_, member)| !member.is_down);
-        live.map(|(node, member)| Process { node: *node, boot: member.boot })
-    }
-
     /// When the leader should write [`crate::Record::Expire`].
     pub fn next_deadline(&self) -> Option<Millis> {
         self.index.timers.next()
@@ -372,20 +242,6 @@ impl Data {
 
     pub(crate) fn has_dead_letters(&self) -> bool {
         self.dead_letters.iter().any(|outgoing| !outgoing.is_empty())
-    }
-
-    /// The session of a connection. A handle alone is not enough: it may come from a replica that has been replaced.
-    pub(crate) fn attached(&self, handle: Handle, connection: (Process, ConnectionId)) -> Option<&Session> {
-        let session = self.sessions.get(&handle.session)?;
-        (session.epoch == handle.epoch && session.connection() == Some(connection)).then_some(session)
-    }
-
-    pub(crate) fn member(&self, process: Process) -> Option<&Member> {
-        self.members.get(&process.node).filter(|member| member.boot == process.boot)
-    }
-
-    pub(crate) fn member_mut(&mut self, process: Process) -> Option<&mut Member> {
-        self.members.get_mut(&process.node).filter(|member| member.boot == process.boot)
     }
 }
 
@@ -414,34 +270,5 @@ impl Index {
             _ => 1,
         });
         counts.filter(|count| *count > 0).take(limit).sum::<usize>() >= limit
-    }
-
-    pub(crate) fn add_session(&mut self, session: &mut Session) {
-        session.derive_user_key();
-        self.list_session(session);
-    }
-
-    pub(crate) fn list_session(&mut self, session: &Session) {
-        self.clients.insert(session.client_id.clone(), session.id);
-        self.owners.insert(owner_key(session));
-        self.users.extend(username_key(session));
-        self.connections.extend(session.connection().map(|(process, _)| ((process, session.epoch), session.id)));
-    }
-
-    /// In the order in which they attached.
-    pub(crate) fn connections_of(&self, process: Process) -> impl Iterator<Item = (Epoch, SessionId)> {
-        self.connections.range((process, Epoch(0))..=(process, Epoch(u64::MAX))).map(|((_, epoch), id)| (*epoch, *id))
-    }
-
-    pub(crate) fn remove_session(&mut self, session: &Session) {
-        self.clients.remove(&session.client_id);
-        self.owners.remove(&owner_key(session));
-        username_key(session).inspect(|key| _ = self.users.remove(key));
-    }
-
-    /// Oldest first.
-    pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
-        let candidates = with_hash_of(&self.users, username).filter_map(|id| data.sessions.get(&id));
-        candidates.filter(move |session| *session.owner.username == *username)
     }
 }

@@ -12,7 +12,7 @@ use super::topology::{add_binding, remove_binding, remove_bindings_to};
 use crate::apply::{Apply, Outcome};
 use crate::sessions::Share;
 use crate::store::{Cost, Object, Resource};
-use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId};
+use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, sessions};
 
 /// `user` is the one for whom an administrator acts.
 pub(crate) fn queue_command(
@@ -45,16 +45,16 @@ pub(crate) fn queue_command(
     }
     match (request, session) {
         (QueueRequest::Declare(_) | QueueRequest::DeclareWith(_) | QueueRequest::DeclareFully(..), _) => {
-            cx.renew_queue(id)
+            sessions::renew_queue(cx, id)
         }
-        (QueueRequest::Inspect, Some(_)) if cx.data.rules.inspection_renews_queue => cx.renew_queue(id),
+        (QueueRequest::Inspect, Some(_)) if cx.data.rules.inspection_renews_queue => sessions::renew_queue(cx, id),
         (QueueRequest::Inspect, _) => {}
         (QueueRequest::Bind(key), _) => bind_queue(cx, id, key)?,
         (QueueRequest::Unbind(key), _) => unbind_queue(cx, id, name, key),
         (QueueRequest::BindTo(binding), _) => bind_queue_to(cx, id, name, binding)?,
         (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => unbind_queue(cx, id, name, &binding.key),
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
-        (QueueRequest::Purge, _) => return Ok(Reply::Published(cx.purge_share(id, DiscardCause::Purged))),
+        (QueueRequest::Purge, _) => return Ok(Reply::Published(sessions::purge_share(cx, id, DiscardCause::Purged))),
         (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
         (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
         (QueueRequest::Delete { .. }, _) => return Ok(Reply::Published(delete_queue(cx, id))),
@@ -62,7 +62,7 @@ pub(crate) fn queue_command(
         (QueueRequest::Cancel, Some(session)) => remove_consumers(cx, id, session, 1),
         (QueueRequest::Get, Some(session)) => {
             join_queue(cx, id, session);
-            cx.renew_queue(id);
+            sessions::renew_queue(cx, id);
             assign_next(cx, id, session);
         }
         _ => return Err(Refusal::Invalid),
@@ -138,12 +138,12 @@ pub(crate) fn create_queue(
     if cx.index.queues.len() >= Object::Queue.cluster_max() {
         return Err(Refusal::TooManySubscribers);
     }
-    let id = cx.add_named(name, NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() });
+    let id = sessions::add_named(cx, name, NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() });
     cx.index.queues.edit().insert(name.into(), id);
     if let Some(owner) = owner {
         join_queue(cx, id, owner);
     }
-    cx.renew_queue(id);
+    sessions::renew_queue(cx, id);
     Ok(id)
 }
 
@@ -170,8 +170,8 @@ pub(crate) fn bind_queue(cx: &mut Apply<'_>, id: ShareId, key: &str) -> Result<(
 
 /// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
 pub(super) fn delete_queue(cx: &mut Apply<'_>, id: ShareId) -> usize {
-    let count = cx.purge_share(id, DiscardCause::Ended);
-    let Some(mut share) = cx.remove_named(id) else { return count };
+    let count = sessions::purge_share(cx, id, DiscardCause::Ended);
+    let Some(mut share) = sessions::remove_named(cx, id) else { return count };
     cx.index.queues.edit().remove(&share.key.filter);
     let name = share.key.filter;
     remove_bindings_to(cx, &Destination::Queue(name.clone()));
@@ -205,7 +205,7 @@ pub(crate) fn renew_queues_after_start(cx: &mut Apply<'_>) {
         |(id, share): (&ShareId, &Share)| (share.queue.is_some() && share.ends_at < Millis::MAX).then_some(*id);
     if cx.data.rules.renews_queues_at_start {
         let ids: Vec<_> = cx.data.shares.iter().filter_map(is_due).collect();
-        ids.into_iter().for_each(|id| cx.renew_queue(id));
+        ids.into_iter().for_each(|id| sessions::renew_queue(cx, id));
     }
 }
 
@@ -233,11 +233,11 @@ fn add_consumer(cx: &mut Apply<'_>, id: ShareId, session: SessionId, is_exclusiv
         return Err(Refusal::Conflict);
     }
     queue.has_exclusive_consumer = is_exclusive;
-    cx.set_consuming(id, session, true);
+    sessions::set_consuming(cx, id, session, true);
     if let Some(member) = join_queue(cx, id, session) {
         member.consumers = member.consumers.saturating_add(1);
     }
-    cx.renew_queue(id);
+    sessions::renew_queue(cx, id);
     Ok(())
 }
 
@@ -249,12 +249,12 @@ fn remove_consumers(cx: &mut Apply<'_>, id: ShareId, session: SessionId, count: 
     if member.consumers == 0 {
         member.limit = 0;
         queue.turns.ranks.remove(&session);
-        cx.set_consuming(id, session, false);
+        sessions::set_consuming(cx, id, session, false);
     }
     if is_auto_delete && !has_consumers(cx, id) {
         delete_queue(cx, id);
     } else {
-        cx.renew_queue(id);
+        sessions::renew_queue(cx, id);
     }
 }
 

@@ -18,7 +18,7 @@ use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;
 use crate::store::{Cost, Demand, FAIR_SHARE, Quota};
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId, store};
+use crate::{Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId, sessions, store};
 
 /// The most entries of `x-death`. A chain of delay queues has one for each bit of the delay.
 const DEATHS_MAX: usize = 64;
@@ -49,14 +49,14 @@ pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reaso
         return give_up_within_change(cx, id, delivery, reason);
     }
     let Some(trail) = trail_after_death(cx, id, &delivery, reason, DEATHS_MAX) else {
-        cx.trace_shared(id, cause_of_death(reason), 1);
+        sessions::trace_shared(cx, id, cause_of_death(reason), 1);
         return discard_dead(cx, delivery, reason);
     };
     let letter = delivery.with(delivery.qos, false, &[]).with_trail(Some(Arc::new(trail)));
     let cost = Cost::of_waiting_dead_letter(&letter);
     let giver = cx.data.giver(id);
     if giver.payer.as_ref().is_some_and(|payer| !may_keep_dead_letter(cx, payer.key, &cost)) {
-        cx.trace_shared(id, DiscardCause::AccountFull, 1);
+        sessions::trace_shared(cx, id, DiscardCause::AccountFull, 1);
         return discard_dead(cx, letter, reason);
     }
     send_dead_letter(cx, DeadLetter { queue: id, giver, delivery: letter });

@@ -8,7 +8,7 @@ use super::route::Via;
 use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::{Cost, Demand, Quota};
-use crate::{Delivery, DiscardCause, Millis, PayloadId, ShareId, store};
+use crate::{Delivery, DiscardCause, Millis, PayloadId, ShareId, sessions, store};
 
 const RETRY_MILLIS: Millis = 1000;
 /// A round ends when this many letters still wait. They go to the back, so the next round tries others.
@@ -83,7 +83,7 @@ pub(crate) fn purge_held(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) {
     let Held { payer, letters, .. } = std::mem::take(&mut queue.extension.held);
     if !letters.items().is_empty() {
         cx.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letters(&letters));
-        cx.trace_shared(id, cause, letters.items().len());
+        sessions::trace_shared(cx, id, cause, letters.items().len());
         store::release_later(cx, letters);
     }
 }

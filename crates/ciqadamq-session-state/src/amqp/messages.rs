@@ -17,7 +17,7 @@ use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::Room;
 use crate::types::after_millis;
-use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, ShareId};
+use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, ShareId, sessions};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
@@ -124,10 +124,10 @@ pub(super) fn enqueue_named(
     let copy = copy.with_level_up_to(share.queue.as_ref().map_or(0, |queue| queue.extension.options.priority_max));
     cx.index.payloads.hold(copy.payload, copy.size);
     if let Some(cause) = cx.obstacle(share, &copy, room) {
-        return cx.discard_shared(id, [copy], cause);
+        return sessions::discard_shared(cx, id, [copy], cause);
     }
     // `dispatch` applies the length limits of its own settings.
-    cx.append_shared(id, copy, room);
+    sessions::append_shared(cx, id, copy, room);
     count_traffic(cx, id, |traffic| traffic.published += 1);
     cx.changed_shares.insert(id);
 }
@@ -137,7 +137,8 @@ pub(super) fn assign_next(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
     if has_dead_lettering(cx, id) {
         expire_messages(cx, id);
     }
-    let Some(end) = cx.data.sessions.get(&session).filter(|to| cx.may_consume(to)).map(|to| to.window.end()) else {
+    let Some(end) = cx.data.sessions.get(&session).filter(|to| sessions::may_consume(cx, to)).map(|to| to.window.end())
+    else {
         return;
     };
     if cx.data.shares.get(&id).is_none_or(|share| share.awaits_expiry(cx.now)) {
@@ -146,7 +147,7 @@ pub(super) fn assign_next(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
     while cx.data.sessions.get(&session).is_some_and(|to| to.window.end() == end)
         && cx.data.shares.get(&id).is_some_and(|share| !share.backlog.items().is_empty())
     {
-        cx.offer_first(id, session);
+        sessions::offer_first(cx, id, session);
     }
 }
 
@@ -157,10 +158,10 @@ pub(crate) fn dispatch_by_rank(cx: &mut Apply<'_>, id: ShareId) -> bool {
     };
     let Some(queue) = &*share.queue else { return false };
     let is_ready = |session: SessionId| {
-        queue.has_credit(session) && cx.data.sessions.get(&session).is_some_and(|to| cx.may_consume(to))
+        queue.has_credit(session) && cx.data.sessions.get(&session).is_some_and(|to| sessions::may_consume(cx, to))
     };
     let Some((next, served)) = queue.next_consumer(share, is_ready) else { return false };
-    cx.offer_first(id, next);
+    sessions::offer_first(cx, id, next);
     if let Some(queue) = cx.data.queue_mut(id) {
         queue.turns.served = served;
     }
@@ -177,7 +178,7 @@ pub(super) fn give_up_overflow(cx: &mut Apply<'_>, id: ShareId) -> bool {
     if !cx.data.shares.get(&id).is_some_and(Share::must_drop_head) {
         return false;
     }
-    let Some(first) = cx.pop_shared(id) else { return false };
+    let Some(first) = sessions::pop_shared(cx, id) else { return false };
     give_up(cx, id, first, DeathReason::Overflowed);
     true
 }
@@ -189,7 +190,7 @@ pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Qu
         match delivery.source() {
             Some(source) if has_dead_lettering(cx, source.share) => give_up(cx, source.share, delivery, *reason),
             source => {
-                source.inspect(|source| cx.trace_shared(source.share, cause_of_death(*reason), 1));
+                source.inspect(|source| sessions::trace_shared(cx, source.share, cause_of_death(*reason), 1));
                 // The driver has fired the hook for an expiry already.
                 cx.out.unused.push(delivery.payload);
             }
@@ -204,7 +205,7 @@ pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Qu
 }
 
 pub(crate) fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
-    if cx.data.sessions.get(&session).is_some_and(|session| !cx.may_consume(session)) {
+    if cx.data.sessions.get(&session).is_some_and(|session| !sessions::may_consume(cx, session)) {
         // Its queues have waited for these settlements.
         let memberships = cx.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));
         cx.changed_shares.extend(memberships.map(|(_, queue)| queue));
@@ -218,7 +219,7 @@ pub(crate) fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
     }
     for (position, was_sent) in &flow.returned {
         if let Some(delivery) = take_assigned(cx, session, *position) {
-            cx.give_back(delivery, *was_sent);
+            sessions::give_back(cx, delivery, *was_sent);
         }
     }
     for (id, limit) in &flow.limits {
@@ -229,7 +230,7 @@ pub(crate) fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
         }
     }
     // A plugin may have sent the session other messages.
-    cx.refill(session);
+    sessions::refill(cx, session);
 }
 
 /// Only the oldest messages expire, so the cost does not depend on the length. No consumer gets an expired one.
@@ -240,7 +241,7 @@ pub(crate) fn expire_queue(cx: &mut Apply<'_>, id: ShareId) {
     let Some(share) = cx.data.shares.get(&id).filter(|share| share.ends_at <= cx.now) else { return };
     let is_starting = cx.data.member(cx.leader).is_none();
     if cx.data.rules.renews_queues_at_start && is_starting || awaits_dead_letters(cx, id) {
-        cx.renew_queue(id);
+        sessions::renew_queue(cx, id);
     } else if !cx.data.rules.expires_messages_before_queue || !share.awaits_expiry(cx.now) {
         delete_queue(cx, id);
     }
@@ -251,7 +252,7 @@ fn expire_messages(cx: &mut Apply<'_>, id: ShareId) {
         && !has_many_dead_letters(cx, id)
         && let Some(share) = cx.data.shares.get(&id)
         && share.backlog.items().front().is_some_and(|first| first.expires_at <= cx.now)
-        && let Some(expired) = cx.pop_shared(id)
+        && let Some(expired) = sessions::pop_shared(cx, id)
     {
         cx.budget -= 1;
         give_up(cx, id, expired, DeathReason::Expired);
@@ -268,7 +269,7 @@ fn count_traffic(cx: &mut Apply<'_>, id: ShareId, count: impl FnOnce(&mut QueueT
 }
 
 fn take_assigned(cx: &mut Apply<'_>, session: SessionId, position: u64) -> Option<Delivery> {
-    let delivery = cx.take_from_window(session, position)?;
+    let delivery = sessions::take_from_window(cx, session, position)?;
     let queue = delivery.source().and_then(|source| cx.data.queue_mut(source.share));
     if let Some(member) = queue.and_then(|queue| queue.members.get_mut(&session)) {
         member.unsettled = member.unsettled.saturating_sub(1);

@@ -9,7 +9,7 @@ use super::messages::give_up_overflow;
 use super::policies::Compiled;
 use super::queue::NamedQueue;
 use crate::apply::{Apply, Outcome};
-use crate::{Refusal, Reply, ShareId};
+use crate::{Refusal, Reply, ShareId, sessions};
 
 /// A name is compared with this many patterns for one unit of the budget.
 const PATTERNS_PER_WORK: usize = 8;
@@ -63,7 +63,7 @@ pub(super) fn govern_queue(cx: &mut Apply<'_>, id: ShareId, declared: QueueDecla
     let lifetime = queue.settings.expires_millis;
     cx.data.queue_policies.govern(&name, queue, declared);
     if queue.settings.expires_millis != lifetime {
-        cx.renew_queue(id);
+        sessions::renew_queue(cx, id);
     }
     cx.changed_shares.insert(id);
     while cx.budget > 0 && !has_many_dead_letters(cx, id) && give_up_overflow(cx, id) {

@@ -2,31 +2,30 @@
 
 use super::{Apply, Outcome};
 use crate::sessions::Role;
-use crate::state::Member;
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request, amqp, delayed, events, retained, streams,
+    Request, amqp, delayed, events, retained, sessions, streams,
 };
 
 impl Apply<'_> {
     pub(crate) fn operation(&mut self, sequence: u64, operation: &Operation) -> Outcome {
         if let Some(handle) = operation.handle() {
-            self.current(handle).ok_or(Refusal::Stale)?;
+            sessions::current(self, handle).ok_or(Refusal::Stale)?;
             self.requester = Some(handle.session);
         }
         let connection = ConnectionId(sequence);
         match operation {
             Operation::Attach(attach, receive_max) => {
-                return self.attach(connection, attach, Some(*receive_max), Role::Unknown);
+                return sessions::attach(self, connection, attach, Some(*receive_max), Role::Unknown);
             }
             Operation::Connect(attach, client) => {
                 let role = if client.is_superuser { Role::Superuser } else { Role::User };
-                return self.attach(connection, attach, Some(client.receive_max), role);
+                return sessions::attach(self, connection, attach, Some(client.receive_max), role);
             }
-            Operation::Purge(handle) => return Ok(Reply::Published(self.purge(handle.session))),
-            Operation::PurgeGroup(key) => return self.purge_group(key),
+            Operation::Purge(handle) => return Ok(Reply::Published(sessions::purge(self, handle.session))),
+            Operation::PurgeGroup(key) => return sessions::purge_group(self, key),
             Operation::Delay(delay) => return delayed::delay(self, delay),
             Operation::PublishDelayed(delayed, message) => {
                 return delayed::publish_delayed(self, *delayed, message.as_deref());
@@ -44,13 +43,13 @@ impl Apply<'_> {
             Operation::QueueFlow(handle, flow) => amqp::apply_queue_flow(self, handle.session, flow),
             Operation::Yield(handle, detach, unsent) => {
                 let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };
-                self.detach(handle.session, leave);
+                sessions::detach(self, handle.session, leave);
             }
-            Operation::Leave(handle, leave) => self.detach(handle.session, *leave),
+            Operation::Leave(handle, leave) => sessions::detach(self, handle.session, *leave),
             Operation::Flow(handle, flow) => amqp::apply_flow(self, handle.session, flow),
-            Operation::Decline(handle, declined) => self.decline(handle.session, declined),
+            Operation::Decline(handle, declined) => sessions::decline(self, handle.session, declined),
             Operation::ReportLoss(handle, reason) => events::note_loss(self, handle.session, *reason),
-            Operation::Suspend(handle, is_suspended) => self.suspend(handle.session, *is_suspended),
+            Operation::Suspend(handle, is_suspended) => sessions::suspend(self, handle.session, *is_suspended),
             Operation::ForgetPresence(userid) => events::forget_presence(self, userid),
         }
         Ok(Reply::Done)
@@ -58,35 +57,19 @@ impl Apply<'_> {
 
     pub(crate) fn record(&mut self, record: &Record, identities: Identities) {
         match *record {
-            Record::Join { process, replaces } => {
-                let current = self.data.members.get(&process.node).map(|member| member.boot);
-                if current == replaces && current != Some(process.boot) {
-                    self.out.origin = process;
-                    if let Some(boot) = current {
-                        self.node_down(Process { boot, ..process });
-                    }
-                    self.data.members.insert(
-                        process.node,
-                        Member { boot: process.boot, sequence: 0, is_down: false, seen: self.now },
-                    );
-                    if process == self.leader {
-                        amqp::renew_queues_after_start(self);
-                    }
-                }
-            }
+            Record::Join { process, replaces } => sessions::join(self, process, replaces),
             Record::Proposal { process, sequence, ref command } => self.proposal(process, sequence, |apply| {
                 apply.check_identities(command, identities)?;
                 apply.command(sequence, command)
             }),
-            Record::NodeDown(process) => self.node_down(process),
+            Record::NodeDown(process) => sessions::node_down(self, process),
             Record::Expire(limit) => self.expire(limit),
         }
     }
 
     /// Applies a proposal if it is the next one of a registered process.
     pub(crate) fn proposal(&mut self, process: Process, sequence: u64, apply: impl FnOnce(&mut Self) -> Outcome) {
-        if let Some(member) = self.data.member_mut(process).filter(|member| sequence == member.sequence + 1) {
-            (member.sequence, member.seen) = (sequence, self.now);
+        if sessions::take_sequence(self, process, sequence) {
             self.out.origin = process;
             self.out.sequence = sequence;
             let outcome = apply(self);
@@ -96,19 +79,16 @@ impl Apply<'_> {
 
     pub(crate) fn command(&mut self, sequence: u64, command: &Command) -> Outcome {
         match command {
-            Command::Rejoin => {
-                self.data.member_mut(self.out.origin).ok_or(Refusal::NodeDown)?.is_down = false;
-                Ok(Reply::Done)
-            }
-            Command::Attach(attach) => self.attach(ConnectionId(sequence), attach, None, Role::Unknown),
+            Command::Rejoin => sessions::rejoin(self),
+            Command::Attach(attach) => sessions::attach(self, ConnectionId(sequence), attach, None, Role::Unknown),
             Command::Session(handle, request) => self.request(*handle, request),
             Command::Publish(message) => self.publish(message, Quota::Plugin),
             Command::Beat => Ok(Reply::Done),
             Command::PublishWill { client_id, epoch, message } => {
-                self.publish_will(client_id, *epoch, message.as_deref())
+                sessions::publish_will(self, client_id, *epoch, message.as_deref())
             }
             Command::Revoke { username, before, clear_retained } => {
-                self.revoke(username, *before, *clear_retained);
+                sessions::revoke(self, username, *before, *clear_retained);
                 Ok(Reply::Done)
             }
             Command::Import(step) => self.import(step),
@@ -118,33 +98,24 @@ impl Apply<'_> {
 
     pub(crate) fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
         let id = handle.session;
-        self.current(handle).ok_or(Refusal::Stale)?;
+        sessions::current(self, handle).ok_or(Refusal::Stale)?;
         self.requester = Some(id);
         match request {
             Request::Publish(message, None) => return self.publish(message, Quota::Client),
             Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
-            Request::Release(packet_id) => {
-                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
-                return Ok(Reply::Existed(session.inbound.remove(packet_id).is_some()));
-            }
-            Request::Subscribe(subscription) => return self.subscribe(id, subscription),
-            Request::Unsubscribe(key) => return Ok(Reply::Existed(self.unsubscribe(id, key))),
-            Request::End { publish_will } => self.end(id, EndReason::Deleted, *publish_will),
-            Request::Acknowledge(acks) => self.acknowledge(id, acks),
-            Request::Bind(position) => {
-                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
-                let link = session.link.as_mut().ok_or(Refusal::Stale)?;
-                link.bound = link.bound.max(*position);
-                self.out.wake(session);
-            }
-            Request::Widen(window) => {
-                let window = self.limit_window(*window);
-                let session = self.data.sessions.get_mut(&id).ok_or(Refusal::Stale)?;
-                session.link.as_mut().ok_or(Refusal::Stale)?.window = window;
-                self.refill(id);
-            }
+            Request::Release(packet_id) => return Ok(Reply::Existed(sessions::release_inbound(self, id, *packet_id))),
+            Request::Subscribe(subscription) => return sessions::subscribe(self, id, subscription),
+            Request::Unsubscribe(key) => return Ok(Reply::Existed(sessions::unsubscribe(self, id, key))),
+            Request::End { publish_will } => sessions::end(self, id, EndReason::Deleted, *publish_will),
+            Request::Acknowledge(acks) => sessions::acknowledge(self, id, acks),
+            Request::Bind(position) => sessions::bind(self, id, *position)?,
+            Request::Widen(window) => sessions::widen(self, id, *window)?,
             Request::Detach(detach, unsent) => {
-                self.detach(id, Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 });
+                sessions::detach(
+                    self,
+                    id,
+                    Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 },
+                );
             }
         }
         Ok(Reply::Done)
@@ -156,17 +127,17 @@ impl Apply<'_> {
             if self.budget == 0 && self.data.rules.budgets_deadlines {
                 break;
             }
-            self.spend(if let Timer::Session(id) = timer { self.cost_of(id) } else { 1 });
+            self.spend(if let Timer::Session(id) = timer { sessions::cost_of(self, id) } else { 1 });
             match &timer {
                 Timer::Stream(filter) => streams::expire_stream(self, filter),
                 Timer::Absence(userid) => events::check_absence(self, userid),
                 Timer::Watch(key) => events::push_overdue(self, *key),
-                Timer::Session(id) => self.check_deadlines(*id),
+                Timer::Session(id) => sessions::check_deadlines(self, *id),
                 Timer::Share(id) if self.data.queue(*id).is_some() => amqp::expire_queue(self, *id),
-                Timer::Share(id) => self.expire_share(*id),
+                Timer::Share(id) => sessions::expire_share(self, *id),
                 Timer::Retained(topic) => retained::clear_retained(self, topic),
-                Timer::Will(client_id) => self.ask_for_will(client_id),
-                Timer::Revocation(username) => drop(self.forget_revocation(username)),
+                Timer::Will(client_id) => sessions::ask_for_will(self, client_id),
+                Timer::Revocation(username) => drop(sessions::forget_revocation(self, username)),
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Refuses a command whose numbers name other sessions here than on the proposer's replica.
 
 use super::Apply;
-use crate::{Attach, Audience, Command, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity};
+use crate::{
+    Attach, Audience, Command, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity, sessions,
+};
 
 impl Apply<'_> {
     pub(crate) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
@@ -13,7 +15,7 @@ impl Apply<'_> {
     pub(crate) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || match operation {
             Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
-            other => self.current(other.handle()?),
+            other => sessions::current(self, other.handle()?),
         });
         let is_mismatch = is_mismatch
             || differs(meant.addressee, || match operation {
@@ -35,13 +37,13 @@ impl Apply<'_> {
 
     pub(crate) fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
         let (epoch, _) = attach.claim?;
-        self.holder(&attach.client_id).filter(|holder| holder.attach_epoch == epoch)
+        sessions::holder(self, &attach.client_id).filter(|holder| holder.attach_epoch == epoch)
     }
 
     /// The session that the command would change or take over.
     pub(crate) fn named_session(&self, command: &Command) -> Option<&Session> {
         match command {
-            Command::Session(handle, _) => self.current(*handle),
+            Command::Session(handle, _) => sessions::current(self, *handle),
             Command::Attach(attach) => self.claimed_session(attach),
             _ => None,
         }

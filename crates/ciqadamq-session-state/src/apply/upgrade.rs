@@ -4,7 +4,7 @@ use super::Apply;
 use crate::entry::History;
 use crate::rules::Rules;
 use crate::store::Counts;
-use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, streams};
+use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, sessions, streams};
 
 impl State {
     /// Returns the rules that the entry's version has superseded, if it is higher.
@@ -39,9 +39,7 @@ impl Apply<'_> {
     pub(crate) fn prepare_restored_cursors(&mut self) {
         let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
         for id in restored.copied().collect::<Vec<_>>() {
-            if let Some(session) = self.data.sessions.get_mut(&id) {
-                session.cursor = PayloadId(id.0);
-            }
+            sessions::set_cursor(self, id, PayloadId(id.0));
         }
     }
 

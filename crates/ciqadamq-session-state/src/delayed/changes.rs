@@ -8,14 +8,15 @@ use crate::state::Index;
 use crate::store::{Demand, Quota};
 use crate::types::after;
 use crate::{
-    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, retained, store,
+    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, retained,
+    sessions, store,
 };
 
 pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Delay) -> Outcome {
     if topic_name_fault(&message.topic).is_some() {
         return Err(Refusal::Invalid);
     }
-    let session = publisher.and_then(|(handle, _)| cx.current(handle));
+    let session = publisher.and_then(|(handle, _)| sessions::current(cx, handle));
     let inbound = publisher.and_then(|(_, inbound)| inbound);
     if session.zip(inbound).is_some_and(|(from, inbound)| from.has_unreleased(inbound)) {
         return Ok(Reply::Duplicate);
@@ -36,10 +37,8 @@ pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Del
     add_delayed(cx, delayed, DelayedMessage { topic: message.topic.clone(), size, owner });
     store::defer_sender(cx, payload, payer);
     cx.out.unused.push(payload);
-    if let Some((handle, Some(inbound))) = publisher
-        && let Some(session) = cx.data.sessions.get_mut(&handle.session)
-    {
-        session.inbound.insert(inbound.packet_id, inbound.fingerprint);
+    if let Some((handle, Some(inbound))) = publisher {
+        sessions::add_inbound(cx, handle.session, *inbound);
     }
     Ok(Reply::Done)
 }

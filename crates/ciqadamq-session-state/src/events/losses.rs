@@ -7,7 +7,8 @@ use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
 use crate::{
-    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, store, streams,
+    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, sessions,
+    store, streams,
 };
 
 /// Losses that wait beyond one for each session. They are those of sessions that have ended.
@@ -63,9 +64,7 @@ pub(crate) fn note_loss(cx: &mut Apply<'_>, id: SessionId, reason: LossReason) {
     } else if !losses.contains_key(&id) {
         losses.insert(id, loss);
     }
-    if let Some(session) = cx.data.sessions.get_mut(&id) {
-        session.standing.has_lost = true;
-    }
+    sessions::set_has_lost(cx, id, true);
 }
 
 /// Lets a session whose connection has ended report its next loss, also if it has lost messages while it was online.
@@ -74,9 +73,7 @@ pub(crate) fn renew_loss_report(cx: &mut Apply<'_>, id: SessionId) {
         return;
     }
     note_losses(cx);
-    if let Some(session) = cx.data.sessions.get_mut(&id) {
-        session.standing.has_lost = false;
-    }
+    sessions::set_has_lost(cx, id, false);
 }
 
 /// Notes a loss if a stream has dropped a message that the session had not read. Call it before the cursor moves.

@@ -10,7 +10,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::{
     Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, QoS,
-    Refusal, Retain, StreamNotice, UserEvent, amqp, store, streams,
+    Refusal, Retain, StreamNotice, UserEvent, amqp, sessions, store, streams,
 };
 
 pub(crate) enum PendingEvent {
@@ -85,7 +85,7 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
         let left_millis = delivery.expires_at.saturating_sub(cx.now).max(1).unsigned_abs();
         let expiry_millis = has_own_expiry.then_some(left_millis);
         let entering = Entering { expiry_millis, is_refusable: false, reaches_sessions: true, route: None };
-        cx.fan_out(&delivery, Some(&cx.with_affinity_to(&delivery, &topic)), route, &room);
+        cx.fan_out(&delivery, Some(&sessions::with_affinity_to(cx, &delivery, &topic)), route, &room);
         amqp::enqueue_all(cx, queues, &delivery, &topic, entering, &room);
     } else {
         cx.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));

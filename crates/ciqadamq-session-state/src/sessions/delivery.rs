@@ -7,170 +7,185 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::num::NonZeroU16;
 
+use super::groups::give_back;
 use super::share::Share;
 use crate::apply::{Apply, Output};
 use crate::rules::Rules;
 use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
-    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Session,
+    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Refusal, Session,
     SessionId, ShareId, events, streams,
 };
 
-impl Apply<'_> {
-    pub(crate) fn enqueue(&mut self, id: SessionId, delivery: Delivery, room: &Room) {
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        self.index.payloads.hold(delivery.payload, delivery.size);
-        let has_room = session.has_room();
-        if has_room && !is_behind(&self.data.streams, session) {
-            return self.out.offer(session, delivery, self.now);
-        }
-        if session.link.is_none() {
-            self.out.note_offline(session, &delivery);
-        } else if session.backlog.items().is_empty() {
-            // The node may widen the window.
-            self.out.wake(session);
-        }
-        let kind = session.kind();
-        // A worker's queue keeps the messages of the backend's groups, so it cannot make room for its own.
-        let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
-        let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
-        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
-        if has_room {
-            self.refill(id);
-        }
+pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, room: &Room) {
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    cx.index.payloads.hold(delivery.payload, delivery.size);
+    let has_room = session.has_room();
+    if has_room && !is_behind(&cx.data.streams, session) {
+        return cx.out.offer(session, delivery, cx.now);
     }
+    if session.link.is_none() {
+        cx.out.note_offline(session, &delivery);
+    } else if session.backlog.items().is_empty() {
+        // The node may widen the window.
+        cx.out.wake(session);
+    }
+    let kind = session.kind();
+    // A worker's queue keeps the messages of the backend's groups, so it cannot make room for its own.
+    let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
+    let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
+    cx.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+    if has_room {
+        refill(cx, id);
+    }
+}
 
-    pub(crate) fn acknowledge(&mut self, id: SessionId, acks: &[(u64, Ack)]) {
-        if events::awaits_acknowledgements(self) {
-            acks.iter().for_each(|(position, _)| events::note_acknowledgement(self, id, *position));
-        }
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        for &(position, ack) in acks {
-            match ack {
-                Ack::Received => {
-                    session.window.mark_received(position);
-                    self.out.wake(session);
-                }
-                Ack::Settled => self.out.unused.extend(session.window.settle(position).map(|sent| sent.payload)),
+pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]) {
+    if events::awaits_acknowledgements(cx) {
+        acks.iter().for_each(|(position, _)| events::note_acknowledgement(cx, id, *position));
+    }
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    for &(position, ack) in acks {
+        match ack {
+            Ack::Received => {
+                session.window.mark_received(position);
+                cx.out.wake(session);
             }
+            Ack::Settled => cx.out.unused.extend(session.window.settle(position).map(|sent| sent.payload)),
         }
-        self.refill(id);
     }
+    refill(cx, id);
+}
 
-    pub(crate) fn decline(&mut self, id: SessionId, declined: &[(u64, Decline)]) {
-        for &(position, decline) in declined {
-            match self.take_from_window(id, position) {
-                Some(delivery) if decline == Decline::Return => self.give_back(delivery, false),
-                Some(delivery) => {
-                    events::push_discarded(self, id, delivery.payload);
-                    self.out.unused.push(delivery.payload);
-                }
-                None => {}
+pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Decline)]) {
+    for &(position, decline) in declined {
+        match take_from_window(cx, id, position) {
+            Some(delivery) if decline == Decline::Return => give_back(cx, delivery, false),
+            Some(delivery) => {
+                events::push_discarded(cx, id, delivery.payload);
+                cx.out.unused.push(delivery.payload);
             }
+            None => {}
         }
-        self.refill(id);
     }
+    refill(cx, id);
+}
 
-    /// A window has at most a fair share of the store.
-    pub(crate) fn limit_window(&self, window: NonZeroU16) -> NonZeroU16 {
-        let max = u16::try_from(window_max(&self.limits).messages).ok().and_then(NonZeroU16::new);
-        max.filter(|_| self.data.rules.limits_windows).map_or(window, |max| window.min(max))
-    }
+/// A window has at most a fair share of the store.
+pub(super) fn limit_window(cx: &Apply<'_>, window: NonZeroU16) -> NonZeroU16 {
+    let max = u16::try_from(window_max(&cx.limits).messages).ok().and_then(NonZeroU16::new);
+    max.filter(|_| cx.data.rules.limits_windows).map_or(window, |max| window.min(max))
+}
 
-    /// Fills a window from the session's backlog, streams and groups. The oldest message goes first, so none starves.
-    pub(crate) fn refill(&mut self, id: SessionId) {
-        events::check_stream_loss(self, id);
-        let streams = &self.data.streams;
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        let lanes = if session.has_room() { streams.unread_lanes(session) } else { Vec::new() };
-        let before = session.reader();
-        let mut is_postponed = false;
-        let groups = session.shares.iter().take_while(|_| session.has_room_for_shared());
-        let mut fronts: BinaryHeap<_> = groups.filter_map(|id| front_of(*id, self.data.shares.get(id)?)).collect();
-        let reading_work = reading_work(self.data.rules, session);
-        while session.has_room() && !is_postponed {
-            let shared = fronts.peek().filter(|_| session.has_room_for_shared());
-            let shared = shared.map(|Reverse((payload, id))| (*payload, Next::Share(*id))).into_iter();
-            let own = session.backlog.items().front().map(|delivery| (delivery.payload, Next::Own));
-            let broadcast = next_in(&lanes, session.cursor);
-            let unread = broadcast.map(|broadcast| (broadcast.delivery.payload, Next::Stream));
-            match (shared.chain(own).chain(unread).min(), broadcast) {
-                (Some((_, Next::Own)), _) => {
-                    let Some(delivery) = session.backlog.pop() else { break };
-                    self.out.offer(session, delivery, self.now);
-                }
-                (Some((_, Next::Share(id))), _) => {
-                    let Some(share) = self.data.shares.edit().get_mut(&id) else { break };
-                    offer_shared(&mut self.out, session, (id, share), self.now);
-                    fronts.pop();
-                    fronts.extend(front_of(id, share));
-                }
-                (Some(_), Some(_)) if self.budget == 0 => is_postponed = true,
-                (Some((payload, _)), Some(broadcast)) => {
-                    self.budget = self.budget.saturating_sub(reading_work);
-                    session.cursor = payload;
-                    // Direct messages may wait behind it, even if the session gets no copy.
-                    self.out.wake(session);
-                    let mut ahead = 0;
-                    for copy in session.copies_of(broadcast) {
-                        self.index.payloads.hold(copy.payload, copy.size);
-                        if session.has_room() {
-                            self.out.offer(session, copy, self.now);
-                        } else {
-                            session.backlog.insert(ahead, copy);
-                            ahead += 1;
-                        }
+pub(crate) fn widen(cx: &mut Apply<'_>, id: SessionId, window: NonZeroU16) -> Result<(), Refusal> {
+    let window = limit_window(cx, window);
+    let session = cx.data.sessions.edit().get_mut(&id).ok_or(Refusal::Stale)?;
+    session.link.as_mut().ok_or(Refusal::Stale)?.window = window;
+    refill(cx, id);
+    Ok(())
+}
+
+/// See [`Link::must_bind`].
+pub(crate) fn bind(cx: &mut Apply<'_>, id: SessionId, position: u64) -> Result<(), Refusal> {
+    let session = cx.data.sessions.edit().get_mut(&id).ok_or(Refusal::Stale)?;
+    let link = session.link.as_mut().ok_or(Refusal::Stale)?;
+    link.bound = link.bound.max(position);
+    cx.out.wake(session);
+    Ok(())
+}
+
+/// Fills a window from the session's backlog, streams and groups. The oldest message goes first, so none starves.
+pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
+    events::check_stream_loss(cx, id);
+    let streams = &cx.data.streams;
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let lanes = if session.has_room() { streams.unread_lanes(session) } else { Vec::new() };
+    let before = session.reader();
+    let mut is_postponed = false;
+    let groups = session.shares.iter().take_while(|_| session.has_room_for_shared());
+    let mut fronts: BinaryHeap<_> = groups.filter_map(|id| front_of(*id, cx.data.shares.get(id)?)).collect();
+    let reading_work = reading_work(cx.data.rules, session);
+    while session.has_room() && !is_postponed {
+        let shared = fronts.peek().filter(|_| session.has_room_for_shared());
+        let shared = shared.map(|Reverse((payload, id))| (*payload, Next::Share(*id))).into_iter();
+        let own = session.backlog.items().front().map(|delivery| (delivery.payload, Next::Own));
+        let broadcast = next_in(&lanes, session.cursor);
+        let unread = broadcast.map(|broadcast| (broadcast.delivery.payload, Next::Stream));
+        match (shared.chain(own).chain(unread).min(), broadcast) {
+            (Some((_, Next::Own)), _) => {
+                let Some(delivery) = session.backlog.pop() else { break };
+                cx.out.offer(session, delivery, cx.now);
+            }
+            (Some((_, Next::Share(id))), _) => {
+                let Some(share) = cx.data.shares.edit().get_mut(&id) else { break };
+                offer_shared(&mut cx.out, session, (id, share), cx.now);
+                fronts.pop();
+                fronts.extend(front_of(id, share));
+            }
+            (Some(_), Some(_)) if cx.budget == 0 => is_postponed = true,
+            (Some((payload, _)), Some(broadcast)) => {
+                cx.budget = cx.budget.saturating_sub(reading_work);
+                session.cursor = payload;
+                // Direct messages may wait behind it, even if the session gets no copy.
+                cx.out.wake(session);
+                let mut ahead = 0;
+                for copy in session.copies_of(broadcast) {
+                    cx.index.payloads.hold(copy.payload, copy.size);
+                    if session.has_room() {
+                        cx.out.offer(session, copy, cx.now);
+                    } else {
+                        session.backlog.insert(ahead, copy);
+                        ahead += 1;
                     }
                 }
-                _ => {
-                    // This spares later calls the search for its streams.
-                    session.cursor = session.cursor.max(streams.newest);
-                    break;
-                }
+            }
+            _ => {
+                // This spares later calls the search for its streams.
+                session.cursor = session.cursor.max(streams.newest);
+                break;
             }
         }
-        let waits_for_member = |id: &&ShareId| {
-            let first = self.data.shares.get(*id).and_then(|share| share.backlog.items().front());
-            first.is_some_and(|first| first.affinity().is_some())
-        };
-        self.changed_shares.extend(session.shares.iter().filter(waits_for_member));
-        let has_moved = !lanes.is_empty() && session.cursor != before.cursor;
-        let first_stream =
-            is_postponed.then(|| streams.of(session).first().map(|(filter, _)| Box::<str>::from(*filter)));
-        if let Some(filter) = first_stream.flatten() {
-            streams::request_round(self, &filter);
-        }
-        if has_moved {
-            streams::move_reader(self, id, before);
-        }
     }
+    let waits_for_member = |id: &&ShareId| {
+        let first = cx.data.shares.get(*id).and_then(|share| share.backlog.items().front());
+        first.is_some_and(|first| first.affinity().is_some())
+    };
+    cx.changed_shares.extend(session.shares.iter().filter(waits_for_member));
+    let has_moved = !lanes.is_empty() && session.cursor != before.cursor;
+    let first_stream = is_postponed.then(|| streams.of(session).first().map(|(filter, _)| Box::<str>::from(*filter)));
+    if let Some(filter) = first_stream.flatten() {
+        streams::request_round(cx, &filter);
+    }
+    if has_moved {
+        streams::move_reader(cx, id, before);
+    }
+}
 
-    /// The new copies drop nothing from other queues. Those that do not fit into the store are lost.
-    pub(crate) fn take_unread(&mut self, id: SessionId, unread: Vec<Delivery>, room: &Room) {
-        let used = self.index.charged(self.data);
-        let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
-        let ceiling = with_reserve(self.limits.store_bytes, reserve_tenths);
-        let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
-        let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        let before = session.backlog.load();
-        unread.iter().for_each(|copy| self.index.payloads.hold(copy.payload, copy.size));
-        for delivery in interleave(session.backlog.truncate(0), unread) {
-            session.backlog.insert(session.queued(), delivery);
-        }
-        // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
-        let kind = QueueKind { is_online: true, ..session.kind() };
-        let mut dropped = room.trim(&mut session.backlog, before, kind);
-        let len_max = if room.keeps_all(kind) { u64::MAX } else { before.messages.saturating_add(copies_max) };
-        dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
-        self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+/// The new copies drop nothing from other queues. Those that do not fit into the store are lost.
+pub(crate) fn take_unread(cx: &mut Apply<'_>, id: SessionId, unread: Vec<Delivery>, room: &Room) {
+    let used = cx.index.charged(cx.data);
+    let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
+    let ceiling = with_reserve(cx.limits.store_bytes, reserve_tenths);
+    let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
+    let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let before = session.backlog.load();
+    unread.iter().for_each(|copy| cx.index.payloads.hold(copy.payload, copy.size));
+    for delivery in interleave(session.backlog.truncate(0), unread) {
+        session.backlog.insert(session.queued(), delivery);
     }
+    // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
+    let kind = QueueKind { is_online: true, ..session.kind() };
+    let mut dropped = room.trim(&mut session.backlog, before, kind);
+    let len_max = if room.keeps_all(kind) { u64::MAX } else { before.messages.saturating_add(copies_max) };
+    dropped.extend(session.backlog.drop_while(|load| load.messages > len_max));
+    cx.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+}
 
-    /// Removes a message from a session's window. The caller takes over its reference.
-    pub(crate) fn take_from_window(&mut self, id: SessionId, position: u64) -> Option<Delivery> {
-        self.data.sessions.get_mut(&id)?.window.settle(position)
-    }
+/// Removes a message from a session's window. The caller takes over its reference.
+pub(crate) fn take_from_window(cx: &mut Apply<'_>, id: SessionId, position: u64) -> Option<Delivery> {
+    cx.data.sessions.edit().get_mut(&id)?.window.settle(position)
 }
 
 /// The queue that holds a session's oldest message.

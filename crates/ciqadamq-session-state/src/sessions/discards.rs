@@ -1,89 +1,134 @@
-//! Discards the messages of groups and named queues, and leaves a trace of every discard.
+//! Discards messages that no client will get, and leaves a trace of every discard.
 
 use std::collections::BTreeSet;
 
+use super::delivery::refill;
+use super::lifecycle::{check_deadlines, close};
 use super::share::Share;
 use crate::apply::Apply;
 use crate::store::Room;
 use crate::{
-    Delivery, DiscardCause, DropReason, HolderKind, PayloadId, QoS, SessionId, ShareId, amqp, events, store, streams,
+    Blob, CloseReason, Delivery, DiscardCause, DropReason, HolderKind, PayloadId, QoS, SessionId, ShareId, amqp,
+    events, store, streams,
 };
 
-impl Apply<'_> {
-    /// Takes over the references of messages that have left a group or a queue, or that it has not taken.
-    pub(crate) fn discard_shared(&mut self, id: ShareId, all: impl IntoIterator<Item = Delivery>, cause: DiscardCause) {
-        let reason = match cause {
-            DiscardCause::Expired => DropReason::Expired,
-            DiscardCause::Ended | DiscardCause::DeliveryLimit => DropReason::Ended,
-            _ => DropReason::QueueFull,
-        };
-        let mut count = 0;
-        for delivery in all {
-            count += 1;
-            store::forget_input(self, id, &delivery);
-            self.out.discard(None, [delivery], reason);
-        }
-        self.trace_shared(id, cause, count);
+/// Takes over the references of messages that have left a group or a queue, or that it has not taken.
+pub(crate) fn discard_shared(
+    cx: &mut Apply<'_>,
+    id: ShareId,
+    all: impl IntoIterator<Item = Delivery>,
+    cause: DiscardCause,
+) {
+    let reason = match cause {
+        DiscardCause::Expired => DropReason::Expired,
+        DiscardCause::Ended | DiscardCause::DeliveryLimit => DropReason::Ended,
+        _ => DropReason::QueueFull,
+    };
+    let mut count = 0;
+    for delivery in all {
+        count += 1;
+        store::forget_input(cx, id, &delivery);
+        cx.out.discard(None, [delivery], reason);
     }
+    trace_shared(cx, id, cause, count);
+}
 
-    pub(crate) fn trace_shared(&mut self, id: ShareId, cause: DiscardCause, count: usize) {
-        if count > 0
-            && let Some(share) = self.data.shares.get(&id)
-        {
-            let (holder, name) = share.label();
-            self.out.trace(holder, &name, cause, count as u64);
-        }
+pub(crate) fn trace_shared(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause, count: usize) {
+    if count > 0
+        && let Some(share) = cx.data.shares.get(&id)
+    {
+        let (holder, name) = share.label();
+        cx.out.trace(holder, &name, cause, count as u64);
     }
+}
 
-    pub(crate) fn trace_session(&mut self, id: SessionId, cause: DiscardCause, count: u64) {
-        if let Some(session) = self.data.sessions.get(&id).filter(|_| count > 0) {
-            self.out.trace(HolderKind::Session, &session.client_id, cause, count);
-        }
+pub(crate) fn trace_session(cx: &mut Apply<'_>, id: SessionId, cause: DiscardCause, count: u64) {
+    if let Some(session) = cx.data.sessions.get(&id).filter(|_| count > 0) {
+        cx.out.trace(HolderKind::Session, &session.client_id, cause, count);
     }
+}
 
-    /// Empties a group or a queue, and returns the number of messages that waited. No hook hears of them.
-    pub(crate) fn purge_share(&mut self, id: ShareId, cause: DiscardCause) -> usize {
-        amqp::purge_held(self, id, cause);
-        let Some(share) = self.data.shares.edit().get_mut(&id) else { return 0 };
-        let purged = std::mem::take(&mut share.backlog);
-        let count = purged.items().len();
-        self.trace_shared(id, cause, count);
-        self.changed_shares.insert(id);
-        if !self.data.rules.budgets_purges {
-            self.out.unused.extend(purged.items().iter().map(|delivery| delivery.payload));
-        } else if count > 0 {
-            store::release_later(self, purged);
-            store::release_purged(self);
-        }
-        count
+/// Empties a group or a queue, and returns the number of messages that waited. No hook hears of them.
+pub(crate) fn purge_share(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) -> usize {
+    amqp::purge_held(cx, id, cause);
+    let Some(share) = cx.data.shares.edit().get_mut(&id) else { return 0 };
+    let purged = std::mem::take(&mut share.backlog);
+    let count = purged.items().len();
+    trace_shared(cx, id, cause, count);
+    cx.changed_shares.insert(id);
+    if !cx.data.rules.budgets_purges {
+        cx.out.unused.extend(purged.items().iter().map(|delivery| delivery.payload));
+    } else if count > 0 {
+        store::release_later(cx, purged);
+        store::release_purged(cx);
     }
+    count
+}
 
-    /// An offline session also loses its unacknowledged QoS 1 messages. A QoS 2 exchange must be completed.
-    pub(crate) fn purge(&mut self, id: SessionId) -> usize {
-        streams::unstream(self, id, &Room::Unlimited);
-        // A purged message causes no push event.
-        events::leave_watches(self, id);
-        let Some(session) = self.data.sessions.get_mut(&id) else { return 0 };
-        let mut purged = session.backlog.truncate(0);
-        if session.link.is_none() {
-            let sent = session.window.extract(|slot| slot.delivery.qos != QoS::ExactlyOnce);
-            purged.extend(sent.into_iter().map(|slot| slot.delivery));
-        }
-        // Direct messages may wait behind the purged ones.
-        self.out.wake(session);
-        self.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
-        self.trace_session(id, DiscardCause::Purged, purged.len() as u64);
-        purged.len()
+/// An offline session also loses its unacknowledged QoS 1 messages. A QoS 2 exchange must be completed.
+pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
+    streams::unstream(cx, id, &Room::Unlimited);
+    // A purged message causes no push event.
+    events::leave_watches(cx, id);
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return 0 };
+    let mut purged = session.backlog.truncate(0);
+    if session.link.is_none() {
+        let sent = session.window.extract(|slot| slot.delivery.qos != QoS::ExactlyOnce);
+        purged.extend(sent.into_iter().map(|slot| slot.delivery));
     }
+    // Direct messages may wait behind the purged ones.
+    cx.out.wake(session);
+    cx.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
+    trace_session(cx, id, DiscardCause::Purged, purged.len() as u64);
+    purged.len()
+}
 
-    pub(crate) fn drop_unreadable_shared(&mut self, id: ShareId, lost: &BTreeSet<PayloadId>) {
-        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
-        for dropped in share.backlog.extract(|delivery| lost.contains(&delivery.payload)) {
-            self.out.unused.push(dropped.payload);
-            store::forget_input(self, id, &dropped);
-        }
-        self.changed_shares.insert(id);
+pub(crate) fn drop_unreadable_shared(cx: &mut Apply<'_>, id: ShareId, lost: &BTreeSet<PayloadId>) {
+    let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
+    for dropped in share.backlog.extract(|delivery| lost.contains(&delivery.payload)) {
+        cx.out.unused.push(dropped.payload);
+        store::forget_input(cx, id, &dropped);
     }
+    cx.changed_shares.insert(id);
+}
+
+/// Visits all sessions, which is acceptable because it happens only after damage to a disk.
+pub(crate) fn drop_unreadable_of_sessions(cx: &mut Apply<'_>, lost: &BTreeSet<PayloadId>) {
+    let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
+    let affected = cx.data.sessions.values().filter(|session| {
+        session.in_flight().any(|(_, delivery)| is_lost(delivery))
+            || session.backlog.items().iter().any(|delivery| is_lost(&delivery))
+            || session.will.as_ref().is_some_and(|will| lost.contains(&will.payload))
+    });
+    for id in affected.map(|session| session.id).collect::<Vec<_>>() {
+        drop_from_session(cx, id, lost);
+    }
+}
+
+fn drop_from_session(cx: &mut Apply<'_>, id: SessionId, lost: &BTreeSet<PayloadId>) {
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
+    let will = session.will.take_if(|will| lost.contains(&will.payload));
+    let queued = session.backlog.extract(is_lost);
+    let sent = session.window.extract(|slot| is_lost(&slot.delivery) && slot.delivery.qos != QoS::ExactlyOnce);
+    cx.out.unused.extend(will.map(|will| will.payload));
+    cx.out.unused.extend(queued.iter().map(|delivery| delivery.payload));
+    cx.out.unused.extend(sent.iter().map(|slot| slot.delivery.payload));
+
+    // The client may hold the Packet Identifier of a QoS 2 message, so that exchange still needs its PUBREL.
+    let exchanges = session.window.slots().iter().filter(|slot| is_lost(&slot.delivery));
+    let exchanges: Vec<u64> = exchanges.map(|slot| slot.position).collect();
+    for &position in &exchanges {
+        let empty = store::store(cx, &Blob::default(), 0);
+        let window = cx.data.sessions.edit().get_mut(&id).map(|session| &mut session.window);
+        cx.out.unused.extend(window.and_then(|window| window.skip_to_release(position, empty)));
+    }
+    if !exchanges.is_empty() {
+        // A connection sends such a PUBREL only when it resumes the session.
+        close(cx, id, CloseReason::Snapshot);
+    }
+    refill(cx, id);
+    check_deadlines(cx, id);
 }
 
 impl Share {

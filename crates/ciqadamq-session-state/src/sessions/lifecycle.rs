@@ -2,6 +2,11 @@
 
 use ciqadamq_core::Revision;
 
+use super::discards::trace_session;
+use super::groups::take_back;
+use super::index::unlist_session;
+use super::subscribe::unsubscribe;
+use super::wills::{clear_will, make_will_due};
 use crate::apply::Apply;
 use crate::events::Visit;
 use crate::timers::Timer;
@@ -16,184 +21,180 @@ const SUCCESSOR_WAIT_SECS: u32 = 5;
 /// How long a revocation refuses logins that a lagging user directory has accepted.
 const REVOCATION_SECS: u32 = 3600;
 
-impl Apply<'_> {
-    pub(crate) fn detach(&mut self, id: SessionId, leave: Leave) {
-        let detach = leave.detach;
-        self.unlink(id, leave, self.now);
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        self.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|will| will.payload));
-        if session.expiry_secs > 0 {
-            session.expiry_secs = detach.expiry_secs.unwrap_or(session.expiry_secs);
-        }
-        if session.expiry_secs == 0 {
-            return self.end(id, EndReason::Detached, true);
-        }
-        if detach.truncate {
-            let reader = session.reader();
-            session.keeps_backlog = false;
-            let len_max = self.limits.queue_messages;
-            let dropped = match self.data.rules.truncates_by_class {
-                true => session.backlog.drop_while(|load| load.messages > len_max.into()),
-                false => session.backlog.truncate(len_max as usize),
-            };
-            self.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
-            streams::move_reader(self, id, reader);
-        }
-        self.check_deadlines(id);
+pub(crate) fn detach(cx: &mut Apply<'_>, id: SessionId, leave: Leave) {
+    let detach = leave.detach;
+    unlink(cx, id, leave, cx.now);
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    cx.out.unused.extend(session.will.take_if(|_| !detach.publish_will).map(|will| will.payload));
+    if session.expiry_secs > 0 {
+        session.expiry_secs = detach.expiry_secs.unwrap_or(session.expiry_secs);
     }
-
-    /// Takes a session offline without its node, which may have sent the whole window.
-    pub(crate) fn close(&mut self, id: SessionId, reason: CloseReason) {
-        self.close_at(id, reason, self.now);
+    if session.expiry_secs == 0 {
+        return end(cx, id, EndReason::Detached, true);
     }
-
-    pub(crate) fn close_at(&mut self, id: SessionId, reason: CloseReason, since: Millis) {
-        if let Some((process, connection)) = self.data.sessions.get(&id).and_then(|session| session.connection()) {
-            self.out.effects.addressed.push((process, Effect::Close(connection, reason)));
-            let leave = Leave { detach: Detach::default(), unsent: u64::MAX, has_successor: false, idle_millis: 0 };
-            self.unlink(id, leave, since);
-        }
-    }
-
-    pub(crate) fn unlink(&mut self, id: SessionId, leave: Leave, since: Millis) {
-        let epoch = Epoch(self.data.next_id());
-        let lags = streams::lags(self, id);
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
+    if detach.truncate {
         let reader = session.reader();
-        let Some(link) = session.link.take() else { return };
-        self.index.connections.remove(&(link.process, session.epoch));
-        let visit = Visit {
-            began: session.since,
-            last_seen: since.saturating_sub(leave.idle_millis.into()),
-            grace_secs: if leave.has_successor { SUCCESSOR_WAIT_SECS } else { 0 },
+        session.keeps_backlog = false;
+        let len_max = cx.limits.queue_messages;
+        let dropped = match cx.data.rules.truncates_by_class {
+            true => session.backlog.drop_while(|load| load.messages > len_max.into()),
+            false => session.backlog.truncate(len_max as usize),
         };
-        session.epoch = epoch;
-        session.since = since;
-        session.keeps_backlog = lags;
-        if self.data.wills.contains_key(&session.client_id) {
-            // The connection was still waiting for its predecessor's Will, so it was never accepted.
-            self.out.unused.extend(session.will.take().map(|will| will.payload));
-        }
-        for share in session.shares.iter() {
-            if let Some(share) = self.data.shares.edit().get_mut(share) {
-                share.online.remove(&id);
-            }
-        }
-        if let Some(userid) = session.owner.userid.clone() {
-            events::device_left(self, &userid, visit);
-        }
-        streams::move_reader(self, id, reader);
-        events::check_stream_loss(self, id);
-        events::renew_loss_report(self, id);
-        self.take_back(id, &link, leave.unsent.max(link.start));
-        amqp::leave_queues(self, id);
-        if !self.index.watched.is_empty() {
-            self.departed_sessions.push(id);
+        cx.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
+        streams::move_reader(cx, id, reader);
+    }
+    check_deadlines(cx, id);
+}
+
+/// Takes a session offline without its node, which may have sent the whole window.
+pub(super) fn close(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason) {
+    close_at(cx, id, reason, cx.now);
+}
+
+pub(super) fn close_at(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason, since: Millis) {
+    if let Some((process, connection)) = cx.data.sessions.get(&id).and_then(|session| session.connection()) {
+        cx.out.effects.addressed.push((process, Effect::Close(connection, reason)));
+        let leave = Leave { detach: Detach::default(), unsent: u64::MAX, has_successor: false, idle_millis: 0 };
+        unlink(cx, id, leave, since);
+    }
+}
+
+fn unlink(cx: &mut Apply<'_>, id: SessionId, leave: Leave, since: Millis) {
+    let epoch = Epoch(cx.data.next_id());
+    let lags = streams::lags(cx, id);
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let reader = session.reader();
+    let Some(link) = session.link.take() else { return };
+    cx.index.connections.edit().remove(&(link.process, session.epoch));
+    let visit = Visit {
+        began: session.since,
+        last_seen: since.saturating_sub(leave.idle_millis.into()),
+        grace_secs: if leave.has_successor { SUCCESSOR_WAIT_SECS } else { 0 },
+    };
+    session.epoch = epoch;
+    session.since = since;
+    session.keeps_backlog = lags;
+    if cx.data.wills.contains_key(&session.client_id) {
+        // The connection was still waiting for its predecessor's Will, so it was never accepted.
+        cx.out.unused.extend(session.will.take().map(|will| will.payload));
+    }
+    for share in session.shares.iter() {
+        if let Some(share) = cx.data.shares.edit().get_mut(share) {
+            share.online.remove(&id);
         }
     }
-
-    pub(crate) fn end(&mut self, id: SessionId, reason: EndReason, publish_will: bool) {
-        self.close(id, CloseReason::Administrative);
-        if publish_will {
-            // The end of the session cuts the Will Delay Interval short (MQTT-3.1.3-9).
-            self.make_will_due(id);
-        }
-        match reason {
-            EndReason::Expired if self.has_unacknowledged(id) => {
-                events::note_loss(self, id, LossReason::SessionExpired)
-            }
-            // Its messages cause no push event.
-            EndReason::Revoked | EndReason::Deleted => drop(events::leave_watches(self, id)),
-            _ => {}
-        }
-        let unread = streams::skip_unread(self, id);
-        if unread > 0 {
-            self.out.notify(StreamNotice::Ended(unread, reason));
-            self.trace_session(id, DiscardCause::Ended, unread);
-        }
-        while let Some(last) = self.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
-            if !self.unsubscribe(id, &last.key.clone()) {
-                break;
-            }
-        }
-        let Some(session) = self.data.sessions.remove(&id) else { return };
-        self.index.remove_session(&session);
-        let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
-        self.out.unused.extend(will.map(|will| will.payload));
-        self.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
-        let left = window.extract(|_| true).into_iter().map(|slot| slot.delivery).chain(backlog.truncate(0));
-        self.out.discard(Some(&client_id), left, DropReason::Ended);
-        self.out.tell(Effect::Notice(Notice::Ended { client_id, owner, details, reason }));
+    if let Some(userid) = session.owner.userid.clone() {
+        events::device_left(cx, &userid, visit);
     }
+    streams::move_reader(cx, id, reader);
+    events::check_stream_loss(cx, id);
+    events::renew_loss_report(cx, id);
+    take_back(cx, id, &link, leave.unsent.max(link.start));
+    amqp::leave_queues(cx, id);
+    if !cx.index.watched.is_empty() {
+        cx.departed_sessions.push(id);
+    }
+}
 
-    pub(crate) fn revoke(&mut self, username: &str, before: Revision, clear_retained: bool) {
-        let until = after(self.now, REVOCATION_SECS);
-        let floor = self.forget_revocation(username).map_or(before, |earlier| earlier.max(before));
-        self.data.revocations.insert(username.into(), (floor, until));
-        self.index.timers.set(Timer::Revocation(username.into()), until);
-
-        for id in self.index.sessions_of(self.data, username).map(|session| session.id).collect::<Vec<_>>() {
-            if self.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
-                self.end(id, EndReason::Revoked, false);
-            }
-        }
-        if clear_retained {
-            delayed::remove_delayed_of(self, username, before);
-        }
-        let wills = self.data.wills.iter().filter(|(_, will)| will.owner.is_revoked_by(username, before));
-        for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
-            self.clear_will(&client_id);
-        }
-        for topic in self.index.retained_by_user.get(username).filter(|_| clear_retained).cloned().unwrap_or_default() {
-            let owner = self.data.retained.get(&topic).and_then(|retained| retained.owner.as_ref());
-            if owner.is_some_and(|owner| owner.is_revoked_by(username, before)) {
-                retained::clear_retained(self, &topic);
-            }
+pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_will: bool) {
+    close(cx, id, CloseReason::Administrative);
+    if publish_will {
+        // The end of the session cuts the Will Delay Interval short (MQTT-3.1.3-9).
+        make_will_due(cx, id);
+    }
+    match reason {
+        EndReason::Expired if has_unacknowledged(cx, id) => events::note_loss(cx, id, LossReason::SessionExpired),
+        // Its messages cause no push event.
+        EndReason::Revoked | EndReason::Deleted => drop(events::leave_watches(cx, id)),
+        _ => {}
+    }
+    let unread = streams::skip_unread(cx, id);
+    if unread > 0 {
+        cx.out.notify(StreamNotice::Ended(unread, reason));
+        trace_session(cx, id, DiscardCause::Ended, unread);
+    }
+    while let Some(last) = cx.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
+        if !unsubscribe(cx, id, &last.key.clone()) {
+            break;
         }
     }
+    let Some(session) = cx.data.sessions.edit().remove(&id) else { return };
+    unlist_session(cx.index, &session);
+    let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
+    cx.out.unused.extend(will.map(|will| will.payload));
+    cx.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
+    let left = window.extract(|_| true).into_iter().map(|slot| slot.delivery).chain(backlog.truncate(0));
+    cx.out.discard(Some(&client_id), left, DropReason::Ended);
+    cx.out.tell(Effect::Notice(Notice::Ended { client_id, owner, details, reason }));
+}
 
-    /// Returns the first login revision that was valid.
-    pub(crate) fn forget_revocation(&mut self, username: &str) -> Option<Revision> {
-        let (floor, until) = self.data.revocations.remove(username)?;
-        self.index.timers.cancel(Timer::Revocation(username.into()), until);
-        Some(floor)
-    }
+pub(crate) fn revoke(cx: &mut Apply<'_>, username: &str, before: Revision, clear_retained: bool) {
+    let until = after(cx.now, REVOCATION_SECS);
+    let floor = forget_revocation(cx, username).map_or(before, |earlier| earlier.max(before));
+    cx.data.revocations.edit().insert(username.into(), (floor, until));
+    cx.index.timers.set(Timer::Revocation(username.into()), until);
 
-    /// Acts on a session's deadlines that have passed, and schedules the next one.
-    pub(crate) fn check_deadlines(&mut self, id: SessionId) {
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        if session.expires_at() <= self.now {
-            return self.end(id, EndReason::Expired, true);
-        }
-        self.out.discard(Some(&session.client_id), session.backlog.expire(self.now), DropReason::Expired);
-        if session.will_at() <= self.now {
-            self.make_will_due(id);
-        }
-    }
-
-    /// Whether a loss would be reported, and the session has QoS 1 or 2 messages of its own that its client has not got.
-    pub(crate) fn has_unacknowledged(&self, id: SessionId) -> bool {
-        let Some(session) = self.data.sessions.get(&id).filter(|_| self.out.losses.is_some()) else { return false };
-        let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| slot.delivery.clone());
-        let mut own = sent.chain(session.backlog.items().iter()).filter(|delivery| !delivery.is_shared());
-        let mut streams = session.acknowledged_filters().filter_map(|filter| self.data.streams.by_filter.get(filter));
-        own.any(|delivery| delivery.qos != QoS::AtMostOnce)
-            || streams.any(|stream| stream.lanes[1].after(session.cursor).len() > 0)
-    }
-
-    pub(crate) fn suspend(&mut self, id: SessionId, is_suspended: bool) {
-        if let Some(session) = self.data.sessions.get_mut(&id) {
-            session.standing.is_suspended = is_suspended;
-        }
-        if is_suspended {
-            events::leave_watches(self, id);
+    for id in cx.index.sessions_of(cx.data, username).map(|session| session.id).collect::<Vec<_>>() {
+        if cx.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
+            end(cx, id, EndReason::Revoked, false);
         }
     }
-
-    /// The work of taking a session offline, or of ending it.
-    pub(crate) fn cost_of(&self, id: SessionId) -> usize {
-        const SESSION_COST: usize = 4;
-        let parts = |session: &Session| session.subscriptions.len() + session.queued() + session.in_flight().len();
-        SESSION_COST + self.data.sessions.get(&id).map_or(0, parts)
+    if clear_retained {
+        delayed::remove_delayed_of(cx, username, before);
     }
+    let wills = cx.data.wills.iter().filter(|(_, will)| will.owner.is_revoked_by(username, before));
+    for client_id in wills.map(|(client_id, _)| client_id.clone()).collect::<Vec<_>>() {
+        clear_will(cx, &client_id);
+    }
+    for topic in cx.index.retained_by_user.get(username).filter(|_| clear_retained).cloned().unwrap_or_default() {
+        let owner = cx.data.retained.get(&topic).and_then(|retained| retained.owner.as_ref());
+        if owner.is_some_and(|owner| owner.is_revoked_by(username, before)) {
+            retained::clear_retained(cx, &topic);
+        }
+    }
+}
+
+/// Returns the first login revision that was valid.
+pub(crate) fn forget_revocation(cx: &mut Apply<'_>, username: &str) -> Option<Revision> {
+    let (floor, until) = cx.data.revocations.edit().remove(username)?;
+    cx.index.timers.cancel(Timer::Revocation(username.into()), until);
+    Some(floor)
+}
+
+/// Acts on a session's deadlines that have passed, and schedules the next one.
+pub(crate) fn check_deadlines(cx: &mut Apply<'_>, id: SessionId) {
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    if session.expires_at() <= cx.now {
+        return end(cx, id, EndReason::Expired, true);
+    }
+    cx.out.discard(Some(&session.client_id), session.backlog.expire(cx.now), DropReason::Expired);
+    if session.will_at() <= cx.now {
+        make_will_due(cx, id);
+    }
+}
+
+/// Whether a loss would be reported, and the session has QoS 1 or 2 messages of its own that its client has not got.
+fn has_unacknowledged(cx: &Apply<'_>, id: SessionId) -> bool {
+    let Some(session) = cx.data.sessions.get(&id).filter(|_| cx.out.losses.is_some()) else { return false };
+    let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| slot.delivery.clone());
+    let mut own = sent.chain(session.backlog.items().iter()).filter(|delivery| !delivery.is_shared());
+    let mut streams = session.acknowledged_filters().filter_map(|filter| cx.data.streams.by_filter.get(filter));
+    own.any(|delivery| delivery.qos != QoS::AtMostOnce)
+        || streams.any(|stream| stream.lanes[1].after(session.cursor).len() > 0)
+}
+
+pub(crate) fn suspend(cx: &mut Apply<'_>, id: SessionId, is_suspended: bool) {
+    if let Some(session) = cx.data.sessions.edit().get_mut(&id) {
+        session.standing.is_suspended = is_suspended;
+    }
+    if is_suspended {
+        events::leave_watches(cx, id);
+    }
+}
+
+/// The work of taking a session offline, or of ending it.
+pub(crate) fn cost_of(cx: &Apply<'_>, id: SessionId) -> usize {
+    const SESSION_COST: usize = 4;
+    let parts = |session: &Session| session.subscriptions.len() + session.queued() + session.in_flight().len();
+    SESSION_COST + cx.data.sessions.get(&id).map_or(0, parts)
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::delivery::offer_shared;
-use super::session::Role;
 use super::share::Share;
 use crate::amqp::{NamedQueue, Trail};
 use crate::apply::Apply;
@@ -11,74 +10,60 @@ use crate::collections::Owned;
 use crate::types::after_millis;
 use crate::{Delivery, SessionId, ShareId, SubscriptionKey};
 
-impl Apply<'_> {
-    pub(crate) fn add_named(&mut self, name: &str, queue: NamedQueue) -> ShareId {
-        let id = ShareId(self.data.next_id());
-        let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None });
-        queue.owner.and_then(|owner| self.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
-        share.queue = Owned::new(Some(Box::new(queue)));
-        self.data.shares.edit().insert(id, share);
-        id
-    }
+pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: NamedQueue) -> ShareId {
+    let id = ShareId(cx.data.next_id());
+    let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None });
+    queue.owner.and_then(|owner| cx.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
+    share.queue = Owned::new(Some(Box::new(queue)));
+    cx.data.shares.edit().insert(id, share);
+    id
+}
 
-    /// Its backlog must be empty.
-    pub(crate) fn remove_named(&mut self, id: ShareId) -> Option<Share> {
-        self.data.shares.edit().remove(&id).inspect(|share| debug_assert!(share.backlog.items().is_empty()))
-    }
+/// Its backlog must be empty.
+pub(crate) fn remove_named(cx: &mut Apply<'_>, id: ShareId) -> Option<Share> {
+    cx.data.shares.edit().remove(&id).inspect(|share| debug_assert!(share.backlog.items().is_empty()))
+}
 
-    pub(crate) fn set_consuming(&mut self, id: ShareId, session: SessionId, is_consuming: bool) {
-        match self.data.shares.edit().get_mut(&id) {
-            Some(share) if is_consuming => drop(share.online.insert(session)),
-            Some(share) => drop(share.online.remove(&session)),
-            None => {}
+pub(crate) fn set_consuming(cx: &mut Apply<'_>, id: ShareId, session: SessionId, is_consuming: bool) {
+    match cx.data.shares.edit().get_mut(&id) {
+        Some(share) if is_consuming => drop(share.online.insert(session)),
+        Some(share) => drop(share.online.remove(&session)),
+        None => {}
+    }
+}
+
+/// Restarts the time after which a queue without consumers ends.
+pub(crate) fn renew_queue(cx: &mut Apply<'_>, id: ShareId) {
+    let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
+    let lifetime = share.queue.as_ref().and_then(|queue| queue.settings.expires_millis);
+    share.ends_at = after_millis(cx.now, lifetime.filter(|_| share.online.is_empty()));
+    cx.changed_shares.insert(id);
+}
+
+/// The caller takes over the message's reference.
+pub(crate) fn pop_shared(cx: &mut Apply<'_>, id: ShareId) -> Option<Delivery> {
+    cx.data.shares.edit().get_mut(&id)?.backlog.pop()
+}
+
+/// Gives the first message to a session, or discards it if it has expired.
+pub(crate) fn offer_first(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
+    if let Some((session, share)) = cx.data.sessions.edit().get_mut(&session).zip(cx.data.shares.edit().get_mut(&id)) {
+        offer_shared(&mut cx.out, session, (id, share), cx.now);
+    }
+}
+
+pub(crate) fn restore_queued(cx: &mut Apply<'_>, id: ShareId, messages: Vec<Delivery>) {
+    let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
+    for mut delivery in messages {
+        cx.index.payloads.hold(delivery.payload, delivery.size);
+        if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
+            // Its old place means nothing among the new identifiers.
+            let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
+            let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
+            let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
+            delivery = delivery.with_trail(Some(Arc::new(trail)));
         }
+        share.backlog.insert_in_order(delivery);
     }
-
-    /// Restarts the time after which a queue without consumers ends.
-    pub(crate) fn renew_queue(&mut self, id: ShareId) {
-        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
-        let lifetime = share.queue.as_ref().and_then(|queue| queue.settings.expires_millis);
-        share.ends_at = after_millis(self.now, lifetime.filter(|_| share.online.is_empty()));
-        self.changed_shares.insert(id);
-    }
-
-    /// The caller takes over the message's reference.
-    pub(crate) fn pop_shared(&mut self, id: ShareId) -> Option<Delivery> {
-        self.data.shares.edit().get_mut(&id)?.backlog.pop()
-    }
-
-    /// Gives the first message to a session, or discards it if it has expired.
-    pub(crate) fn offer_first(&mut self, id: ShareId, session: SessionId) {
-        if let Some((session, share)) = self.data.sessions.get_mut(&session).zip(self.data.shares.edit().get_mut(&id)) {
-            offer_shared(&mut self.out, session, (id, share), self.now);
-        }
-    }
-
-    pub(crate) fn restore_queued(&mut self, id: ShareId, messages: Vec<Delivery>) {
-        let Some(share) = self.data.shares.edit().get_mut(&id) else { return };
-        for mut delivery in messages {
-            self.index.payloads.hold(delivery.payload, delivery.size);
-            if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
-                // Its old place means nothing among the new identifiers.
-                let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
-                let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
-                let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
-                delivery = delivery.with_trail(Some(Arc::new(trail)));
-            }
-            share.backlog.insert_in_order(delivery);
-        }
-        self.changed_shares.insert(id);
-    }
-
-    pub(crate) fn restore_role(&mut self, client_id: &str) {
-        let Some(session) = self.index.clients.get(client_id).and_then(|id| self.data.sessions.get_mut(id)) else {
-            return;
-        };
-        session.standing.role = Role::User;
-        for id in session.shares.iter() {
-            if let Some(share) = self.data.shares.edit().get_mut(id) {
-                share.note_login(session);
-            }
-        }
-    }
+    cx.changed_shares.insert(id);
 }

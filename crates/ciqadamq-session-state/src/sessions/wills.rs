@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::attach::holder;
 use super::session::StoredWill;
 use crate::apply::{Apply, Outcome};
 use crate::store::Quota;
@@ -25,49 +26,46 @@ pub struct DueWill {
     pub(crate) retry_at: Millis,
 }
 
-impl Apply<'_> {
-    /// A Will that the store refuses is cleared too, because it would otherwise lock its client out.
-    pub(crate) fn publish_will(&mut self, client_id: &str, epoch: Epoch, message: Option<&Message>) -> Outcome {
-        let Some(will) = self.data.wills.get(client_id).filter(|will| will.epoch == epoch) else {
-            return Ok(Reply::Duplicate);
-        };
-        self.deferred_sender = self.data.deferred_senders.get(&will.payload).cloned();
-        self.clear_will(client_id);
-        let Some(message) = message else { return Ok(Reply::Done) };
-        self.data.last_will_index = self.data.applied;
-        self.out.effects.wills.push(message.clone());
-        self.publish(message, Quota::Will)
-    }
+/// A Will that the store refuses is cleared too, because it would otherwise lock its client out.
+pub(crate) fn publish_will(cx: &mut Apply<'_>, client_id: &str, epoch: Epoch, message: Option<&Message>) -> Outcome {
+    let Some(will) = cx.data.wills.get(client_id).filter(|will| will.epoch == epoch) else {
+        return Ok(Reply::Duplicate);
+    };
+    cx.deferred_sender = cx.data.deferred_senders.get(&will.payload).cloned();
+    clear_will(cx, client_id);
+    let Some(message) = message else { return Ok(Reply::Done) };
+    *cx.data.last_will_index.edit() = cx.data.applied;
+    cx.out.effects.wills.push(message.clone());
+    cx.publish(message, Quota::Will)
+}
 
-    pub(crate) fn make_will_due(&mut self, id: SessionId) {
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        let Some(payload) = session.will.take().map(|will| will.payload) else { return };
-        let will =
-            DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: Millis::MAX };
-        let client_id = session.client_id.clone();
-        let payer = session.payer();
-        store::defer_sender(self, payload, payer);
-        self.data.wills.insert(client_id.clone(), will);
-        self.ask_for_will(&client_id);
-    }
+pub(super) fn make_will_due(cx: &mut Apply<'_>, id: SessionId) {
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let Some(payload) = session.will.take().map(|will| will.payload) else { return };
+    let will = DueWill { epoch: session.attach_epoch, owner: session.owner.clone(), payload, retry_at: Millis::MAX };
+    let client_id = session.client_id.clone();
+    let payer = session.payer();
+    store::defer_sender(cx, payload, payer);
+    cx.data.wills.edit().insert(client_id.clone(), will);
+    ask_for_will(cx, &client_id);
+}
 
-    pub(crate) fn ask_for_will(&mut self, client_id: &str) {
-        let Some(will) = self.data.wills.get_mut(client_id) else { return };
-        self.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
-        will.retry_at = after(self.now, WILL_RETRY_SECS);
-        self.index.timers.set(Timer::Will(client_id.into()), will.retry_at);
-        self.out.tell(Effect::WillDue(client_id.into()));
-    }
+pub(crate) fn ask_for_will(cx: &mut Apply<'_>, client_id: &str) {
+    let Some(will) = cx.data.wills.edit().get_mut(client_id) else { return };
+    cx.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
+    will.retry_at = after(cx.now, WILL_RETRY_SECS);
+    cx.index.timers.set(Timer::Will(client_id.into()), will.retry_at);
+    cx.out.tell(Effect::WillDue(client_id.into()));
+}
 
-    pub(crate) fn clear_will(&mut self, client_id: &str) {
-        let Some(will) = self.data.wills.remove(client_id) else { return };
-        self.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
-        store::forget_deferred_sender(self, will.payload);
-        self.out.unused.push(will.payload);
-        self.out.woken.extend(self.holder(client_id).and_then(Session::connection));
-    }
+pub(crate) fn clear_will(cx: &mut Apply<'_>, client_id: &str) {
+    let Some(will) = cx.data.wills.edit().remove(client_id) else { return };
+    cx.index.timers.cancel(Timer::Will(client_id.into()), will.retry_at);
+    store::forget_deferred_sender(cx, will.payload);
+    cx.out.unused.push(will.payload);
+    cx.out.woken.extend(holder(cx, client_id).and_then(Session::connection));
+}
 
-    pub(crate) fn store_will(&mut self, will: &Will) -> Box<StoredWill> {
-        Box::new(StoredWill { payload: store::store(self, &will.content, 0), delay_secs: will.delay_secs })
-    }
+pub(crate) fn store_will(cx: &mut Apply<'_>, will: &Will) -> Box<StoredWill> {
+    Box::new(StoredWill { payload: store::store(cx, &will.content, 0), delay_secs: will.delay_secs })
 }

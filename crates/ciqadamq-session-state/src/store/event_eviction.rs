@@ -3,7 +3,7 @@
 //! An event holds the payload of its message, so the store frees nothing until both are gone.
 
 use crate::apply::Apply;
-use crate::{DiscardCause, PayloadId, ShareId};
+use crate::{DiscardCause, PayloadId, ShareId, sessions};
 
 /// A search passes this many messages of a queue for one unit of the budget.
 const MESSAGES_PER_SEARCH_STEP: usize = 4096;
@@ -44,7 +44,7 @@ pub(crate) fn drop_events_of_dropped(cx: &mut Apply<'_>) {
         }
         if found.iter().map(|(_, positions)| positions.len()).sum::<usize>() == references {
             for (id, positions) in found {
-                cx.drop_events(id, positions.start, positions.len(), DiscardCause::MessageDropped);
+                sessions::drop_events(cx, id, positions.start, positions.len(), DiscardCause::MessageDropped);
             }
         }
     }

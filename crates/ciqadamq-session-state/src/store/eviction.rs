@@ -5,7 +5,7 @@ use super::event_eviction::oldest_event;
 use super::purged::release_one_purged;
 use super::ranking::QueueId;
 use crate::apply::Apply;
-use crate::{DiscardCause, streams};
+use crate::{DiscardCause, sessions, streams};
 
 /// The most messages that are dropped for one new message.
 const DROPS_MAX: usize = 50_000;
@@ -34,9 +34,9 @@ fn evict_one(cx: &mut Apply<'_>) -> bool {
     let event = event.filter(|event| oldest.is_none_or(|(age, _)| event.payload < *age));
     let mut has_dropped = true;
     match (event, too_large.or_else(|| oldest.map(|(_, id)| id.clone()))) {
-        (Some(event), _) => cx.drop_events(event.queue, event.position, 1, DiscardCause::StoreFull),
-        (_, Some(QueueId::Session(id))) => has_dropped = cx.evict_from_session(id),
-        (_, Some(QueueId::Share(id))) => cx.evict_from_share(id),
+        (Some(event), _) => sessions::drop_events(cx, event.queue, event.position, 1, DiscardCause::StoreFull),
+        (_, Some(QueueId::Session(id))) => has_dropped = sessions::evict_from_session(cx, id),
+        (_, Some(QueueId::Share(id))) => sessions::evict_from_share(cx, id),
         (_, Some(QueueId::Lane(lane))) => streams::evict_from_stream(cx, &lane.0, None),
         (None, None) => return false,
     }

@@ -4,7 +4,7 @@ use super::admission::{Demand, Quota, could_fit, fits};
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
-use crate::{DropReason, Limits, Overflow, Refusal, SessionId, ShareId, Usage, streams};
+use crate::{DropReason, Limits, Overflow, Refusal, SessionId, ShareId, Usage, sessions, streams};
 
 /// The most messages that are dropped for one new message.
 const DROPS_MAX: usize = 50_000;
@@ -61,12 +61,9 @@ fn largest_shared_queue(cx: &Apply<'_>) -> Option<(u64, Victim)> {
 
 fn drop_from(cx: &mut Apply<'_>, victim: Victim) {
     match victim {
-        Victim::Session(id) => {
-            let Some(session) = cx.data.sessions.get_mut(&id) else { return };
-            cx.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
-        }
+        Victim::Session(id) => sessions::drop_oldest(cx, id),
         Victim::Share(id) => {
-            let oldest = cx.pop_shared(id);
+            let oldest = sessions::pop_shared(cx, id);
             cx.out.discard(None, oldest, DropReason::QueueFull);
         }
         Victim::Lane(filter, at) => streams::evict_from_stream(cx, &filter, Some(at)),

@@ -12,7 +12,7 @@ use crate::sessions::reading_work;
 use crate::store::{QueueKind, Room};
 use crate::{
     Broadcast, Delivery, DiscardCause, DropReason, LossReason, Message, PayloadId, Session, SessionId, StreamNotice,
-    Usage, events,
+    Usage, events, sessions,
 };
 
 /// The readers of one stream that are served before the next stream has its turn.
@@ -104,22 +104,26 @@ pub(crate) fn restore_stream(cx: &mut Apply<'_>, filter: &str, broadcasts: Vec<B
 
 /// Records that a session's cursor, protection or connection has changed.
 pub(crate) fn move_reader(cx: &mut Apply<'_>, id: SessionId, before: Reader) {
-    let Some(session) = cx.data.sessions.get(&id) else { return };
+    relist_reader(cx, id, before);
+    let Some(session) = cx.data.sessions.get(&id).filter(|session| session.reader() != before) else { return };
     let after = session.reader();
-    let is_online = session.link.is_some();
     let filters: Vec<Box<str>> = cx.data.streams.of(session).into_iter().map(|(name, _)| name.into()).collect();
     for filter in &filters {
-        let has_moved = |all: &&mut Readers| !is_online || !all.online.contains(&id);
-        if let Some(readers) = cx.index.readers.edit().get_mut(filter).filter(has_moved) {
-            readers.remove(id, before.cursor);
-            readers.insert(session);
-        }
-    }
-    for filter in filters.iter().filter(|_| before != after) {
         change_stream(cx, filter, |lane| {
             lane.leave(before);
             lane.enter(after);
         });
+    }
+}
+
+fn relist_reader(cx: &mut Apply<'_>, id: SessionId, before: Reader) {
+    let Some(session) = cx.data.sessions.get(&id) else { return };
+    for (filter, _) in cx.data.streams.of(session) {
+        let has_moved = |all: &&mut Readers| session.link.is_none() || !all.online.contains(&id);
+        if let Some(readers) = cx.index.readers.edit().get_mut(filter).filter(has_moved) {
+            readers.remove(id, before.cursor);
+            readers.insert(session);
+        }
     }
 }
 
@@ -137,38 +141,31 @@ pub(crate) fn unstream(cx: &mut Apply<'_>, id: SessionId, room: &Room) {
         |filter: &str| streams.by_filter.get(filter).is_some_and(|stream| beyond_limit(&&stream.lanes[1]) > 0);
     let has_lost = skipped > 0 && session.acknowledged_filters().any(has_skipped);
     if has_unread {
-        cx.take_unread(id, streams.unread(session, len_max), room);
+        sessions::take_unread(cx, id, streams.unread(session, len_max), room);
     }
     if skipped > 0 {
         cx.out.notify(StreamNotice::Dropped(skipped as u64, DropReason::QueueFull));
-        cx.trace_session(id, DiscardCause::QueueFull, skipped as u64);
+        sessions::trace_session(cx, id, DiscardCause::QueueFull, skipped as u64);
     }
     if has_lost {
         events::note_loss(cx, id, LossReason::QueueFull);
     }
     skip_unread(cx, id);
     if has_unread {
-        cx.refill(id);
+        sessions::refill(cx, id);
     }
 }
 
 /// Moves a session's cursor to the end, and returns the number of messages that it has passed.
 pub(crate) fn skip_unread(cx: &mut Apply<'_>, id: SessionId) -> u64 {
     let streams = &cx.data.streams;
-    let Some(session) = cx.data.sessions.get_mut(&id) else { return 0 };
-    let before = session.reader();
-    let skipped: usize = streams.unread_lanes(session).iter().map(|lane| lane.after(before.cursor).len()).sum();
-    session.cursor = before.cursor.max(streams.newest);
-    if skipped > 0 {
-        move_reader(cx, id, before);
-    } else if session.link.is_none() && session.cursor != before.cursor {
+    let Some(session) = cx.data.sessions.get(&id).filter(|session| session.cursor < streams.newest) else { return 0 };
+    let skipped: usize = streams.unread_lanes(session).iter().map(|lane| lane.after(session.cursor).len()).sum();
+    match sessions::set_cursor(cx, id, streams.newest) {
+        Some(before) if skipped > 0 => move_reader(cx, id, before),
         // Its place in the lanes is the same.
-        for (filter, _) in streams.of(session) {
-            if let Some(readers) = cx.index.readers.edit().get_mut(filter) {
-                readers.remove(id, before.cursor);
-                readers.insert(session);
-            }
-        }
+        Some(before) => relist_reader(cx, id, before),
+        None => {}
     }
     skipped as u64
 }
@@ -239,7 +236,7 @@ fn serve(cx: &mut Apply<'_>, id: SessionId) {
     events::check_stream_loss(cx, id);
     let work = cx.data.sessions.get(&id).map_or(1, |session| reading_work(cx.data.rules, session));
     match cx.data.sessions.get(&id).filter(|session| session.cursor < cx.data.streams.newest) {
-        Some(session) if session.has_room() => cx.refill(id),
+        Some(session) if session.has_room() => sessions::refill(cx, id),
         // Its node may widen the window.
         Some(session) => cx.out.wake(session),
         None => {}

@@ -226,13 +226,13 @@ impl State {
 impl SavedItems {
     /// Copies one item at a time. The sessions come first, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Saved> + Send + use<> {
-        let Data { mut sessions, shares, retained, .. } = self.0.clone();
-        let sessions = std::mem::take(sessions.uncounted()).into_entries();
+        let Data { sessions, shares, retained, .. } = &self.0;
+        let sessions = Table::clone(sessions).into_entries();
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
-        let shares = Table::clone(&shares);
+        let shares = Table::clone(shares);
         let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
         let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
-        let retained = Table::clone(&retained).into_entries().filter(|(topic, _)| !is_system(topic));
+        let retained = Table::clone(retained).into_entries().filter(|(topic, _)| !is_system(topic));
         sessions.chain(groups).chain(retained.map(|(topic, retained)| Saved::Retained(topic, retained)))
     }
 }

@@ -7,8 +7,8 @@ use super::import::{SessionCopy, Waiting};
 use crate::apply::{Apply, Outcome};
 use crate::store::Room;
 use crate::{
-    Addressee, Delivery, DropReason, Effect, Letter, Millis, NodeId, Notice, Owner, Refusal, Reply, Session, SessionId,
-    ShareId, Subscription,
+    Addressee, Delivery, DropReason, Effect, Letter, Millis, NodeId, Notice, Owner, Refusal, Reply, Session, ShareId,
+    Subscription, sessions,
 };
 
 /// The allowed difference between the clocks of a letter's source and its target.
@@ -41,7 +41,8 @@ impl Apply<'_> {
         let key = (to.client_id.clone(), letter.target);
         if !self.data.migration.copies.contains_key(&key) {
             // The session has left the target, or has ended.
-            let holder = self.holder(&to.client_id).filter(|holder| holder.created_at <= letter.published_at)?;
+            let holder =
+                sessions::holder(self, &to.client_id).filter(|holder| holder.created_at <= letter.published_at)?;
             let copy = SessionCopy::new(&holder.owner, holder.created_at, &holder.subscriptions);
             self.data.migration.copies.insert(key.clone(), copy);
         }
@@ -68,7 +69,7 @@ impl Apply<'_> {
         copies.sort_by_key(|(_, node, copy)| std::cmp::Reverse((Some(*node) == winner, copy.created_at)));
         let clean_start = Some(copies[0].1) == winner && copies[0].2.clean_start;
         for (_, node, copy) in copies {
-            let holder = self.holder(client_id).filter(|holder| holder.is_persistent);
+            let holder = sessions::holder(self, client_id).filter(|holder| holder.is_persistent);
             let is_winner = Some(*node) == winner;
             let is_same = holder.is_some_and(|holder| copy.is_same_session(holder));
             let (mut queue, mut letters) = (take(&mut copy.queue), take(&mut copy.letters));
@@ -93,22 +94,13 @@ impl Apply<'_> {
             letters.retain(|waiting| is_winner && !waiting.is_repeat || is_new(&waiting.delivery));
             queue.extend(letters.into_iter().map(|waiting| waiting.delivery));
             let start = if copy.created_at < holder.created_at { 0 } else { holder.queued() };
-            self.insert_all(holder.id, start, queue);
+            sessions::insert_all(self, holder.id, start, queue);
         }
-    }
-
-    pub(crate) fn insert_all(&mut self, id: SessionId, start: usize, deliveries: Vec<Delivery>) {
-        let Some(session) = self.data.sessions.get_mut(&id) else { return };
-        for (at, delivery) in (start..).zip(deliveries) {
-            self.index.payloads.hold(delivery.payload, delivery.size);
-            session.backlog.insert(at, delivery);
-        }
-        self.refill(id);
     }
 
     pub(crate) fn undeliverable(&mut self, client_id: &str, share: Option<ShareId>, delivery: Delivery) {
         if let Some(share) = share {
-            return self.enqueue_shared(share, delivery, &Room::Unlimited);
+            return sessions::enqueue_shared(self, share, delivery, &Room::Unlimited);
         }
         self.out.tell(Effect::Notice(Notice::Dropped(Some(client_id.into()), delivery, DropReason::Ended)));
     }

@@ -4,7 +4,7 @@ use super::import::{Migration, Rank, SessionCopy};
 use crate::apply::{Apply, Outcome};
 use crate::{
     Blob, Delivery, EndReason, Epoch, Import, ImportPhase, ImportedDelivery, ImportedSession, Message, Millis,
-    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage, retained, store,
+    PACKET_IDS, QoS, Refusal, Reply, Retain, Session, SessionId, Stage, retained, sessions, store,
 };
 
 impl Apply<'_> {
@@ -76,7 +76,7 @@ impl Apply<'_> {
     pub(crate) fn discard_copy(&mut self, client_id: &str) {
         let node = self.out.origin.node;
         self.data.migration.copies.entry((client_id.into(), node)).and_modify(|copy| copy.queue.clear());
-        if let Some(holder) = self.holder(client_id)
+        if let Some(holder) = sessions::holder(self, client_id)
             && self.imported_rank(holder).is_some_and(|rank| rank.node == node)
         {
             self.supersede(holder.id);
@@ -86,14 +86,14 @@ impl Apply<'_> {
     /// Ends a copy without notices, because its session and its messages may continue in another copy.
     pub(crate) fn supersede(&mut self, id: SessionId) {
         let effects = self.out.effects.addressed.len();
-        self.end(id, EndReason::Replaced, false);
+        sessions::end(self, id, EndReason::Replaced, false);
         self.out.effects.addressed.truncate(effects);
     }
 
     pub(crate) fn import_session(&mut self, stored: &ImportedSession) -> Outcome {
         let node = self.out.origin.node;
         let key = (stored.client_id.clone(), node);
-        if self.data.migration.copies.contains_key(&key) || self.is_revoked(&stored.owner) {
+        if self.data.migration.copies.contains_key(&key) || sessions::is_revoked(self, &stored.owner) {
             return Ok(Reply::Duplicate);
         }
         let mut queue = Vec::new();
@@ -112,7 +112,7 @@ impl Apply<'_> {
         let copy = SessionCopy::new(&stored.owner, stored.created_at, &stored.subscriptions);
         self.data.migration.copies.insert(key, SessionCopy { queue, ..copy });
         let rank = Rank { is_live: !stored.is_leaving, connected_at: stored.connected_at, node };
-        if let Some(holder) = self.holder(&stored.client_id) {
+        if let Some(holder) = sessions::holder(self, &stored.client_id) {
             if self.data.migration.is_open || self.imported_rank(holder).is_none_or(|best| best >= rank) {
                 return Ok(Reply::Duplicate);
             }
@@ -134,15 +134,13 @@ impl Apply<'_> {
             expiry_secs: stored.expiry_secs,
             created_at: stored.created_at,
             since: stored.disconnected_at.unwrap_or(self.now),
-            will: will.map(|will| self.store_will(will)),
+            will: will.map(|will| sessions::store_will(self, will)),
             inbound: stored.inbound.clone().into(),
             ..Session::default()
         };
         self.import_queue(&mut session, &stored.queue);
-        self.index.add_session(&mut session);
-        self.data.sessions.insert(id, session);
         self.data.migration.sessions.insert(stored.client_id.clone(), (rank, epoch));
-        stored.subscriptions.iter().for_each(|subscription| self.add_subscription(id, subscription));
+        sessions::adopt(self, session, &stored.subscriptions);
         Ok(Reply::Done)
     }
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::amqp::NamedQueue;
-use crate::collections::{Counted, Owned, Table, Tracked};
+use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::DelayedMessage;
-use crate::routes::Subscriber;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
 use crate::store::{Counts, Resource};
 use crate::streams::Streams;
-use crate::timers::Timer;
-use crate::{Delayed, Options, Session, SessionId, SessionIdentity, ShareId, amqp, delayed, events, retained, streams};
+use crate::{
+    Delayed, Session, SessionId, SessionIdentity, ShareId, amqp, delayed, events, retained, sessions, streams,
+};
 
 /// The tables whose values a snapshot holds in several parts, while they are decoded.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Parts {
         });
         let Self { sessions, shares, streams, delayed, .. } = self;
         is_whole.then(|| Data {
-            sessions,
+            sessions: Owned::new(sessions),
             shares: Owned::new(shares),
             streams: Owned::new(streams),
             delayed: Owned::new(delayed),
@@ -82,13 +82,8 @@ impl Index {
     pub(crate) fn of(data: &Data) -> Self {
         let mut index = Self { counts: Counts::of(data), ..Self::default() };
         amqp::index_amqp(data, &mut index);
-        data.shares.iter().for_each(|(id, share)| index.add_stored_share(*id, share));
         streams::index_streams(data, &mut index);
-        data.sessions.values().for_each(|session| index.add_stored_session(session));
-        for (client_id, will) in data.wills.iter() {
-            index.payloads.hold(will.payload, 0);
-            index.timers.set(Timer::Will(client_id.clone()), will.retry_at);
-        }
+        sessions::index_sessions(data, &mut index);
         data.retained.iter().for_each(|(topic, retained)| retained::index_retained(&mut index, topic, retained));
         index.payloads.hold_all(data.migration.messages.values());
         for (id, size) in data.restore.iter().flat_map(|restore| restore.payloads.values()) {
@@ -98,38 +93,9 @@ impl Index {
             delayed::index_delayed(&mut index, *delayed, message);
         }
         events::index_reports(data, &mut index);
-        for (user, (_, until)) in data.revocations.iter() {
-            index.timers.set(Timer::Revocation(user.clone()), *until);
-        }
         events::index_presence(data, &mut index);
         data.purged.iter().for_each(|backlog| index.payloads.hold_all(backlog.items().iter()));
         index.announce_bindings();
         index
-    }
-
-    fn add_stored_share(&mut self, id: ShareId, share: &Share) {
-        if share.queue.is_none() {
-            self.shares.insert(share.key.clone(), id);
-            self.routes.insert(&share.key.filter, Subscriber::Share(id), Options::default());
-        }
-        self.timers.set(Timer::Share(id), share.deadline());
-        self.payloads.hold_all(share.backlog.items().iter());
-    }
-
-    fn add_stored_session(&mut self, session: &Session) {
-        self.list_session(session);
-        self.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
-        self.timers.set(Timer::Session(session.id), session.deadline());
-        for subscription in &session.subscriptions {
-            let filter = &subscription.key.filter;
-            if subscription.key.share.is_some() {
-                self.routes.add_member(filter, session.is_persistent);
-            } else if !streams::index_reader(self, session, filter) {
-                self.routes.insert(filter, session.subscriber(), subscription.options);
-            }
-        }
-        self.payloads.hold_all(session.in_flight().map(|(_, delivery)| delivery));
-        self.payloads.hold_all(session.backlog.items().iter());
-        session.will.as_ref().inspect(|will| self.payloads.hold(will.payload, 0));
     }
 }

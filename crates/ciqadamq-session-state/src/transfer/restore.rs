@@ -9,7 +9,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, amqp, delayed, events,
-    retained, store, streams,
+    retained, sessions, store, streams,
 };
 
 impl Apply<'_> {
@@ -61,12 +61,14 @@ impl Apply<'_> {
             SavedExtra::Stream(filter, broadcasts) => streams::restore_stream(self, &filter, broadcasts),
             SavedExtra::Cursors(cursors) => {
                 for (client_id, next, keeps_backlog) in cursors {
-                    self.restore_cursor(&client_id, next, keeps_backlog);
+                    sessions::restore_cursor(self, &client_id, next, keeps_backlog);
                 }
             }
             SavedExtra::Delayed(topic, delivery) => self.restore_delayed(topic, &delivery, None),
             SavedExtra::OwnedDelayed(topic, delivery, owner) => self.restore_delayed(topic, &delivery, Some(owner)),
-            SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| self.restore_role(id)),
+            SavedExtra::OrdinaryMembers(client_ids) => {
+                client_ids.iter().for_each(|id| sessions::restore_role(self, id))
+            }
             SavedExtra::Receipts(receipts) => events::restore_receipts(self, receipts),
             SavedExtra::Stubs(stubs) => {
                 stubs.iter().for_each(|(message, stub)| events::restore_stub(self, *message, stub))
@@ -90,7 +92,7 @@ impl Apply<'_> {
                 let existing = self.index.queues.get(&name).copied();
                 let id = existing.map_or_else(|| amqp::create_queue(self, &name, &settings, None), Ok)?;
                 keys.iter().try_for_each(|key| amqp::bind_queue(self, id, key))?;
-                self.restore_queued(id, messages);
+                sessions::restore_queued(self, id, messages);
             }
         }
         Ok(Reply::Done)
@@ -131,17 +133,6 @@ impl Apply<'_> {
         Ok(())
     }
 
-    pub(crate) fn restore_cursor(&mut self, client_id: &str, next: PayloadId, keeps_backlog: bool) {
-        let Some(session) = self.index.clients.get(client_id).and_then(|id| self.data.sessions.get_mut(id)) else {
-            return;
-        };
-        let reader = session.reader();
-        session.cursor = PayloadId(next.0 - 1);
-        session.keeps_backlog = keeps_backlog;
-        let id = session.id;
-        streams::move_reader(self, id, reader);
-    }
-
     pub(crate) fn restore_step(&mut self, progress: &mut RestoreProgress, step: &Restore) -> Outcome {
         match step {
             _ if progress.is_done => return Ok(Reply::Duplicate),
@@ -178,11 +169,15 @@ impl Apply<'_> {
                     progress.payloads.insert(id, (store::store(self, &content, size), size));
                 }
             }
-            Saved::Session(session) if self.holder(&session.client_id).is_some() => return Err(Refusal::Conflict),
+            Saved::Session(session) if sessions::holder(self, &session.client_id).is_some() => {
+                return Err(Refusal::Conflict);
+            }
             Saved::Session(session) => self.restore_session(*session),
             Saved::Group(key, queue) => {
                 if let Some(&id) = self.index.shares.get(&key) {
-                    queue.into_iter().for_each(|delivery| self.enqueue_shared(id, delivery, &Room::Unlimited));
+                    queue
+                        .into_iter()
+                        .for_each(|delivery| sessions::enqueue_shared(self, id, delivery, &Room::Unlimited));
                 }
             }
             // The API or a bridge has published a newer one.
@@ -231,8 +226,6 @@ impl Apply<'_> {
             self.index.payloads.hold(delivery.payload, delivery.size);
             session.backlog.insert(session.queued(), delivery);
         }
-        self.index.add_session(&mut session);
-        self.data.sessions.insert(id, session);
-        saved.subscriptions.iter().for_each(|subscription| self.add_subscription(id, subscription));
+        sessions::adopt(self, session, &saved.subscriptions);
     }
 }
