@@ -179,7 +179,7 @@ pub(crate) struct Budgets {
 
 impl Apply<'_> {
     /// Applies one change, and completes the work that it leaves.
-    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Self)) {
+    fn change(&mut self, change: impl FnOnce(&mut Self)) {
         self.out.origin = self.leader;
         self.out.losses = self.reports_losses().then(Losses::default);
         change(self);
@@ -208,7 +208,7 @@ impl Apply<'_> {
         self.settle();
     }
 
-    pub(crate) fn reports_losses(&self) -> bool {
+    fn reports_losses(&self) -> bool {
         self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped)
     }
 
@@ -228,7 +228,7 @@ impl Apply<'_> {
         streams::recount_streams(self.data, self.index);
     }
 
-    pub(crate) fn release_unused(&mut self) {
+    fn release_unused(&mut self) {
         self.recount();
         // Forgetting a message frees its stub.
         while !self.out.unused.is_empty() {
@@ -253,7 +253,7 @@ impl Apply<'_> {
     }
 
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
-    pub(crate) fn finish(mut self) -> Applied {
+    fn finish(mut self) -> Applied {
         store::release_purged(&mut self);
         if self.data.queue_policies.unreviewed.is_some() {
             self.continue_work(amqp::review_policies);

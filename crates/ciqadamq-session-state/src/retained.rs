@@ -12,7 +12,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
-use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, State, store};
+use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, State, publish, store};
 
 owner!(ByRetained);
 
@@ -135,7 +135,7 @@ pub(crate) fn retain(cx: &mut Apply<'_>, message: &Message, delivery: &Delivery,
     clear_retained(cx, &message.topic);
     let retained = Retained {
         delivery: Delivery { expires_at: after(since, *expiry_secs), ..delivery.clone() },
-        queue_expiry_secs: cx.session_expiry_secs(message),
+        queue_expiry_secs: publish::session_expiry_secs(cx, message),
         owner: owner.clone().map(Box::new),
     };
     insert_retained(cx, &message.topic, retained);

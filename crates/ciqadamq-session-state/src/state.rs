@@ -20,7 +20,7 @@ use crate::sessions::{BySessions, Departure, Member, Share};
 use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
-use crate::transfer::Migration;
+use crate::transfer::{ByTransfer, Migration};
 use crate::{
     AccountPolicy, Change, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, ImportPhase, Limits, Matches, Millis,
     NodeId, PayloadId, Policy, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId,
@@ -53,8 +53,8 @@ pub(crate) struct Data {
     pub(crate) wills: Owned<Table<Box<str>, DueWill>, BySessions>,
     /// By user name: the first valid login revision, and when it is forgotten.
     pub(crate) revocations: Owned<Table<Box<str>, (Revision, Millis)>, BySessions>,
-    pub(crate) migration: Migration,
-    pub(crate) restore: Option<RestoreProgress>,
+    pub(crate) migration: Owned<Migration, ByTransfer>,
+    pub(crate) restore: Owned<Option<RestoreProgress>, ByTransfer>,
     pub(crate) rules: Rules,
     pub(crate) history: Option<History>,
     pub(crate) policy: Policy,

@@ -14,3 +14,8 @@ pub use self::backup::{BackupId, Restore, RestoreProgress, Saved, SavedExtra, Sa
 pub use self::encoding::{EncodingError, FORMAT_VERSION, PreparedEntry, Snapshot};
 pub(crate) use self::import::Migration;
 pub use self::import::{Addressee, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter, Receipt, Stage};
+pub(crate) use self::migration::import;
+pub(crate) use self::restore::{restore, restore_extra};
+use crate::collections::{Owned, owner};
+
+owner!(ByTransfer);

@@ -83,7 +83,7 @@ fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclarati
     if queue.extension.creator == Creator::Unknown {
         queue.extension.creator = creator;
     }
-    let mut declared: QueueDeclaration = queue.declaration();
+    let mut declared = queue.declaration();
     let known = declared.options;
     declared.options.complete_from(&wanted.options);
     if declared.options != known && !govern_queue(cx, id, declared) {

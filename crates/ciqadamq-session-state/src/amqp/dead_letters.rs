@@ -18,7 +18,9 @@ use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;
 use crate::store::{Cost, Demand, FAIR_SHARE, Quota};
-use crate::{Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId, sessions, store};
+use crate::{
+    Delivery, DiscardCause, DropReason, HolderKind, Message, PayloadId, Reply, ShareId, publish, sessions, store,
+};
 
 /// The most entries of `x-death`. A chain of delay queues has one for each bit of the delay.
 const DEATHS_MAX: usize = 64;
@@ -100,7 +102,7 @@ pub(crate) fn route_dead_letters(cx: &mut Apply<'_>) -> bool {
             && let Some(letter) = cx.data.dead_letters.edit()[kind].pop()
         {
             cx.index.accounts.remove(letter.giver.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter.delivery));
-            let work: usize = route_dead_letter(cx, letter, Permit::Unknown).work;
+            let work = route_dead_letter(cx, letter, Permit::Unknown).work;
             cx.budgets.dead_letters[kind] = cx.budgets.dead_letters[kind].saturating_sub(work);
             has_routed = true;
         }
@@ -130,7 +132,7 @@ pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: 
     let sender = letter.giver.payer.clone().map(|payer| store::as_sender(cx, payer));
     let previous = std::mem::replace(&mut cx.sender, sender);
     let mut work: usize = 1;
-    let still_waits: bool = try_route(cx, letter, permit, &mut work);
+    let still_waits = try_route(cx, letter, permit, &mut work);
     // The next admission must see that the letter's own reference is gone.
     cx.settle();
     cx.sender = previous;
@@ -153,19 +155,19 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         return true;
     }
 
-    let message: Option<&Message> = match permit {
+    let message = match permit {
         Permit::Granted(message) if reach.has_entered_mqtt => message,
         _ => None,
     };
-    let has_route: bool = !reach.queues.is_empty() || message.is_some();
+    let has_route = !reach.queues.is_empty() || message.is_some();
     let queues = without_cycles(cx, reach.queues, &trail, &death, letter.delivery.payload);
-    let may_wait: bool = cx.data.queue(letter.queue).is_some_and(NamedQueue::holds_dead_letters);
+    let may_wait = cx.data.queue(letter.queue).is_some_and(NamedQueue::holds_dead_letters);
     if may_wait && (!has_route || is_blocked(cx, &letter, &queues, message.is_some())) {
         hold(cx, letter);
         return true;
     }
     if let Some(message) = message {
-        match cx.publish_to_subscribers(message) {
+        match publish::publish_to_subscribers(cx, message) {
             Ok(Reply::Published(count)) => *work += count,
             _ if may_wait => {
                 hold(cx, letter);
@@ -176,7 +178,7 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         cx.out.effects.wills.push(message.clone());
     }
 
-    let is_lost: bool = queues.is_empty() && message.is_none();
+    let is_lost = queues.is_empty() && message.is_none();
     if is_denied {
         cx.out.trace(HolderKind::Queue, &death.queue, DiscardCause::Forbidden, 1);
     } else if is_lost {
@@ -217,9 +219,9 @@ fn enqueue_dead_letter(cx: &mut Apply<'_>, letter: Delivery, source: &str, queue
     let room = store::room(cx, Quota::Stored);
     let mut is_whole = true;
     for (number, (id, via)) in queues.iter().enumerate() {
-        let copy: Delivery = letter.clone().arriving(*via);
+        let copy = letter.clone().arriving(*via);
         let share = cx.data.shares.get(id);
-        let obstacle = share.and_then(|share| cx.obstacle(share, &copy, &room));
+        let obstacle = share.and_then(|share| publish::obstacle(cx, share, &copy, &room));
         match obstacle.or((number > 0 && !is_admitted).then_some(DiscardCause::StoreFull)) {
             Some(cause) => {
                 cx.out.trace(HolderKind::Queue, source, cause, 1);

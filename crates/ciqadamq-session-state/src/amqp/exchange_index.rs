@@ -67,7 +67,7 @@ impl ExchangeIndex {
         kind: ExchangeKind,
         alternate: Option<ExchangeName>,
     ) {
-        let router: &mut Router = self.routers.entry(name.clone()).or_insert_with(|| Router::new(kind));
+        let router = self.routers.entry(name.clone()).or_insert_with(|| Router::new(kind));
         self.links_to_mqtt += usize::from(alternate == Some(ExchangeName::Mqtt));
         self.links_to_mqtt -= usize::from(router.policy_alternate == Some(ExchangeName::Mqtt));
         router.policy_alternate = alternate;

@@ -8,7 +8,7 @@ use super::route::Via;
 use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::{Cost, Demand, Quota};
-use crate::{Delivery, DiscardCause, Millis, PayloadId, ShareId, sessions, store};
+use crate::{DiscardCause, Millis, PayloadId, ShareId, publish, sessions, store};
 
 const RETRY_MILLIS: Millis = 1000;
 /// A round ends when this many letters still wait. They go to the back, so the next round tries others.
@@ -22,12 +22,13 @@ pub(super) fn is_blocked(
     has_subscribers: bool,
 ) -> bool {
     let room = store::room(cx, Quota::Stored);
-    let is_only_target: bool = queues.len() == 1 && !has_subscribers;
-    let sender: Option<u64> = letter.giver.payer.as_ref().map(|payer| payer.key);
+    let is_only_target = queues.len() == 1 && !has_subscribers;
+    let sender = letter.giver.payer.as_ref().map(|payer| payer.key);
     let blocks = |(id, via): &(ShareId, Via)| {
         let may_block = |share: &&Share| share.creator().is_none_or(|user| is_only_target || sender == Some(user));
         let share = cx.data.shares.get(id).filter(may_block);
-        share.is_some_and(|share| cx.obstacle(share, &letter.delivery.clone().arriving(*via), &room).is_some())
+        share
+            .is_some_and(|share| publish::obstacle(cx, share, &letter.delivery.clone().arriving(*via), &room).is_some())
     };
     let copies = Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored);
     queues.iter().any(blocks) || !store::fits(cx, &copies, copies.reserve_tenths())
@@ -35,14 +36,14 @@ pub(super) fn is_blocked(
 
 /// Whether a user's queue holds letters, and the account has no room for another. It then takes no new message.
 pub(crate) fn holds_too_much(cx: &Apply<'_>, share: &Share) -> bool {
-    let first: Option<&Delivery> = share.queue.as_ref().and_then(|queue| queue.extension.held.letters.items().front());
+    let first = share.queue.as_ref().and_then(|queue| queue.extension.held.letters.items().front());
     let Some((user, letter)) = share.creator().zip(first) else { return false };
     !may_keep_dead_letter(cx, user, &Cost::of_waiting_dead_letter(letter))
 }
 
 pub(super) fn hold(cx: &mut Apply<'_>, DeadLetter { queue: id, giver, delivery }: DeadLetter) {
     let Some(queue) = cx.data.queue_mut(id) else { return cx.out.unused.push(delivery.payload) };
-    let held: &mut Held = &mut queue.extension.held;
+    let held = &mut queue.extension.held;
     if held.letters.items().is_empty() {
         held.payer = giver.payer;
         held.retry_at = cx.now.saturating_add(RETRY_MILLIS);
@@ -53,9 +54,9 @@ pub(super) fn hold(cx: &mut Apply<'_>, DeadLetter { queue: id, giver, delivery }
 }
 
 pub(super) fn retry_held(cx: &mut Apply<'_>, id: ShareId) {
-    let held: Option<&Held> = cx.data.queue(id).map(|queue| &queue.extension.held);
+    let held = cx.data.queue(id).map(|queue| &queue.extension.held);
     let Some(held) = held.filter(|held| held.deadline() <= cx.now) else { return };
-    let mut untried: usize = held.letters.items().len();
+    let mut untried = held.letters.items().len();
     let mut misses: usize = 0;
     while untried > 0
         && misses < MISSES_MAX
@@ -100,9 +101,9 @@ pub(crate) fn drop_unreadable_held(cx: &mut Apply<'_>, id: ShareId, lost: &BTree
 fn take_held(cx: &mut Apply<'_>, id: ShareId) -> Option<DeadLetter> {
     let giver = cx.data.giver(id);
     let queue = cx.data.queue_mut(id)?;
-    let letter: Delivery = queue.extension.held.letters.pop()?;
+    let letter = queue.extension.held.letters.pop()?;
     cx.index.accounts.remove(queue.extension.held.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter));
-    let delivery: Delivery = letter.with_changed_trail(|trail| {
+    let delivery = letter.with_changed_trail(|trail| {
         let Some((address, target)) = trail.address.as_mut().zip(queue.dead_lettering.as_ref()) else { return };
         address.exchange.clone_from(&target.exchange);
         if let Some(key) = &target.key {

@@ -99,7 +99,7 @@ impl Data {
         let mut parts: Vec<SavedLetters> = Vec::new();
         for (id, giver, backlog) in held.chain(referred) {
             for part in backlog.items().iter().collect::<Vec<Delivery>>().chunks(len_max) {
-                let name: Option<Box<str>> = self.shares.get(&id).map(|share| share.key.filter.clone());
+                let name = self.shares.get(&id).map(|share| share.key.filter.clone());
                 parts.push(SavedLetters { id, name, giver: giver.clone(), letters: part.to_vec() });
             }
         }
@@ -139,7 +139,7 @@ impl Outgoing {
 
     /// Whose letter this is. `None` unless it is the first of its queue.
     pub(crate) fn giver_of(&self, ticket: Ticket) -> Option<&Giver> {
-        let letters: &Letters = self.by_queue.get(&ticket.queue)?;
+        let letters = self.by_queue.get(&ticket.queue)?;
         (letters.waiting.items().front()?.place().0 == ticket.number).then_some(&letters.giver)
     }
 

@@ -17,7 +17,7 @@ use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::Room;
 use crate::types::after_millis;
-use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, ShareId, sessions};
+use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, ShareId, publish, sessions};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
@@ -97,7 +97,7 @@ fn first_trail(cx: &Apply<'_>, id: ShareId, route: &ExchangeRoute<'_>) -> Option
     let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
     // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
     let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
-    let level: u8 = route.priority.min(queue.extension.options.priority_max);
+    let level = route.priority.min(queue.extension.options.priority_max);
     let marks = Marks { priority: route.priority, level, ..Marks::default() };
     let is_needed = via == Via::Relay || address.is_some() || counts_bodies || names_exchange || marks.level > 0;
     is_needed.then(|| Trail { via, body_bytes: route.body_bytes, address, marks, ..Trail::default() })
@@ -123,7 +123,7 @@ pub(super) fn enqueue_named(
     let copy = Delivery { expires_at: after_millis(cx.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
     let copy = copy.with_level_up_to(share.queue.as_ref().map_or(0, |queue| queue.extension.options.priority_max));
     cx.index.payloads.hold(copy.payload, copy.size);
-    if let Some(cause) = cx.obstacle(share, &copy, room) {
+    if let Some(cause) = publish::obstacle(cx, share, &copy, room) {
         return sessions::discard_shared(cx, id, [copy], cause);
     }
     // `dispatch` applies the length limits of its own settings.

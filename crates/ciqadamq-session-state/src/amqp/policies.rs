@@ -81,7 +81,7 @@ impl Policies {
             |policy: &QueuePolicy| fits_queue(policy, declared.settings.is_quorum) && !name.starts_with(REPLY_PREFIX);
         let best = |is_operator: bool| self.best(is_operator, name, fits).map(|(name, _)| name.clone());
         let choice = Choice { ordinary: best(false), operator: best(true) };
-        let effective: QueueDeclaration = precedence::apply(&self.combine(&choice).definition, declared.clone());
+        let effective = precedence::apply(&self.combine(&choice).definition, declared.clone());
         queue.settings = effective.settings;
         queue.dead_lettering = effective.dead_lettering;
         queue.extension.options = effective.options;

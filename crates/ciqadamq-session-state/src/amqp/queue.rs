@@ -243,7 +243,7 @@ impl State {
         let mut status = QueueStatus::default();
         status.id = id.0;
         status.name = share.key.filter.to_string();
-        let declared: QueueDeclaration = queue.declaration();
+        let declared = queue.declaration();
         status.settings = declared.settings;
         status.ready = share.backlog.items().len() as u64;
         status.ready_bytes = share.backlog.bytes();

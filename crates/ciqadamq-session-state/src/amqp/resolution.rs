@@ -7,12 +7,12 @@ use super::dead_letters::{Permit, route_dead_letter};
 use super::letters::DeadLetter;
 use crate::apply::Apply;
 use crate::store::Cost;
-use crate::{Delivery, PayloadId, Reply, Resolution, RoutingHeaders, Ticket};
+use crate::{PayloadId, Reply, Resolution, RoutingHeaders, Ticket};
 
 pub(super) fn refer(cx: &mut Apply<'_>, DeadLetter { queue, giver, delivery }: DeadLetter) {
     // The new place is the number of its ticket.
     let number = PayloadId(cx.data.next_id());
-    let letter: Delivery = delivery.with_changed_trail(|trail| trail.place = Some((number, 0)));
+    let letter = delivery.with_changed_trail(|trail| trail.place = Some((number, 0)));
     let cost = Cost::of_waiting_dead_letter(&letter);
     cx.index.accounts.add(cx.data.referred.edit().push(queue, giver, letter), &cost);
 }
@@ -24,7 +24,7 @@ pub(crate) fn resolve(cx: &mut Apply<'_>, ticket: Ticket, resolution: &Resolutio
     cx.index.accounts.remove(letter.giver.payer.as_ref(), &Cost::of_waiting_dead_letter(&letter.delivery));
     let attempt = match resolution {
         Resolution::Origin(origin, priority) => {
-            let letter: DeadLetter = with_origin(cx, letter, origin, *priority);
+            let letter = with_origin(cx, letter, origin, *priority);
             route_dead_letter(cx, letter, Permit::Unknown)
         }
         Resolution::Allowed(message) => route_dead_letter(cx, letter, Permit::Granted(message.as_deref())),
@@ -36,10 +36,10 @@ pub(crate) fn resolve(cx: &mut Apply<'_>, ticket: Ticket, resolution: &Resolutio
 
 /// The publisher is not known any more, so the queue's creator pays for the routing headers.
 fn with_origin(cx: &mut Apply<'_>, mut letter: DeadLetter, origin: &Address, priority: u8) -> DeadLetter {
-    let payload: PayloadId = letter.delivery.payload;
+    let payload = letter.delivery.payload;
     let payer = letter.giver.payer.clone();
     let cost = Cost::of_headers(&origin.headers);
-    let has_room: bool = payer.as_ref().is_none_or(|payer| cx.index.can_afford(cx.data, payer.key, &cost));
+    let has_room = payer.as_ref().is_none_or(|payer| cx.index.can_afford(cx.data, payer.key, &cost));
     if has_room && !origin.headers.is_empty() && !cx.data.routing_headers.contains_key(&payload) {
         keep_routing_headers(cx, payload, RoutingHeaders { payer, headers: origin.headers.clone() });
     }

@@ -16,7 +16,7 @@ const PATTERNS_PER_WORK: usize = 8;
 
 pub(crate) fn change_policy(cx: &mut Apply<'_>, name: &PolicyName, policy: Option<&QueuePolicy>) -> Outcome {
     let policies = cx.data.queue_policies.edit();
-    let existed: bool = policies.all.contains_key(name);
+    let existed = policies.all.contains_key(name);
     match policy {
         Some(_) if !existed && policies.all.len() >= POLICIES_MAX => return Err(Refusal::TooManySubscribers),
         Some(policy) => policies.all.insert(name.clone(), Compiled::new(policy.clone())),
@@ -48,7 +48,7 @@ pub(super) fn govern_exchange(cx: &mut Apply<'_>, name: &ExchangeName) {
     let (ExchangeName::Named(own), Some(settings)) = (name, cx.data.exchanges.settings(name)) else { return };
     let policies = cx.data.queue_policies.edit();
     let governed = policies.for_exchange(own);
-    let alternate: Option<ExchangeName> = governed.as_ref().and_then(|governed| governed.alternate.clone());
+    let alternate = governed.as_ref().and_then(|governed| governed.alternate.clone());
     cx.index.exchanges.edit().set_policy_alternate(name, settings.kind, alternate);
     match governed {
         Some(governed) => policies.exchanges.insert(name.clone(), governed),
@@ -83,8 +83,8 @@ pub(super) fn govern_queue(cx: &mut Apply<'_>, id: ShareId, declared: QueueDecla
 fn review_exchange(cx: &mut Apply<'_>, from: &str) -> Destination {
     let names = cx.data.exchanges.declared.range_from::<str>(Included(from));
     let mut names = names.map(|(name, _)| ExchangeName::Named(name.clone()));
-    let first: Option<ExchangeName> = names.next();
-    let second: Option<ExchangeName> = names.next();
+    let first = names.next();
+    let second = names.next();
     drop(names);
     first.inspect(|name| govern_exchange(cx, name));
     second.map_or_else(|| Destination::Queue("".into()), Destination::Exchange)
@@ -94,7 +94,7 @@ fn review_exchange(cx: &mut Apply<'_>, from: &str) -> Destination {
 fn review_queue(cx: &mut Apply<'_>, from: &str) -> Option<Box<str>> {
     let mut queues = cx.index.queues.range::<str, _>((Included(from), Unbounded));
     let id: ShareId = *queues.next()?.1;
-    let next: Option<Box<str>> = queues.next().map(|(name, _)| name.clone());
+    let next = queues.next().map(|(name, _)| name.clone());
     if govern_queue(cx, id, cx.data.queue(id)?.declaration()) {
         return next;
     }

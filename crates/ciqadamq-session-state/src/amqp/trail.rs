@@ -167,7 +167,7 @@ impl Delivery {
 
     /// The message as it enters a queue with this `x-max-priority`.
     pub(crate) fn with_level_up_to(self, priority_max: u8) -> Self {
-        let level: u8 = self.trail().map_or(0, |trail| trail.marks.priority.min(priority_max));
+        let level = self.trail().map_or(0, |trail| trail.marks.priority.min(priority_max));
         if level == self.level() { self } else { self.with_changed_trail(|trail| trail.marks.level = level) }
     }
 

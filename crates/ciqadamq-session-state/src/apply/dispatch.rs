@@ -6,11 +6,11 @@ use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
     Command, ConnectionId, Effect, EndReason, Handle, Identities, Leave, Operation, Process, Record, Refusal, Reply,
-    Request, amqp, delayed, events, retained, sessions, streams,
+    Request, amqp, delayed, events, publish, retained, sessions, streams, transfer,
 };
 
 impl Apply<'_> {
-    pub(crate) fn operation(&mut self, sequence: u64, operation: &Operation) -> Outcome {
+    pub(super) fn operation(&mut self, sequence: u64, operation: &Operation) -> Outcome {
         if let Some(handle) = operation.handle() {
             sessions::current(self, handle).ok_or(Refusal::Stale)?;
             self.requester = Some(handle.session);
@@ -30,16 +30,18 @@ impl Apply<'_> {
             Operation::PublishDelayed(delayed, message) => {
                 return delayed::publish_delayed(self, *delayed, message.as_deref());
             }
-            Operation::Restore(restore) => return self.restore_extra(restore.0, restore.1, &restore.2),
+            Operation::Restore(restore) => return transfer::restore_extra(self, restore.0, restore.1, &restore.2),
             Operation::Queue(command) => return amqp::queue_command(self, command, None),
             Operation::QueueFor(command, user) => return amqp::queue_command(self, command, Some(user)),
             Operation::Resolve(ticket, resolution) => return Ok(amqp::resolve(self, *ticket, resolution)),
             Operation::SetPolicy(..) if self.data.is_restoring() => return Err(Refusal::Restoring),
             Operation::SetPolicy(name, policy) => return amqp::change_policy(self, name, policy.as_deref()),
-            Operation::PublishKeyed(_, keyed) => return self.publish_keyed(keyed),
+            Operation::PublishKeyed(_, keyed) => return publish::publish_keyed(self, keyed),
             Operation::Exchange(command) => return amqp::exchange_command(self, command),
-            Operation::PublishRouted(_, routed) => return self.publish_routed(routed, 0),
-            Operation::PublishWithPriority(_, routed, priority) => return self.publish_routed(routed, *priority),
+            Operation::PublishRouted(_, routed) => return publish::publish_routed(self, routed, 0),
+            Operation::PublishWithPriority(_, routed, priority) => {
+                return publish::publish_routed(self, routed, *priority);
+            }
             Operation::QueueFlow(handle, flow) => amqp::apply_queue_flow(self, handle.session, flow),
             Operation::Yield(handle, detach, unsent) => {
                 let leave = Leave { detach: *detach, unsent: *unsent, has_successor: true, idle_millis: 0 };
@@ -68,7 +70,7 @@ impl Apply<'_> {
     }
 
     /// Applies a proposal if it is the next one of a registered process.
-    pub(crate) fn proposal(&mut self, process: Process, sequence: u64, apply: impl FnOnce(&mut Self) -> Outcome) {
+    pub(super) fn proposal(&mut self, process: Process, sequence: u64, apply: impl FnOnce(&mut Self) -> Outcome) {
         if sessions::take_sequence(self, process, sequence) {
             self.out.origin = process;
             self.out.sequence = sequence;
@@ -77,12 +79,12 @@ impl Apply<'_> {
         }
     }
 
-    pub(crate) fn command(&mut self, sequence: u64, command: &Command) -> Outcome {
+    fn command(&mut self, sequence: u64, command: &Command) -> Outcome {
         match command {
             Command::Rejoin => sessions::rejoin(self),
             Command::Attach(attach) => sessions::attach(self, ConnectionId(sequence), attach, None, Role::Unknown),
             Command::Session(handle, request) => self.request(*handle, request),
-            Command::Publish(message) => self.publish(message, Quota::Plugin),
+            Command::Publish(message) => publish::publish(self, message, Quota::Plugin),
             Command::Beat => Ok(Reply::Done),
             Command::PublishWill { client_id, epoch, message } => {
                 sessions::publish_will(self, client_id, *epoch, message.as_deref())
@@ -91,18 +93,18 @@ impl Apply<'_> {
                 sessions::revoke(self, username, *before, *clear_retained);
                 Ok(Reply::Done)
             }
-            Command::Import(step) => self.import(step),
-            Command::Restore(restore) => self.restore(restore.0, &restore.1),
+            Command::Import(step) => transfer::import(self, step),
+            Command::Restore(restore) => transfer::restore(self, restore.0, &restore.1),
         }
     }
 
-    pub(crate) fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
+    fn request(&mut self, handle: Handle, request: &Request) -> Outcome {
         let id = handle.session;
         sessions::current(self, handle).ok_or(Refusal::Stale)?;
         self.requester = Some(id);
         match request {
-            Request::Publish(message, None) => return self.publish(message, Quota::Client),
-            Request::Publish(message, Some(inbound)) => return self.publish_once(id, message, *inbound),
+            Request::Publish(message, None) => return publish::publish(self, message, Quota::Client),
+            Request::Publish(message, Some(inbound)) => return publish::publish_once(self, id, message, *inbound),
             Request::Release(packet_id) => return Ok(Reply::Existed(sessions::release_inbound(self, id, *packet_id))),
             Request::Subscribe(subscription) => return sessions::subscribe(self, id, subscription),
             Request::Unsubscribe(key) => return Ok(Reply::Existed(sessions::unsubscribe(self, id, key))),
@@ -121,7 +123,7 @@ impl Apply<'_> {
         Ok(Reply::Done)
     }
 
-    pub(crate) fn expire(&mut self, limit: u32) {
+    fn expire(&mut self, limit: u32) {
         let due = self.index.timers.due(self.now).take(limit as usize);
         for timer in due.cloned().collect::<Vec<_>>() {
             if self.budget == 0 && self.data.rules.budgets_deadlines {

@@ -6,13 +6,13 @@ use crate::{
 };
 
 impl Apply<'_> {
-    pub(crate) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
+    pub(super) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || self.named_session(command))
             || differs(meant.addressee, || self.named_addressee(command));
         self.refuse_if(is_mismatch, matches!(command, Command::Attach(_)))
     }
 
-    pub(crate) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
+    pub(super) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
         let is_mismatch = differs(meant.session, || match operation {
             Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
             other => sessions::current(self, other.handle()?),
@@ -27,7 +27,7 @@ impl Apply<'_> {
         self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))
     }
 
-    pub(crate) fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {
+    fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {
         if !is_mismatch {
             return Ok(());
         }
@@ -35,13 +35,13 @@ impl Apply<'_> {
         Err(if is_login { Refusal::Conflict } else { Refusal::Stale })
     }
 
-    pub(crate) fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
+    fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
         let (epoch, _) = attach.claim?;
         sessions::holder(self, &attach.client_id).filter(|holder| holder.attach_epoch == epoch)
     }
 
     /// The session that the command would change or take over.
-    pub(crate) fn named_session(&self, command: &Command) -> Option<&Session> {
+    fn named_session(&self, command: &Command) -> Option<&Session> {
         match command {
             Command::Session(handle, _) => sessions::current(self, *handle),
             Command::Attach(attach) => self.claimed_session(attach),
@@ -49,8 +49,8 @@ impl Apply<'_> {
         }
     }
 
-    pub(crate) fn named_addressee(&self, command: &Command) -> Option<&Session> {
-        let message: &Message = match command {
+    fn named_addressee(&self, command: &Command) -> Option<&Session> {
+        let message = match command {
             Command::Publish(message) | Command::Session(_, Request::Publish(message, _)) => message,
             Command::PublishWill { message, .. } => message.as_deref()?,
             _ => return None,
@@ -58,7 +58,7 @@ impl Apply<'_> {
         self.addressee_of(message)
     }
 
-    pub(crate) fn addressee_of(&self, message: &Message) -> Option<&Session> {
+    fn addressee_of(&self, message: &Message) -> Option<&Session> {
         let Audience::Direct(session, _) = &message.audience else { return None };
         self.data.sessions.get(session)
     }

@@ -6,7 +6,7 @@ use super::Apply;
 use crate::{Delivery, PayloadId, amqp, delayed, events, retained, sessions, store, streams};
 
 impl Apply<'_> {
-    pub(crate) fn drop_unreadable(&mut self, payloads: &[PayloadId]) {
+    pub(super) fn drop_unreadable(&mut self, payloads: &[PayloadId]) {
         let lost: BTreeSet<PayloadId> = payloads.iter().copied().collect();
         let is_lost = |delivery: &Delivery| lost.contains(&delivery.payload);
 

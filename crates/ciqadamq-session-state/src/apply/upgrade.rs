@@ -8,7 +8,7 @@ use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, sessio
 
 impl State {
     /// Returns the rules that the entry's version has superseded, if it is higher.
-    pub(crate) fn raise_version(
+    pub(super) fn raise_version(
         &mut self,
         entry: &VersionedEntry,
         group: RaftGroupId,
@@ -24,7 +24,7 @@ impl State {
 }
 
 impl Apply<'_> {
-    pub(crate) fn upgrade_from(&mut self, superseded: Rules) {
+    pub(super) fn upgrade_from(&mut self, superseded: Rules) {
         if self.data.rules.has_streams && !superseded.has_streams {
             self.prepare_restored_cursors();
             self.open_all_streams();
@@ -36,7 +36,7 @@ impl Apply<'_> {
     }
 
     /// Gives the sessions that an earlier version has restored the cursors that version 3 would have given them.
-    pub(crate) fn prepare_restored_cursors(&mut self) {
+    fn prepare_restored_cursors(&mut self) {
         let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
         for id in restored.copied().collect::<Vec<_>>() {
             sessions::set_cursor(self, id, PayloadId(id.0));
@@ -44,7 +44,7 @@ impl Apply<'_> {
     }
 
     /// Gives streams to the filters that became wide under an earlier version.
-    pub(crate) fn open_all_streams(&mut self) {
+    fn open_all_streams(&mut self) {
         let threshold = self.data.policy.stream_subscribers.max(1) as usize;
         for filter in self.index.routes.filters_with(threshold) {
             streams::open_stream(self, &filter);

@@ -8,8 +8,8 @@ use crate::state::Index;
 use crate::store::{Demand, Quota};
 use crate::types::after;
 use crate::{
-    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, retained,
-    sessions, store,
+    Delay, Delayed, DiscardCause, HolderKind, Message, Owner, Refusal, Reply, Retain, Session, Usage, publish,
+    retained, sessions, store,
 };
 
 pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Delay) -> Outcome {
@@ -29,7 +29,7 @@ pub(crate) fn delay(cx: &mut Apply<'_>, Delay { message, secs, publisher }: &Del
         cx.out.refuse(HolderKind::User, userid, DiscardCause::DelayedLimit);
         return Err(Refusal::StoreFull);
     }
-    cx.check_delayed_input(message)?;
+    publish::check_delayed_input(cx, message)?;
     let size = message.size.get();
     store::admit(cx, &Demand::new(Usage::of(size), Quota::Client))?;
     let payload = store::store(cx, &message.content, size);
@@ -60,7 +60,7 @@ pub(crate) fn publish_delayed(cx: &mut Apply<'_>, delayed: Delayed, message: Opt
     let message = if is_unretained { &Message { retain: Retain::FlagOnly, ..message.clone() } } else { message };
     let wills = cx.out.effects.wills.len();
     cx.deferred_sender = cx.data.deferred_senders.get(&delayed.payload).cloned();
-    let outcome = cx.publish(message, quota);
+    let outcome = publish::publish(cx, message, quota);
     if outcome != Err(Refusal::StoreFull) {
         remove_delayed(cx, delayed);
         cx.out.effects.wills.insert(wills, message.clone());

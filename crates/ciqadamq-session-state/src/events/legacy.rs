@@ -6,7 +6,7 @@ use super::event::EventTopic;
 use super::publication::{is_reported, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{Demand, Quota};
-use crate::{Matches, Message, QoS, SessionId, UserEvent, store};
+use crate::{Matches, Message, QoS, SessionId, UserEvent, publish, store};
 
 /// The users without a device online who get this message, and whose event has a subscriber.
 pub(crate) fn absent_users(cx: &Apply<'_>, message: &Message, matches: &Matches) -> BTreeSet<Box<str>> {
@@ -40,7 +40,7 @@ pub(super) fn admit_event_by_itself(cx: &mut Apply<'_>, matches: &Matches) -> bo
     let copies = matches.route.recipients.len() + matches.route.shares.len() + matches.queues.len();
     // The reference that the pending event holds is one of the copies.
     let mut demand = Demand::of_copies(copies.saturating_sub(1), Quota::Event);
-    demand.is_for_online = cx.are_all_online(matches, QoS::AtLeastOnce);
+    demand.is_for_online = publish::are_all_online(cx, matches, QoS::AtLeastOnce);
     // An event can keep a payload for a long time, so it needs room even if it adds nothing.
     demand.usage.bytes += u64::from(copies > 0);
     store::admit(cx, &demand).is_ok()

@@ -7,8 +7,8 @@ use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
 use crate::{
-    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, sessions,
-    store, streams,
+    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, publish,
+    sessions, store, streams,
 };
 
 /// Losses that wait beyond one for each session. They are those of sessions that have ended.
@@ -134,7 +134,7 @@ fn has_room_for(cx: &Apply<'_>, event: &Message) -> bool {
     let Matches { route, streams, queues, .. } = &matches;
     let copies = route.recipients.len() + route.shares.len() + streams.len() + queues.len();
     let usage = Usage { messages: 1, bytes: u64::from(event.size.get()) + copies as u64 * COPY_BYTES };
-    let is_for_online = cx.are_all_online(&matches, event.qos);
+    let is_for_online = publish::are_all_online(cx, &matches, event.qos);
     let demand = Demand { is_for_online, ..Demand::new(usage, Quota::Event) };
     let room = store::room(cx, Quota::Event);
     let mut shares = route.shares.iter().chain(queues).filter_map(|id| cx.data.shares.get(id));

@@ -10,7 +10,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::{
     Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, QoS,
-    Refusal, Retain, StreamNotice, UserEvent, amqp, sessions, store, streams,
+    Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store, streams,
 };
 
 pub(crate) enum PendingEvent {
@@ -43,7 +43,7 @@ pub(crate) fn publish_pending(cx: &mut Apply<'_>, event: PendingEvent) {
 /// Clean sessions get an event even if the store refuses it.
 pub(super) fn publish_user_event(cx: &mut Apply<'_>, event: &UserEvent, expiry_secs: u32) {
     let Some(message) = event_message(cx, event, expiry_secs) else { return };
-    match cx.publish(&message, Quota::Event) {
+    match publish::publish(cx, &message, Quota::Event) {
         // The userid is no valid topic level.
         Err(Refusal::Invalid) => return,
         Err(_) => {
@@ -85,7 +85,7 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
         let left_millis = delivery.expires_at.saturating_sub(cx.now).max(1).unsigned_abs();
         let expiry_millis = has_own_expiry.then_some(left_millis);
         let entering = Entering { expiry_millis, is_refusable: false, reaches_sessions: true, route: None };
-        cx.fan_out(&delivery, Some(&sessions::with_affinity_to(cx, &delivery, &topic)), route, &room);
+        publish::fan_out(cx, &delivery, Some(&sessions::with_affinity_to(cx, &delivery, &topic)), route, &room);
         amqp::enqueue_all(cx, queues, &delivery, &topic, entering, &room);
     } else {
         cx.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));

@@ -12,7 +12,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     Blob, Delivery, Matches, Message, MessageEvent, MessageEventKind, Millis, PayloadId, PushReason, QoS, SessionId,
-    store,
+    publish, store,
 };
 
 pub(crate) fn awaits_acknowledgements(cx: &Apply<'_>) -> bool {
@@ -160,7 +160,7 @@ fn watches_for(
     let policy = &cx.data.delivery_policy;
     let watch = |client_id: Option<&str>, connected: Vec<SessionId>| Watch {
         delivery: delivery.clone(),
-        has_own_expiry: cx.has_own_expiry(message),
+        has_own_expiry: publish::has_own_expiry(cx, message),
         userid: devices.userid.into(),
         client_id: client_id.map(Into::into),
         connected,

@@ -3,7 +3,6 @@
 use std::num::NonZeroU16;
 use std::sync::PoisonError;
 
-use super::Connection;
 use super::outbox::Unproposed;
 use crate::{
     ConnectionId, Decline, Delivery, Node, Operation, Outbound, Outbox, OutboxGuard, PayloadId, QoS, Request, State,
@@ -88,7 +87,7 @@ impl Node {
         id: ConnectionId,
         call: impl FnOnce(&mut OutboxGuard<'_>) -> T,
     ) -> Option<T> {
-        let connection: &Connection = self.connections.get(&id)?;
+        let connection = self.connections.get(&id)?;
         let mut guard = connection.outbox.lock(state)?;
         let result = call(&mut guard);
         let is_urgent = guard.urgency() == Some(Urgency::Now);

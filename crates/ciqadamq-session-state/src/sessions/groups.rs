@@ -14,7 +14,7 @@ use crate::queue::{Slot, Source};
 use crate::store::{QueueKind, Quota, Room, window_max};
 use crate::{
     Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
-    ShareId, SubscriptionKey, amqp, store,
+    ShareId, SubscriptionKey, amqp, publish, store,
 };
 
 /// A message as it enters groups.
@@ -58,7 +58,7 @@ pub(crate) fn enqueue_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery
     let Some(share) = cx.data.shares.get(&id) else { return };
     cx.index.payloads.hold(delivery.payload, delivery.size);
     let were_members_busy = !share.backlog.items().is_empty();
-    match cx.obstacle(share, &delivery, room) {
+    match publish::obstacle(cx, share, &delivery, room) {
         Some(cause) => discard_shared(cx, id, [delivery], cause),
         None => append_shared(cx, id, delivery, room),
     }

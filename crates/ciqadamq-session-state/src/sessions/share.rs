@@ -97,7 +97,7 @@ impl Share {
 
     /// The dead letters that it keeps, if it is one of the backend's queues. Those of a user count in its account.
     pub(crate) fn held_for_backend(&self) -> Option<&Backlog> {
-        let held: &Backlog = &self.queue.as_ref()?.extension.held.letters;
+        let held = &self.queue.as_ref()?.extension.held.letters;
         (!held.items().is_empty() && self.kind().is_backend).then_some(held)
     }
 
@@ -138,7 +138,7 @@ impl Counted for Share {
             Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
             None => self.backlog.deadline(),
         };
-        let retry: Millis = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
+        let retry = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
         self.ends_at.min(expiry).min(retry)
     }
 }

@@ -8,7 +8,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::types::after;
-use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will, store};
+use crate::{Effect, Epoch, Message, Millis, Owner, PayloadId, Reply, Session, SessionId, Will, publish, store};
 
 /// How long a process has to publish a Will before the leader is asked too.
 const WILL_RETRY_SECS: u32 = 2;
@@ -36,7 +36,7 @@ pub(crate) fn publish_will(cx: &mut Apply<'_>, client_id: &str, epoch: Epoch, me
     let Some(message) = message else { return Ok(Reply::Done) };
     *cx.data.last_will_index.edit() = cx.data.applied;
     cx.out.effects.wills.push(message.clone());
-    cx.publish(message, Quota::Will)
+    publish::publish(cx, message, Quota::Will)
 }
 
 pub(super) fn make_will_due(cx: &mut Apply<'_>, id: SessionId) {

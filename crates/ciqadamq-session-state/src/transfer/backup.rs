@@ -337,9 +337,9 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
     }
     for share in data.shares.values() {
         let Some(queue) = &*share.queue else { continue };
-        let name: Box<str> = share.key.filter.clone();
-        let declaration: QueueDeclaration = queue.declaration();
-        let options: QueueOptions = declaration.options;
+        let name = share.key.filter.clone();
+        let declaration = queue.declaration();
+        let options = declaration.options;
         items.push(match queue.needs_full_declaration() {
             true => SavedExtra::FullDeclaration(name, declaration, options, queue.extension.creator.clone()),
             false => SavedExtra::Declaration(name, declaration),

@@ -14,96 +14,93 @@ use crate::{
 /// The allowed difference between the clocks of a letter's source and its target.
 const CLOCK_SKEW: Millis = 1000;
 
-impl Apply<'_> {
-    pub(crate) fn import_letter(&mut self, letter: &Letter) -> Outcome {
-        let (source, migration) = (self.out.origin.node, &mut self.data.migration);
-        let message = migration.messages.get(&(source, letter.number)).ok_or(Refusal::OutOfOrder)?.clone();
-        let mut is_known = |receipt| !migration.receipts.insert((letter.target, receipt));
-        if is_known(letter.receipt) || letter.origin.is_some_and(is_known) && letter.is_repeat {
-            return Ok(Reply::Duplicate);
-        }
-        for to in &letter.addressees {
-            let delivery = message.with(to.qos, to.retain, &to.subscription_ids);
-            let share = to.key.as_ref().and_then(|key| self.index.shares.get(key)).copied();
-            if let Some(copy) = self.addressed_copy(letter, to) {
-                let previous = copy.letters.iter().rfind(|waiting| waiting.source == source);
-                let order = previous.map_or(Millis::MIN, |waiting| waiting.order).max(letter.published_at);
-                copy.letters.push(Waiting { source, order, is_repeat: letter.is_repeat, share, delivery });
-            } else {
-                self.undeliverable(&to.client_id, share, delivery);
-            }
-        }
-        Ok(Reply::Done)
+pub(super) fn import_letter(cx: &mut Apply<'_>, letter: &Letter) -> Outcome {
+    let (source, migration) = (cx.out.origin.node, cx.data.migration.edit());
+    let message = migration.messages.get(&(source, letter.number)).ok_or(Refusal::OutOfOrder)?.clone();
+    let mut is_known = |receipt| !migration.receipts.insert((letter.target, receipt));
+    if is_known(letter.receipt) || letter.origin.is_some_and(is_known) && letter.is_repeat {
+        return Ok(Reply::Duplicate);
     }
+    for to in &letter.addressees {
+        let delivery = message.with(to.qos, to.retain, &to.subscription_ids);
+        let share = to.key.as_ref().and_then(|key| cx.index.shares.get(key)).copied();
+        if let Some(copy) = addressed_copy(cx, letter, to) {
+            let previous = copy.letters.iter().rfind(|waiting| waiting.source == source);
+            let order = previous.map_or(Millis::MIN, |waiting| waiting.order).max(letter.published_at);
+            copy.letters.push(Waiting { source, order, is_repeat: letter.is_repeat, share, delivery });
+        } else {
+            undeliverable(cx, &to.client_id, share, delivery);
+        }
+    }
+    Ok(Reply::Done)
+}
 
-    /// A letter names no owner. Its session is the one that existed at the time and has the subscription.
-    pub(crate) fn addressed_copy(&mut self, letter: &Letter, to: &Addressee) -> Option<&mut SessionCopy> {
-        let key = (to.client_id.clone(), letter.target);
-        if !self.data.migration.copies.contains_key(&key) {
-            // The session has left the target, or has ended.
-            let holder =
-                sessions::holder(self, &to.client_id).filter(|holder| holder.created_at <= letter.published_at)?;
-            let copy = SessionCopy::new(&holder.owner, holder.created_at, &holder.subscriptions);
-            self.data.migration.copies.insert(key.clone(), copy);
-        }
-        self.data.migration.copies.get_mut(&key).filter(|copy| {
-            copy.created_at <= letter.published_at.saturating_add(CLOCK_SKEW)
-                && to.key.as_ref().is_none_or(|key| copy.keys.contains(key))
-        })
+/// A letter names no owner. Its session is the one that existed at the time and has the subscription.
+fn addressed_copy<'a>(cx: &'a mut Apply<'_>, letter: &Letter, to: &Addressee) -> Option<&'a mut SessionCopy> {
+    let key = (to.client_id.clone(), letter.target);
+    if !cx.data.migration.copies.contains_key(&key) {
+        // The session has left the target, or has ended.
+        let holder = sessions::holder(cx, &to.client_id).filter(|holder| holder.created_at <= letter.published_at)?;
+        let copy = SessionCopy::new(&holder.owner, holder.created_at, &holder.subscriptions);
+        cx.data.migration.edit().copies.insert(key.clone(), copy);
     }
+    cx.data.migration.edit().copies.get_mut(&key).filter(|copy| {
+        copy.created_at <= letter.published_at.saturating_add(CLOCK_SKEW)
+            && to.key.as_ref().is_none_or(|key| copy.keys.contains(key))
+    })
+}
 
-    /// Empties the queues and letters of all copies.
-    pub(crate) fn merge_queues(&mut self) {
-        let mut copies = take(&mut self.data.migration.copies);
-        let mut all: Vec<_> = copies.iter_mut().map(|((client_id, node), copy)| (&**client_id, *node, copy)).collect();
-        for copies in all.chunk_by_mut(|a, b| a.0 == b.0) {
-            self.merge_client(copies);
-        }
-        self.data.migration.copies = copies;
+/// Empties the queues and letters of all copies.
+pub(super) fn merge_queues(cx: &mut Apply<'_>) {
+    let mut copies = take(&mut cx.data.migration.edit().copies);
+    let mut all: Vec<_> = copies.iter_mut().map(|((client_id, node), copy)| (&**client_id, *node, copy)).collect();
+    for copies in all.chunk_by_mut(|a, b| a.0 == b.0) {
+        merge_client(cx, copies);
     }
+    cx.data.migration.edit().copies = copies;
+}
 
-    pub(crate) fn merge_client(&mut self, copies: &mut [(&str, NodeId, &mut SessionCopy)]) {
-        let client_id = copies[0].0;
-        let winner = self.data.migration.sessions.get(client_id).map(|(rank, _)| rank.node);
-        // The winner goes first. Each older session then goes in front of the queue, so the oldest goes last.
-        copies.sort_by_key(|(_, node, copy)| std::cmp::Reverse((Some(*node) == winner, copy.created_at)));
-        let clean_start = Some(copies[0].1) == winner && copies[0].2.clean_start;
-        for (_, node, copy) in copies {
-            let holder = sessions::holder(self, client_id).filter(|holder| holder.is_persistent);
-            let is_winner = Some(*node) == winner;
-            let is_same = holder.is_some_and(|holder| copy.is_same_session(holder));
-            let (mut queue, mut letters) = (take(&mut copy.queue), take(&mut copy.letters));
-            if is_winner || is_same {
-                queue.clear();
-            }
-            if queue.is_empty() && letters.is_empty() {
-                continue;
-            }
-            letters.sort_by_key(|waiting| waiting.order);
-            let holder = holder.filter(|holder| is_same || !is_winner && copy.passes_to(holder, clean_start));
-            let Some(holder) = holder else {
-                queue.into_iter().for_each(|delivery| self.undeliverable(client_id, None, delivery));
-                letters.into_iter().for_each(|waiting| self.undeliverable(client_id, waiting.share, waiting.delivery));
-                continue;
-            };
-            let digest = |delivery: &Delivery| self.data.migration.digests.get(&delivery.payload);
-            let held = holder.in_flight().map(|(_, sent)| sent.clone()).chain(holder.backlog.items().iter());
-            let held: BTreeSet<_> = held.filter_map(|delivery| digest(&delivery)).collect();
-            let is_new = |delivery: &Delivery| digest(delivery).is_none_or(|digest| !held.contains(digest));
-            queue.retain(is_new);
-            letters.retain(|waiting| is_winner && !waiting.is_repeat || is_new(&waiting.delivery));
-            queue.extend(letters.into_iter().map(|waiting| waiting.delivery));
-            let start = if copy.created_at < holder.created_at { 0 } else { holder.queued() };
-            sessions::insert_all(self, holder.id, start, queue);
+fn merge_client(cx: &mut Apply<'_>, copies: &mut [(&str, NodeId, &mut SessionCopy)]) {
+    let client_id = copies[0].0;
+    let winner = cx.data.migration.sessions.get(client_id).map(|(rank, _)| rank.node);
+    // The winner goes first. Each older session then goes in front of the queue, so the oldest goes last.
+    copies.sort_by_key(|(_, node, copy)| std::cmp::Reverse((Some(*node) == winner, copy.created_at)));
+    let clean_start = Some(copies[0].1) == winner && copies[0].2.clean_start;
+    for (_, node, copy) in copies {
+        let holder = sessions::holder(cx, client_id).filter(|holder| holder.is_persistent);
+        let is_winner = Some(*node) == winner;
+        let is_same = holder.is_some_and(|holder| copy.is_same_session(holder));
+        let (mut queue, mut letters) = (take(&mut copy.queue), take(&mut copy.letters));
+        if is_winner || is_same {
+            queue.clear();
         }
+        if queue.is_empty() && letters.is_empty() {
+            continue;
+        }
+        letters.sort_by_key(|waiting| waiting.order);
+        let holder = holder.filter(|holder| is_same || !is_winner && copy.passes_to(holder, clean_start));
+        let Some(holder) = holder else {
+            queue.into_iter().for_each(|delivery| undeliverable(cx, client_id, None, delivery));
+            letters.into_iter().for_each(|waiting| undeliverable(cx, client_id, waiting.share, waiting.delivery));
+            continue;
+        };
+        let digest = |delivery: &Delivery| cx.data.migration.digests.get(&delivery.payload);
+        let held = holder.in_flight().map(|(_, sent)| sent.clone()).chain(holder.backlog.items().iter());
+        let held: BTreeSet<_> = held.filter_map(|delivery| digest(&delivery)).collect();
+        let is_new = |delivery: &Delivery| digest(delivery).is_none_or(|digest| !held.contains(digest));
+        queue.retain(is_new);
+        letters.retain(|waiting| is_winner && !waiting.is_repeat || is_new(&waiting.delivery));
+        queue.extend(letters.into_iter().map(|waiting| waiting.delivery));
+        let start = if copy.created_at < holder.created_at { 0 } else { holder.queued() };
+        sessions::insert_all(cx, holder.id, start, queue);
     }
+}
 
-    pub(crate) fn undeliverable(&mut self, client_id: &str, share: Option<ShareId>, delivery: Delivery) {
-        if let Some(share) = share {
-            return sessions::enqueue_shared(self, share, delivery, &Room::Unlimited);
-        }
-        self.out.tell(Effect::Notice(Notice::Dropped(Some(client_id.into()), delivery, DropReason::Ended)));
+fn undeliverable(cx: &mut Apply<'_>, client_id: &str, share: Option<ShareId>, delivery: Delivery) {
+    if let Some(share) = share {
+        return sessions::enqueue_shared(cx, share, delivery, &Room::Unlimited);
     }
+    cx.out.tell(Effect::Notice(Notice::Dropped(Some(client_id.into()), delivery, DropReason::Ended)));
 }
 
 impl SessionCopy {

@@ -27,7 +27,7 @@ pub(super) fn apply(definition: &PolicyDefinition, mut queue: QueueDeclaration) 
     }
     options.has_no_delivery_limit |= matches!(definition.get("delivery-limit"), Some(PolicyValue::Number(..0)));
 
-    let has_own_overflow: bool = settings.rejects_publish || options.drops_head;
+    let has_own_overflow = settings.rejects_publish || options.drops_head;
     if let Some(overflow) = text(definition, "overflow").filter(|_| settings.is_quorum || !has_own_overflow) {
         settings.rejects_publish = overflow == "reject-publish";
     }
