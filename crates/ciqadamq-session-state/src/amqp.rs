@@ -22,10 +22,10 @@ mod turns;
 
 pub(crate) use self::bindings::Bindings;
 pub(crate) use self::commands::{
-    bind_queue, create_queue, declare_queue, leave_queues, queue_command, renew_queues_after_start,
+    bind_queue, create_queue, declare_queue, leave_queues, manage, queue_command, renew_queues_after_start,
 };
 pub(crate) use self::creators::{
-    add_creation, check_routing_headers, forget_routing_headers, keep_routing_headers, set_creator,
+    add_creation, check_routing_headers, forget_routing_headers, keep_routing_headers, set_creator, trust_own_queues,
 };
 pub(crate) use self::dead_letters::{drop_unreadable_letters, give_up, route_dead_letters, send_dead_letter};
 pub(crate) use self::exchange::Exchanges;
@@ -45,6 +45,7 @@ pub use self::queue::{Flow, KeyedMessage, QueueCommand, QueueFlow, queue_result}
 pub use self::referral::{Creator, Referral, Resolution, Ticket};
 pub(crate) use self::resolution::resolve;
 pub(crate) use self::review::{change_policy, review_policies};
+pub(crate) use self::route::Reach;
 pub(crate) use self::topology::{add_binding, create_exchange, exchange_command};
 pub(crate) use self::trail::{Marks, Order, Trail};
 use crate::collections::{Owned, owner};

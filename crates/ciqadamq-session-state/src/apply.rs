@@ -14,8 +14,9 @@ use crate::events::{EventTopic, Losses, PendingEvent};
 use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
-    Applied, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store, streams,
+    Applied, Author, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices,
+    PreparedEntry, Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store,
+    streams,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -79,6 +80,7 @@ impl State {
                 Change::Configure(policy) => apply.data.policy.clone_from(policy),
                 Change::ConfigureDelivery(policy) => apply.data.delivery_policy = *policy,
                 Change::ConfigureAccounts(policy) => apply.data.account_policy = *policy,
+                Change::ConfigureBackend(policy) => apply.data.backend_policy = *policy,
             });
         }
         let applied = apply.finish();
@@ -130,6 +132,7 @@ impl State {
                 event_searches: budget,
             },
             requester: None,
+            author: None,
             deferred_sender: None,
             sender: None,
             changed_shares: BTreeSet::new(),
@@ -153,6 +156,8 @@ pub(crate) struct Apply<'a> {
     pub(crate) budgets: Budgets,
     /// The session whose request the current change is.
     pub(crate) requester: Option<SessionId>,
+    /// The user for whom an administrator makes the current change.
+    pub(crate) author: Option<Author>,
     /// The user whose Will or delayed message the current change publishes.
     pub(crate) deferred_sender: Option<Payer>,
     pub(crate) sender: Option<Sender>,

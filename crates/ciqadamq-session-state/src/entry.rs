@@ -6,6 +6,7 @@ mod effect;
 mod identity;
 mod operation;
 mod policy;
+mod publication;
 mod versioned;
 
 pub use self::command::{
@@ -15,6 +16,7 @@ pub use self::discard::{Discard, DiscardCause, HolderKind};
 pub use self::effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
 pub use self::identity::{Identities, SessionIdentity};
 pub use self::operation::{Client, Decline, Delay, Leave, Operation};
-pub use self::policy::{AccountPolicy, Affinity, DeliveryPolicy, Overflow, Policy};
+pub use self::policy::{AccountPolicy, Affinity, BackendPolicy, DeliveryPolicy, Overflow, Policy};
+pub use self::publication::{Author, FromAmqp, ListedUser, Management, Publication, TopologyChange};
 pub(crate) use self::versioned::History;
 pub use self::versioned::{Applied, Change, LATEST_VERSION, OfflineNotices, VersionedEntry};

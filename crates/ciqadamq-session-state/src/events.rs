@@ -22,8 +22,8 @@ pub(crate) use self::presence_index::PresenceIndex;
 pub(crate) use self::publication::{PendingEvent, is_reported, publish_pending};
 pub(crate) use self::push::{
     await_acknowledgements, awaits_acknowledgements, drop_unreadable_stubs, forget_acknowledgements, index_reports,
-    leave_watches, note_acknowledgement, push_discarded, push_overdue, push_unacknowledged, restore_receipts,
-    restore_stub,
+    leave_watches, note_acknowledgement, push_discarded, push_overdue, push_unacknowledged, push_without_session,
+    restore_receipts, restore_stub, wants_push,
 };
 pub(crate) use self::user_event::Absence;
 pub use self::user_event::{EVENT_PREFIX, Presence, UserEvent};

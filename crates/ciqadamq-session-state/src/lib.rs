@@ -27,17 +27,19 @@ pub use amqp::{
 };
 pub use delayed::Delayed;
 pub use entry::{
-    AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Change, Claim, Client, CloseReason, Command, Decline,
-    Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason, Entry, HolderKind,
-    Identities, Inbound, LATEST_VERSION, Leave, Limits, Message, Notice, OfflineNotices, Operation, Overflow, Policy,
-    Record, Refusal, Reply, Request, Retain, SessionIdentity, VersionedEntry, Will,
+    AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Author, BackendPolicy, Change, Claim, Client, CloseReason,
+    Command, Decline, Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason,
+    Entry, FromAmqp, HolderKind, Identities, Inbound, LATEST_VERSION, Leave, Limits, ListedUser, Management, Message,
+    Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal, Reply, Request, Retain,
+    SessionIdentity, TopologyChange, VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Urgency};
+pub use publish::{LISTED_USERS_MAX, USERID_LEVEL, key_of_user, topic_of_user};
 pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
-pub use sessions::{DueWill, GroupSummary, Session};
+pub use sessions::{DueWill, GroupSummary, Service, Session};
 pub use state::{BEAT_SECS, State, Violation};
 pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Totals, Usage};
 pub use streams::{Broadcast, StreamNotice};

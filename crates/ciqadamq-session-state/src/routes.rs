@@ -39,6 +39,18 @@ pub struct Matches {
     pub queues: Vec<ShareId>,
 }
 
+impl Matches {
+    /// The number of recipients.
+    pub(crate) fn count(&self) -> usize {
+        self.route.recipients.len() + self.route.shares.len() + self.readers + self.queues.len()
+    }
+
+    /// The number of queues and streams that would hold the message.
+    pub(crate) fn copies(&self) -> usize {
+        self.route.recipients.len() + self.route.shares.len() + self.streams.len() + self.queues.len()
+    }
+}
+
 /// One copy of a message.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Recipient {

@@ -1,7 +1,7 @@
 //! The rules that a cluster version puts in force. No other code of this crate tests a version number.
 //!
 //! Replicas of two releases apply the same log during an upgrade, so the result of an entry must never change under a
-//! released version. To change it, add a rule for the next version, and move the old code to `apply/legacy`.
+//! released version. To change it, add a rule for the next version, and move the old code to the `legacy` module of its owner.
 
 #[cfg(test)]
 mod recording;
@@ -41,6 +41,8 @@ rules! {
         has_delivery_policy: 4..,
         /// A snapshot has the part that starts with the [`crate::AccountPolicy`].
         has_account_policy: 5..,
+        /// A snapshot has the part that starts with the [`crate::BackendPolicy`].
+        has_backend_policy: 6..,
     }
     proposals {
         /// A login names its Receive Maximum.
@@ -157,6 +159,26 @@ rules! {
         refers_dead_letters: 5..,
         /// A named queue counts the messages that pass it.
         counts_traffic: 5..,
+        /// A sender's quota counts in each queue by itself, and only in those that are served best.
+        limits_senders_per_queue: 6..,
+        /// A queue is abandoned after some time without a consumer. It then refuses nothing that another one takes.
+        abandons_queues: 6..,
+        /// Events that have outlived their messages are dropped at the backend's share, and in a full store.
+        drops_outlived_events: 6..,
+        /// A queue with `reject-publish` drops nothing for lack of room, whoever has declared it.
+        keeps_rejecting_queues: 6..,
+        /// A trusted declaration takes a queue over from an untrusted creator. A trusted login protects its own queues.
+        adopts_queues: 6..,
+        /// A dead letter that circles through the MQTT exchange reaches the subscribers only the first time.
+        ends_dead_letter_loops: 6..,
+        /// A queue keeps its declaration while a change of its policies shortens it.
+        keeps_declaration_while_shortened: 6..,
+        /// A purge also takes the held letters that are being tried again.
+        purges_retried_letters: 6..,
+        /// Dead letters wait for the end of a restore, and a backup has them ahead of the queues' messages.
+        holds_letters_during_restore: 6..,
+        /// An `at-least-once` letter waits if one of the backend's groups does not take it.
+        holds_letters_for_groups: 6..,
     }
 }
 

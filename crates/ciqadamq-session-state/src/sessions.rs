@@ -12,6 +12,7 @@ mod marks;
 mod named;
 mod nodes;
 mod queries;
+mod service;
 mod session;
 mod share;
 mod subscribe;
@@ -26,7 +27,9 @@ pub(crate) use self::discards::{
     discard_shared, drop_unreadable_of_sessions, drop_unreadable_shared, purge, purge_share, trace_session,
     trace_shared,
 };
-pub(crate) use self::eviction::{drop_events, drop_oldest, evict_from_session, evict_from_share};
+pub(crate) use self::eviction::{
+    drop_events, drop_oldest, evict_from_session, evict_from_share, may_hold, set_event_cursor,
+};
 pub(crate) use self::groups::{
     append_shared, assign, dispatch, enqueue_shared, give_back, may_consume, purge_group, with_affinity,
     with_affinity_to,
@@ -38,6 +41,8 @@ pub(crate) use self::named::{
     add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming,
 };
 pub(crate) use self::nodes::{Departure, Member, continue_departures, join, node_down, rejoin, take_sequence};
+pub use self::service::Service;
+pub(crate) use self::service::{note_poll, note_start, service_of};
 pub use self::session::Session;
 pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;

@@ -22,9 +22,9 @@ use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::{ByTransfer, Migration};
 use crate::{
-    AccountPolicy, Change, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, ImportPhase, Limits, Matches, Millis,
-    NodeId, PayloadId, Policy, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId,
-    SubscriptionKey,
+    AccountPolicy, BackendPolicy, Change, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, ImportPhase, Limits,
+    Matches, Millis, NodeId, PayloadId, Policy, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session,
+    SessionId, ShareId, SubscriptionKey,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -74,6 +74,9 @@ pub(crate) struct Data {
     pub(crate) reports: Owned<Reports, ByEvents>,
     pub(crate) exchanges: Owned<Exchanges, ByAmqp>,
     pub(crate) account_policy: AccountPolicy,
+    pub(crate) backend_policy: BackendPolicy,
+    /// The last start of the cluster, or its upgrade to version 6. No queue is unserved for longer than that.
+    pub(crate) started_at: Owned<Millis, BySessions>,
     pub(crate) creations: Owned<Table<Resource, Creation>, ByAmqp>,
     pub(crate) input: Owned<Input, ByStore>,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.
@@ -147,6 +150,11 @@ impl State {
     /// The same for version 5.
     pub fn account_policy(&self) -> &AccountPolicy {
         &self.data.account_policy
+    }
+
+    /// The same for version 6.
+    pub fn backend_policy(&self) -> &BackendPolicy {
+        &self.data.backend_policy
     }
 
     /// Whether applying these changes may publish an event. They must then be on disk first, or a power failure could
@@ -238,10 +246,6 @@ impl Data {
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
-    }
-
-    pub(crate) fn has_dead_letters(&self) -> bool {
-        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty())
     }
 }
 

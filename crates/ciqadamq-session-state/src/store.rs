@@ -8,6 +8,7 @@ mod event_eviction;
 mod eviction;
 mod input;
 mod legacy;
+mod outlived;
 mod payloads;
 mod purged;
 mod queries;
@@ -27,11 +28,11 @@ pub use self::payloads::Usage;
 pub(crate) use self::payloads::{COPY_BYTES, Payloads, WHOLE};
 pub(crate) use self::purged::{drop_unreadable_purged, release_later, release_purged};
 pub use self::queries::{QueueHolder, QueueSummary};
-pub(crate) use self::ranking::Holding;
+pub(crate) use self::ranking::{Holding, Ranking};
 pub(crate) use self::room::{FAIR_SHARE, QueueKind, Room, window_max};
 pub(crate) use self::senders::{
-    Sender, as_sender, charge_input, check_input_quota, defer_sender, forget_deferred_sender, forget_input,
-    forget_taken_input, sender_of,
+    Sender, as_sender, charge_input, defer_sender, forget_deferred_sender, forget_input, forget_taken_input,
+    is_over_quota_in, sender_of,
 };
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};

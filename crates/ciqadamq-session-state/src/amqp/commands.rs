@@ -4,21 +4,37 @@ use ciqadamq_core::{
     Binding, Destination, ExchangeKind, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings,
 };
 
-use super::creators::{check_account, forget_creation, record_creation, renew_creation};
+use super::creators::{adopt_queue, check_account, forget_creation, record_creation, renew_creation};
+use super::held_letters::purge_retried;
 use super::messages::assign_next;
 use super::queue::{Consumption, NamedQueue};
 use super::review::{govern_queue, start_review};
-use super::topology::{add_binding, remove_binding, remove_bindings_to};
+use super::topology::{add_binding, exchange_command, remove_binding, remove_bindings_to};
 use crate::apply::{Apply, Outcome};
 use crate::sessions::Share;
 use crate::store::{Cost, Object, Resource};
-use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, sessions};
+use crate::{
+    Creator, DiscardCause, Management, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, TopologyChange,
+    sessions,
+};
 
-/// `user` is the one for whom an administrator acts.
+pub(crate) fn manage(cx: &mut Apply<'_>, Management { change, author, retired_creator }: &Management) -> Outcome {
+    cx.author.clone_from(author);
+    let user = author.as_ref().map(|author| &*author.username);
+    let outcome = match change {
+        TopologyChange::Queue(command) => queue_command(cx, command, user, retired_creator.as_deref()),
+        TopologyChange::Exchange(command) => exchange_command(cx, command),
+    };
+    cx.author = None;
+    outcome
+}
+
+/// `user` is the one for whom an administrator acts. See also [`Management::retired_creator`].
 pub(crate) fn queue_command(
     cx: &mut Apply<'_>,
     QueueCommand { session, name, request }: &QueueCommand,
     user: Option<&str>,
+    retired_creator: Option<&str>,
 ) -> Outcome {
     let session = session.map(|handle| handle.session);
     if cx.data.is_restoring() {
@@ -40,7 +56,9 @@ pub(crate) fn queue_command(
     let is_empty = share.backlog.items().is_empty();
     if let Some(wanted) = request.declaration() {
         compare_declaration(cx, queue, wanted.clone())?;
-        complete_declaration(cx, id, &wanted, user);
+        let creator = rights_of(cx, user);
+        complete_declaration(cx, id, &wanted, creator.clone());
+        adopt_queue(cx, id, name, creator, retired_creator);
         renew_creation(cx, Resource::Queue(name.clone()));
     }
     match (request, session) {
@@ -54,7 +72,10 @@ pub(crate) fn queue_command(
         (QueueRequest::BindTo(binding), _) => bind_queue_to(cx, id, name, binding)?,
         (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => unbind_queue(cx, id, name, &binding.key),
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
-        (QueueRequest::Purge, _) => return Ok(Reply::Published(sessions::purge_share(cx, id, DiscardCause::Purged))),
+        (QueueRequest::Purge, _) => {
+            purge_retried(cx, id);
+            return Ok(Reply::Published(sessions::purge_share(cx, id, DiscardCause::Purged)));
+        }
         (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
         (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
         (QueueRequest::Delete { .. }, _) => return Ok(Reply::Published(delete_queue(cx, id))),
@@ -63,6 +84,7 @@ pub(crate) fn queue_command(
         (QueueRequest::Get, Some(session)) => {
             join_queue(cx, id, session);
             sessions::renew_queue(cx, id);
+            sessions::note_poll(cx, id);
             assign_next(cx, id, session);
         }
         _ => return Err(Refusal::Invalid),
@@ -70,15 +92,19 @@ pub(crate) fn queue_command(
     Ok(Reply::Done)
 }
 
+/// Whose rights apply to the dead letters of a queue that the current request declares.
+fn rights_of(cx: &Apply<'_>, user: Option<&str>) -> Creator {
+    match cx.requester.and_then(|session| cx.data.sessions.get(&session)) {
+        Some(session) => Creator::of(&session.owner),
+        None => user.map_or(Creator::Administrator, |name| Creator::User(name.into())),
+    }
+}
+
 /// Records the creator of a new queue, and what a queue from an earlier version lacks.
-fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclaration, user: Option<&str>) {
+fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclaration, creator: Creator) {
     if !cx.data.rules.refers_dead_letters {
         return;
     }
-    let creator: Creator = match cx.requester.and_then(|session| cx.data.sessions.get(&session)) {
-        Some(session) => Creator::of(&session.owner),
-        None => user.map_or(Creator::Administrator, |name| Creator::User(name.into())),
-    };
     let Some(queue) = cx.data.queue_mut(id) else { return };
     if queue.extension.creator == Creator::Unknown {
         queue.extension.creator = creator;

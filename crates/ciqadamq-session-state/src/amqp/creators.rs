@@ -5,12 +5,14 @@ use ciqadamq_core::{Destination, Headers};
 use crate::apply::Apply;
 use crate::sessions::Role;
 use crate::state::{Data, Index};
-use crate::store::{Cost, Creation, Resource, Sender};
-use crate::{Creator, DiscardCause, HolderKind, PayloadId, Refusal, RoutingHeaders, Session, ShareId};
+use crate::store::{Cost, Creation, Payer, Resource, Sender, user_key};
+use crate::{
+    Author, Creator, DiscardCause, HolderKind, PayloadId, Refusal, RoutingHeaders, Session, SessionId, ShareId,
+};
 
 /// Refuses a resource that its creator's account has no room for.
 pub(super) fn check_account(cx: &mut Apply<'_>, cost: &Cost) -> Result<(), Refusal> {
-    let payer = creator(cx).and_then(Session::payer);
+    let payer = requesting_user(cx).and_then(|(_, payer)| payer);
     let Some(payer) = payer.filter(|payer| !cx.index.can_afford(cx.data, payer.key, cost)) else {
         return Ok(());
     };
@@ -20,8 +22,8 @@ pub(super) fn check_account(cx: &mut Apply<'_>, cost: &Cost) -> Result<(), Refus
 
 /// Records that the current request has created a resource.
 pub(super) fn record_creation(cx: &mut Apply<'_>, resource: Resource, cost: Cost) {
-    let Some(creator) = creator(cx) else { return };
-    let creation = Creation { username: creator.owner.username.clone(), payer: creator.payer(), cost };
+    let Some((username, payer)) = requesting_user(cx) else { return };
+    let creation = Creation { username: username.into(), payer, cost };
     if creation.payer.is_some() || !matches!(resource, Resource::Binding(..)) {
         add_creation(cx, resource, creation);
     }
@@ -29,9 +31,35 @@ pub(super) fn record_creation(cx: &mut Apply<'_>, resource: Resource, cost: Cost
 
 /// A creator that declares its resource again gives it the trust that it has now.
 pub(super) fn renew_creation(cx: &mut Apply<'_>, resource: Resource) {
-    let Some((creator, known)) = creator(cx).zip(cx.data.creations.get(&resource)) else { return };
-    if creator.owner.username == known.username && creator.payer() != known.payer {
+    let Some(((username, payer), known)) = requesting_user(cx).zip(cx.data.creations.get(&resource)) else { return };
+    if *username == *known.username && payer != known.payer {
         record_creation(cx, resource, known.cost);
+    }
+}
+
+/// Makes a trusted declarer the creator of a queue whose creator is untrusted or `retired`.
+///
+/// `creator` stands for the declarer's rights. An exclusive queue stays with its connection.
+pub(super) fn adopt_queue(cx: &mut Apply<'_>, id: ShareId, name: &str, creator: Creator, retired: Option<&str>) {
+    let is_trusted = requesting_user(cx).is_some_and(|(_, payer)| payer.is_none());
+    let Some(queue) = cx.data.queue(id).filter(|queue| is_trusted && queue.owner.is_none()) else { return };
+    let is_retired = matches!(&queue.extension.creator, Creator::User(user) if Some(&**user) == retired);
+    if cx.data.rules.adopts_queues && (queue.user.is_some() || is_retired) {
+        let cost = Cost::of_queue(name, &queue.declaration());
+        record_creation(cx, Resource::Queue(name.into()), cost);
+        set_creator(cx, id, creator);
+    }
+}
+
+/// Protects the queues that a trusted login has declared while it was not trusted. It need not declare them again.
+pub(crate) fn trust_own_queues(cx: &mut Apply<'_>, id: SessionId) {
+    let session = cx.data.sessions.get(&id).filter(|session| session.standing.role == Role::Superuser);
+    let has_queues = |session: &&Session| cx.index.accounts.has_queues(session.user_key);
+    let Some(session) = session.filter(|_| cx.data.rules.adopts_queues).filter(has_queues) else { return };
+    let queues = cx.data.creations.iter().take_while(|(resource, _)| matches!(resource, Resource::Queue(_)));
+    let own = queues.filter(|(_, creation)| creation.payer.is_some() && creation.username == session.owner.username);
+    for (queue, creation) in own.map(|(queue, creation)| (queue.clone(), creation.clone())).collect::<Vec<_>>() {
+        add_creation(cx, queue, Creation { payer: None, ..creation });
     }
 }
 
@@ -58,10 +86,14 @@ pub(crate) fn set_creator(cx: &mut Apply<'_>, id: ShareId, creator: Creator) {
     }
 }
 
-/// `None` for an administrator, and for a login whose role is unknown.
-fn creator<'a>(cx: &'a Apply<'_>) -> Option<&'a Session> {
+/// The name and the account of the user behind the current request. `None` for an administrator, and for a login whose
+/// role is unknown.
+fn requesting_user<'a>(cx: &'a Apply<'_>) -> Option<(&'a str, Option<Payer>)> {
+    if let Some(Author { username, account }) = &cx.author {
+        return Some((username, account.clone().map(|userid| Payer { key: user_key(&userid), userid })));
+    }
     let session = cx.data.sessions.get(&cx.requester.filter(|_| cx.data.rules.records_creators)?)?;
-    (session.standing.role != Role::Unknown).then_some(session)
+    (session.standing.role != Role::Unknown).then(|| (&*session.owner.username, session.payer()))
 }
 
 /// Refuses a message whose routing headers its sender's account has no room for.

@@ -95,6 +95,9 @@ pub(super) fn has_many_dead_letters(cx: &Apply<'_>, id: ShareId) -> bool {
 
 /// Routes waiting dead letters until the entry's budgets are spent. Returns whether it has routed any.
 pub(crate) fn route_dead_letters(cx: &mut Apply<'_>) -> bool {
+    if !cx.data.has_dead_letters() {
+        return false;
+    }
     let mut has_routed = false;
     for kind in 0..cx.data.dead_letters.len() {
         while cx.budgets.dead_letters[kind] > 0
@@ -160,6 +163,7 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         _ => None,
     };
     let has_route = !reach.queues.is_empty() || message.is_some();
+    let message = message.filter(|_| !is_looping(cx, &trail, &reach.queues));
     let queues = without_cycles(cx, reach.queues, &trail, &death, letter.delivery.payload);
     let may_wait = cx.data.queue(letter.queue).is_some_and(NamedQueue::holds_dead_letters);
     if may_wait && (!has_route || is_blocked(cx, &letter, &queues, message.is_some())) {
@@ -167,7 +171,7 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         return true;
     }
     if let Some(message) = message {
-        match publish::publish_to_subscribers(cx, message) {
+        match publish::publish_to_subscribers(cx, message, may_wait) {
             Ok(Reply::Published(count)) => *work += count,
             _ if may_wait => {
                 hold(cx, letter);
@@ -192,6 +196,14 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         enqueue_dead_letter(cx, letter.delivery.with_trail(Some(Arc::new(trail))), &death.queue, &queues);
     }
     false
+}
+
+/// Whether a letter has been given up again without a client's help, and its way leads back to a queue that it has left.
+///
+/// The subscribers had it after its first death. Queues that feed each other would repeat it once for each path.
+fn is_looping(cx: &Apply<'_>, trail: &Trail, queues: &BTreeMap<ShareId, Via>) -> bool {
+    let is_revisited = |id| cx.data.shares.get(id).is_some_and(|to| trail.would_circle(&to.key.filter, DEATHS_MAX));
+    cx.data.rules.ends_dead_letter_loops && trail.automatic_deaths().nth(1).is_some() && queues.keys().any(is_revisited)
 }
 
 fn without_cycles(
@@ -220,8 +232,7 @@ fn enqueue_dead_letter(cx: &mut Apply<'_>, letter: Delivery, source: &str, queue
     let mut is_whole = true;
     for (number, (id, via)) in queues.iter().enumerate() {
         let copy = letter.clone().arriving(*via);
-        let share = cx.data.shares.get(id);
-        let obstacle = share.and_then(|share| publish::obstacle(cx, share, &copy, &room));
+        let obstacle = publish::obstacle(cx, *id, &copy, &room);
         match obstacle.or((number > 0 && !is_admitted).then_some(DiscardCause::StoreFull)) {
             Some(cause) => {
                 cx.out.trace(HolderKind::Queue, source, cause, 1);

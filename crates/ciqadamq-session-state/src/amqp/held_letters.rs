@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::dead_letters::{Permit, may_keep_dead_letter, route_dead_letter};
-use super::letters::{DeadLetter, Held};
+use super::letters::{DeadLetter, Held, Letters};
+use super::queue::NamedQueue;
 use super::route::Via;
 use crate::apply::Apply;
 use crate::sessions::Share;
@@ -26,9 +27,8 @@ pub(super) fn is_blocked(
     let sender = letter.giver.payer.as_ref().map(|payer| payer.key);
     let blocks = |(id, via): &(ShareId, Via)| {
         let may_block = |share: &&Share| share.creator().is_none_or(|user| is_only_target || sender == Some(user));
-        let share = cx.data.shares.get(id).filter(may_block);
-        share
-            .is_some_and(|share| publish::obstacle(cx, share, &letter.delivery.clone().arriving(*via), &room).is_some())
+        let copy = || letter.delivery.clone().arriving(*via);
+        cx.data.shares.get(id).filter(may_block).is_some() && publish::obstacle(cx, *id, &copy(), &room).is_some()
     };
     let copies = Demand::of_copies(queues.len().saturating_sub(1), Quota::Stored);
     queues.iter().any(blocks) || !store::fits(cx, &copies, copies.reserve_tenths())
@@ -86,6 +86,19 @@ pub(crate) fn purge_held(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) {
         cx.index.accounts.remove(payer.as_ref(), &Cost::of_waiting_dead_letters(&letters));
         sessions::trace_shared(cx, id, cause, letters.items().len());
         store::release_later(cx, letters);
+    }
+}
+
+/// Discards the letters of an `at-least-once` queue that are on their way, because a miss would bring them back.
+pub(super) fn purge_retried(cx: &mut Apply<'_>, id: ShareId) {
+    if !cx.data.rules.purges_retried_letters || !cx.data.queue(id).is_some_and(NamedQueue::holds_dead_letters) {
+        return;
+    }
+    let all = cx.data.dead_letters.edit().iter_mut().chain([cx.data.referred.edit()]);
+    for Letters { giver, waiting } in all.filter_map(|outgoing| outgoing.take_all(id)).collect::<Vec<_>>() {
+        cx.index.accounts.remove(giver.payer.as_ref(), &Cost::of_waiting_dead_letters(&waiting));
+        sessions::trace_shared(cx, id, DiscardCause::Purged, waiting.items().len());
+        store::release_later(cx, waiting);
     }
 }
 

@@ -91,19 +91,35 @@ impl Data {
         self.dead_letters.iter().chain([&*self.referred]).flat_map(Outgoing::iter).chain(held)
     }
 
-    /// The held and the referred letters, in parts of this length.
+    /// The dead letters that are in no queue's backlog, in parts of this length. Those of one queue are oldest first.
     pub(crate) fn save_letters(&self, len_max: usize) -> Vec<SavedLetters> {
         let held = self.queues().map(|(id, queue)| (id, self.giver(id), &queue.extension.held.letters));
-        let referred =
-            self.referred.by_queue.iter().map(|(id, letters)| (*id, letters.giver.clone(), &letters.waiting));
-        let mut parts: Vec<SavedLetters> = Vec::new();
-        for (id, giver, backlog) in held.chain(referred) {
+        let outgoing =
+            [&*self.referred].into_iter().chain(&*self.dead_letters).flat_map(|outgoing| outgoing.by_queue.iter());
+        let outgoing = outgoing.map(|(id, letters)| (*id, letters.giver.clone(), &letters.waiting));
+        let mut all: Vec<_> = held.chain(outgoing).collect();
+        if self.rules.holds_letters_during_restore {
+            // A retry takes the oldest of the held letters.
+            all.sort_by_key(|(id, _, backlog)| (*id, backlog.items().front().map(|first| first.payload)));
+        }
+        let mut parts = Vec::new();
+        for (id, giver, backlog) in all {
             for part in backlog.items().iter().collect::<Vec<Delivery>>().chunks(len_max) {
                 let name = self.shares.get(&id).map(|share| share.key.filter.clone());
                 parts.push(SavedLetters { id, name, giver: giver.clone(), letters: part.to_vec() });
             }
         }
         parts
+    }
+
+    /// Whether dead letters wait for an entry's budget.
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty()) && !self.are_letters_paused()
+    }
+
+    /// During a restore, the older messages of their targets may be missing still.
+    pub(super) fn are_letters_paused(&self) -> bool {
+        self.rules.holds_letters_during_restore && self.is_restoring()
     }
 }
 
@@ -155,6 +171,10 @@ impl Outgoing {
             self.by_queue.remove(&queue);
         }
         next
+    }
+
+    pub(super) fn take_all(&mut self, queue: ShareId) -> Option<Letters> {
+        self.by_queue.remove(&queue)
     }
 
     /// Removes the letters that meet a condition.

@@ -25,10 +25,23 @@ pub(crate) struct Entering<'a> {
     pub(crate) expiry_millis: Option<u64>,
     /// Its publisher learns of a refusal. Otherwise a queue that rejects it drops its own copy.
     pub(crate) is_refusable: bool,
-    /// It goes to MQTT subscribers too, of whom the state does not know the clean ones.
+    /// It goes to MQTT subscribers too.
     pub(crate) reaches_sessions: bool,
+    /// See [`crate::Publication::has_direct_recipients`]. Other commands do not say.
+    pub(crate) may_have_direct_recipients: bool,
     /// `None` for a message from MQTT, and before version 4.
     pub(crate) route: Option<&'a ExchangeRoute<'a>>,
+}
+
+impl Entering<'_> {
+    /// A message from MQTT that has no publisher who could try again, and no expiry of its own.
+    pub(crate) const PLAIN: Self = Self {
+        expiry_millis: None,
+        is_refusable: false,
+        reaches_sessions: true,
+        may_have_direct_recipients: true,
+        route: None,
+    };
 }
 
 /// The way of a message through the exchanges.
@@ -123,7 +136,7 @@ pub(super) fn enqueue_named(
     let copy = Delivery { expires_at: after_millis(cx.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
     let copy = copy.with_level_up_to(share.queue.as_ref().map_or(0, |queue| queue.extension.options.priority_max));
     cx.index.payloads.hold(copy.payload, copy.size);
-    if let Some(cause) = publish::obstacle(cx, share, &copy, room) {
+    if let Some(cause) = publish::obstacle(cx, id, &copy, room) {
         return sessions::discard_shared(cx, id, [copy], cause);
     }
     // `dispatch` applies the length limits of its own settings.

@@ -85,13 +85,7 @@ impl Policies {
         queue.settings = effective.settings;
         queue.dead_lettering = effective.dead_lettering;
         queue.extension.options = effective.options;
-        queue.extension.governed = (choice != Choice::default()).then(|| {
-            Box::new(Governed {
-                choice,
-                options: declared.options,
-                declared: declared.with_options(QueueOptions::default()),
-            })
-        });
+        queue.extension.governed = (choice != Choice::default()).then(|| Governed::new(choice, declared));
     }
 
     pub(crate) fn combine(&self, choice: &Choice) -> AppliedPolicies {
@@ -121,6 +115,12 @@ impl Policies {
         let of_kind = self.all.iter().filter(|(own, _)| own.is_operator == is_operator);
         let matching = of_kind.filter(|(_, compiled)| fits(&compiled.policy) && compiled.matches(name));
         matching.min_by_key(|(_, compiled)| Reverse(compiled.policy.priority))
+    }
+}
+
+impl Governed {
+    pub(super) fn new(choice: Choice, declared: QueueDeclaration) -> Box<Self> {
+        Box::new(Self { choice, options: declared.options, declared: declared.with_options(QueueOptions::default()) })
     }
 }
 

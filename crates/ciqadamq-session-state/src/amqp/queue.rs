@@ -152,6 +152,10 @@ impl NamedQueue {
         self.members.values().map(|member| member.consumers).sum()
     }
 
+    pub(crate) fn has_length_limit(&self) -> bool {
+        self.settings.messages_max.is_some() || self.settings.bytes_max.is_some()
+    }
+
     pub(crate) fn has_credit(&self, session: SessionId) -> bool {
         self.members.get(&session).is_some_and(|member| member.assigned < member.limit)
     }

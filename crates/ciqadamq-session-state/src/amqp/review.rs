@@ -6,8 +6,7 @@ use ciqadamq_core::{Destination, ExchangeName, POLICIES_MAX, PolicyName, QueueDe
 
 use super::dead_letters::has_many_dead_letters;
 use super::messages::give_up_overflow;
-use super::policies::Compiled;
-use super::queue::NamedQueue;
+use super::policies::{Choice, Compiled, Governed};
 use crate::apply::{Apply, Outcome};
 use crate::{Refusal, Reply, ShareId, sessions};
 
@@ -71,8 +70,13 @@ pub(super) fn govern_queue(cx: &mut Apply<'_>, id: ShareId, declared: QueueDecla
     }
     let Some(share) = cx.data.shares.get(&id).filter(|share| share.must_drop_head()) else { return true };
     let (messages, bytes) = (share.backlog.items().len() as u64, share.backlog.body_bytes());
-    if let Some(NamedQueue { settings, .. }) = cx.data.queue_mut(id) {
+    let keeps_declaration = cx.data.rules.keeps_declaration_while_shortened;
+    if let Some(queue) = cx.data.queue_mut(id) {
+        if keeps_declaration && queue.extension.governed.is_none() {
+            queue.extension.governed = Some(Governed::new(Choice::default(), queue.declaration()));
+        }
         // Until then its present size is its limit.
+        let settings = &mut queue.settings;
         settings.messages_max = settings.messages_max.map(|max| max.max(messages));
         settings.bytes_max = settings.bytes_max.map(|max| max.max(bytes));
     }

@@ -31,11 +31,17 @@ impl Apply<'_> {
                 return delayed::publish_delayed(self, *delayed, message.as_deref());
             }
             Operation::Restore(restore) => return transfer::restore_extra(self, restore.0, restore.1, &restore.2),
-            Operation::Queue(command) => return amqp::queue_command(self, command, None),
-            Operation::QueueFor(command, user) => return amqp::queue_command(self, command, Some(user)),
+            Operation::Queue(command) => return amqp::queue_command(self, command, None, None),
+            Operation::QueueFor(command, user) => return amqp::queue_command(self, command, Some(user), None),
             Operation::Resolve(ticket, resolution) => return Ok(amqp::resolve(self, *ticket, resolution)),
             Operation::SetPolicy(..) if self.data.is_restoring() => return Err(Refusal::Restoring),
             Operation::SetPolicy(name, policy) => return amqp::change_policy(self, name, policy.as_deref()),
+            Operation::Publish(None, publication) => return publish::publish_fully(self, publication, Quota::Plugin),
+            Operation::Publish(Some(handle), publication) => {
+                let publish = |cx: &mut Apply<'_>| publish::publish_fully(cx, publication, Quota::Client);
+                return publish::once(self, handle.session, publication.inbound, publish);
+            }
+            Operation::Manage(management) => return amqp::manage(self, management),
             Operation::PublishKeyed(_, keyed) => return publish::publish_keyed(self, keyed),
             Operation::Exchange(command) => return amqp::exchange_command(self, command),
             Operation::PublishRouted(_, routed) => return publish::publish_routed(self, routed, 0),
@@ -103,8 +109,9 @@ impl Apply<'_> {
         sessions::current(self, handle).ok_or(Refusal::Stale)?;
         self.requester = Some(id);
         match request {
-            Request::Publish(message, None) => return publish::publish(self, message, Quota::Client),
-            Request::Publish(message, Some(inbound)) => return publish::publish_once(self, id, message, *inbound),
+            Request::Publish(message, inbound) => {
+                return publish::once(self, id, *inbound, |cx| publish::publish(cx, message, Quota::Client));
+            }
             Request::Release(packet_id) => return Ok(Reply::Existed(sessions::release_inbound(self, id, *packet_id))),
             Request::Subscribe(subscription) => return sessions::subscribe(self, id, subscription),
             Request::Unsubscribe(key) => return Ok(Reply::Existed(sessions::unsubscribe(self, id, key))),

@@ -22,6 +22,7 @@ impl Apply<'_> {
                 Operation::PublishRouted(_, routed) | Operation::PublishWithPriority(_, routed, _) => {
                     self.addressee_of(&routed.message)
                 }
+                Operation::Publish(_, publication) => self.addressee_of(&publication.message),
                 _ => None,
             });
         self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))

@@ -3,8 +3,8 @@
 use super::Apply;
 use crate::entry::History;
 use crate::rules::Rules;
-use crate::store::Counts;
-use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, sessions, streams};
+use crate::store::{Counts, Ranking};
+use crate::{EncodingError, PayloadId, RaftGroupId, State, VersionedEntry, amqp, sessions, streams};
 
 impl State {
     /// Returns the rules that the entry's version has superseded, if it is higher.
@@ -29,7 +29,15 @@ impl Apply<'_> {
             self.prepare_restored_cursors();
             self.open_all_streams();
         }
-        if self.data.rules.keeps_backend_input && !superseded.keeps_backend_input {
+        if self.data.rules.abandons_queues && !superseded.abandons_queues {
+            sessions::note_start(self);
+        }
+        if self.data.rules.adopts_queues && !superseded.adopts_queues {
+            for id in self.index.connections.values().copied().collect::<Vec<_>>() {
+                amqp::trust_own_queues(self, id);
+            }
+        }
+        if Ranking::new(None, self.data.rules) != Ranking::new(None, superseded) {
             self.recount();
             self.index.counts = Counts::of(self.data);
         }

@@ -66,6 +66,10 @@ pub enum DiscardCause {
     MessageDropped,
     /// It is a dead letter that its queue's creator may not publish to the MQTT exchange.
     Forbidden,
+    /// Its queue is abandoned and has no room.
+    Abandoned,
+    /// It is an event that has outlived its message, and the store needs the room.
+    Outlived,
 }
 
 impl HolderKind {
@@ -101,6 +105,8 @@ impl DiscardCause {
             Self::Cycle => "cycle",
             Self::MessageDropped => "message_dropped",
             Self::Forbidden => "forbidden",
+            Self::Abandoned => "abandoned",
+            Self::Outlived => "outlived",
         }
     }
 }

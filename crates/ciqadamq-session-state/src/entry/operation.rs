@@ -6,8 +6,9 @@ use ciqadamq_core::{PolicyName, QueuePolicy};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Message,
-    QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SubscriptionKey, Ticket,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Management,
+    Message, Publication, QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SubscriptionKey, Ticket,
+    TopologyChange,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -60,6 +61,10 @@ pub enum Operation {
     Resolve(Ticket, Box<Resolution>),
     /// Sets or deletes a policy for queues and exchanges. [`crate::Reply::Existed`] says whether it existed.
     SetPolicy(PolicyName, Option<Box<QueuePolicy>>),
+    /// A message of a connection, or without a handle one of the API. This and the following operations need version 6.
+    Publish(Option<Handle>, Box<Publication>),
+    /// [`Self::Queue`] or [`Self::Exchange`] with its author.
+    Manage(Box<Management>),
 }
 
 /// What the state must know about a client, apart from [`Attach`].
@@ -122,6 +127,11 @@ impl Operation {
             Self::Queue(command) | Self::QueueFor(command, _) => command.session,
             Self::Resolve(..) | Self::SetPolicy(..) => None,
             Self::Exchange(command) => command.session,
+            Self::Publish(handle, _) => *handle,
+            Self::Manage(management) => match &management.change {
+                TopologyChange::Queue(command) => command.session,
+                TopologyChange::Exchange(command) => command.session,
+            },
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
             Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
             Self::ReportLoss(handle, _) | Self::Suspend(handle, _) => Some(*handle),
@@ -141,6 +151,7 @@ impl Operation {
             Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
             Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
             Self::PublishWithPriority(..) | Self::QueueFor(..) | Self::Resolve(..) | Self::SetPolicy(..) => 5,
+            Self::Publish(..) | Self::Manage(_) => 6,
         }
     }
 }

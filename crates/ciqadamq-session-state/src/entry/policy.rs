@@ -55,8 +55,8 @@ pub struct DeliveryPolicy {
 pub struct AccountPolicy {
     /// The memory of one user's subscriptions, queues, exchanges, bindings and routing data. 0 means no limit.
     pub account_bytes: u64,
-    /// One user's messages that wait in the backend's queues. 0 means a quarter of [`Limits::store_messages`], and at
-    /// least 10,000.
+    /// One user's messages that wait in one of the backend's queues, or under version 5 in all of them. 0 means a quarter
+    /// of [`Limits::store_messages`], and at least 10,000.
     pub input_messages: u64,
     /// Their bytes. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
     pub input_bytes: u64,
@@ -77,6 +77,21 @@ impl AccountPolicy {
             messages: quota(self.input_messages, limits.store_messages, DEFAULT_INPUT_MIN.messages),
             bytes: quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
         }
+    }
+}
+
+/// The settings of cluster version 6. The order of the fields is part of the format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackendPolicy {
+    /// One of the backend's queues is abandoned after this time without a consumer. 0 means never.
+    pub abandoned_after_secs: u32,
+}
+
+/// These values apply until the first [`crate::Change::ConfigureBackend`].
+impl Default for BackendPolicy {
+    fn default() -> Self {
+        Self { abandoned_after_secs: 3600 }
     }
 }
 

@@ -10,16 +10,17 @@
 //! | 3 | [`Policy`] and [`Operation`]: streams, work budgets, a reserve for online sessions, delayed messages, events and named queues. |
 //! | 4 | [`DeliveryPolicy`] and the operations from [`Operation::Connect`] on: one admission and one order of dropping, owners of delayed messages, affinity, events that follow acknowledgements and losses, exchanges, dead-lettering and consumer priorities. |
 //! | 5 | [`AccountPolicy`]: a backend whose queues drop nothing, users' accounts, the creators of queues, events that share the fate of their messages, dead letters that wait for the work budget or a route or enter the MQTT exchange, priorities, and the policies of queues. |
+//! | 6 | [`BackendPolicy`]: a sender's quota in each queue, abandoned queues, events that give way, the adoption of queues, and messages with a list of recipients. |
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId, Policy, Process,
-    Record, Request, StreamNotice,
+    AccountPolicy, BackendPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId,
+    Policy, Process, Record, Request, StreamNotice,
 };
 
 /// The highest cluster version that this build knows.
-pub const LATEST_VERSION: u16 = 5;
+pub const LATEST_VERSION: u16 = 6;
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +62,8 @@ pub enum Change {
     ConfigureDelivery(DeliveryPolicy),
     /// Replaces the limits of the accounts. Needs version 5.
     ConfigureAccounts(AccountPolicy),
+    /// Replaces the settings of the backend's queues. Needs version 6.
+    ConfigureBackend(BackendPolicy),
 }
 
 impl Change {
@@ -80,7 +83,8 @@ impl Change {
             }
             Self::Operation { operation, .. } => !matches!(
                 operation,
-                Operation::PublishKeyed(..)
+                Operation::Publish(..)
+                    | Operation::PublishKeyed(..)
                     | Operation::PublishRouted(..)
                     | Operation::PublishWithPriority(..)
                     | Operation::Flow(..)
@@ -99,6 +103,7 @@ impl Change {
             Self::Configure(_) => 3,
             Self::ConfigureDelivery(_) => 4,
             Self::ConfigureAccounts(_) => 5,
+            Self::ConfigureBackend(_) => 6,
         }
     }
 }

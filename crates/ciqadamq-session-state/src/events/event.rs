@@ -45,6 +45,8 @@ pub enum PushReason {
     Disconnected,
     /// [`crate::DeliveryPolicy::push_wait_secs`] have passed.
     Timeout,
+    /// The message has a list that names the user, and none of its sessions or connections has subscribed to its topic.
+    NoSession,
 }
 
 /// Why a session has lost a message.
@@ -113,6 +115,7 @@ impl PushReason {
             Self::Offline => "offline",
             Self::Disconnected => "disconnected",
             Self::Timeout => "timeout",
+            Self::NoSession => "no_session",
         }
     }
 }

@@ -131,8 +131,8 @@ fn first_loss(cx: &Apply<'_>) -> Option<(SessionId, Loss)> {
 /// Whether the store, the groups and the named queues take an event without dropping anything.
 fn has_room_for(cx: &Apply<'_>, event: &Message) -> bool {
     let matches = cx.index.matches(cx.data, &event.topic, "");
-    let Matches { route, streams, queues, .. } = &matches;
-    let copies = route.recipients.len() + route.shares.len() + streams.len() + queues.len();
+    let Matches { route, queues, .. } = &matches;
+    let copies = matches.copies();
     let usage = Usage { messages: 1, bytes: u64::from(event.size.get()) + copies as u64 * COPY_BYTES };
     let is_for_online = publish::are_all_online(cx, &matches, event.qos);
     let demand = Demand { is_for_online, ..Demand::new(usage, Quota::Event) };

@@ -10,7 +10,7 @@ use crate::state::Index;
 use crate::store::Quota;
 use crate::{
     Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, QoS,
-    Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store, streams,
+    Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store,
 };
 
 pub(crate) enum PendingEvent {
@@ -77,14 +77,16 @@ pub(super) fn event_message(cx: &Apply<'_>, event: &UserEvent, expiry_secs: u32)
 fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry: bool) {
     let payload = delivery.payload;
     let topic = delivery.event().map(MessageEvent::topic).unwrap_or_default();
-    let matches = event_recipients(cx, &topic);
+    let matches = publish::private_recipients(cx, &topic, "");
     let Matches { route, queues, .. } = &matches;
     let is_admitted = cx.data.rules.admits_events_with_messages;
     if is_admitted || admit_event_by_itself(cx, &matches) {
-        let room = if is_admitted { store::room(cx, Quota::Stored) } else { store::room(cx, Quota::Event) };
+        // Only a queue that drops no events can be closed to them.
+        let is_exempt = is_admitted && !cx.data.rules.keeps_rejecting_queues;
+        let room = store::room(cx, if is_exempt { Quota::Stored } else { Quota::Event });
         let left_millis = delivery.expires_at.saturating_sub(cx.now).max(1).unsigned_abs();
         let expiry_millis = has_own_expiry.then_some(left_millis);
-        let entering = Entering { expiry_millis, is_refusable: false, reaches_sessions: true, route: None };
+        let entering = Entering { expiry_millis, ..Entering::PLAIN };
         publish::fan_out(cx, &delivery, Some(&sessions::with_affinity_to(cx, &delivery, &topic)), route, &room);
         amqp::enqueue_all(cx, queues, &delivery, &topic, entering, &room);
     } else {
@@ -95,15 +97,6 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
         cx.out.effects.wills.extend(for_clean_sessions);
     }
     cx.out.unused.push(payload);
-}
-
-/// A stream takes only new payloads, so its readers get private copies.
-fn event_recipients(cx: &Apply<'_>, topic: &str) -> Matches {
-    let mut matches = cx.index.matches(cx.data, topic, "");
-    let streams = std::mem::take(&mut matches.streams);
-    let readers = streams::readers_of(cx, &streams);
-    matches.route.recipients.extend(readers.flat_map(|session| session.recipients(topic, "")));
-    matches
 }
 
 impl Index {

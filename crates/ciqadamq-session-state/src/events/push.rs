@@ -45,7 +45,7 @@ pub(crate) fn await_acknowledgements(
             watches.extend(watches_for(cx, message, delivery, user, &devices));
         }
     }
-    if let Some(stub) = stub.filter(|_| !receipts.is_empty()) {
+    if let Some(stub) = stub.filter(|_| !receipts.is_empty() && !cx.data.stubs.contains_key(&delivery.payload)) {
         let size = stub.0.len() as u32;
         let stored = store::store(cx, stub, size);
         cx.data.stubs.edit().insert(delivery.payload, (stored, size));
@@ -54,11 +54,24 @@ pub(crate) fn await_acknowledgements(
     for (key, watch) in watches {
         if watch.connected.is_empty() {
             push(cx, watch, PushReason::Offline);
-        } else {
+        } else if !cx.data.reports.watches.contains_key(&key) {
+            // A wildcard subscriber gets a copy for each user of a list, and one watch for all of them.
             index_watch(cx.index, key, &watch);
             cx.data.reports.edit().watches.insert(key, watch);
         }
     }
+}
+
+/// Whether the backend takes the push events that this message causes for a user.
+pub(crate) fn wants_push(cx: &Apply<'_>, message: &Message, userid: &str) -> bool {
+    is_reported(cx, message) && cx.index.has_match(&EventTopic::Offline.of(userid))
+}
+
+/// Publishes the push event for the user of a list whose copy this is.
+pub(crate) fn push_without_session(cx: &mut Apply<'_>, message: &Message, delivery: &Delivery) {
+    let kind = MessageEventKind::Push(PushReason::NoSession);
+    let event = event(cx, kind, delivery, delivery.userid().unwrap_or_default().into(), None);
+    report(cx, delivery, event, publish::has_own_expiry(cx, message));
 }
 
 /// Call it before the slot changes.
@@ -81,7 +94,8 @@ pub(crate) fn note_acknowledgement(cx: &mut Apply<'_>, id: SessionId, position: 
         let (payload, size) =
             cx.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
         let expires_at = after(cx.now, cx.data.policy.message_expiry_secs);
-        report(cx, &Delivery { payload, size, expires_at, ..Delivery::default() }, event, false);
+        let content = Delivery { payload, size, expires_at, ..Delivery::default() };
+        report(cx, &content.with_userid(delivery.shared_userid()), event, false);
         release_unneeded_stub(cx, of_user.0);
     }
     take_watch(cx, of_user);

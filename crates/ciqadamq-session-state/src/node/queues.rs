@@ -5,8 +5,8 @@ use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, Qu
 use super::Connection;
 use super::proposer::Purpose;
 use crate::{
-    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Node, Operation, ProposeError,
-    QueueCommand, QueueFlow, RoutedMessage, SessionIdentity, ShareId, State,
+    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Management, Node, Operation,
+    ProposeError, Publication, QueueCommand, QueueFlow, RoutedMessage, SessionIdentity, ShareId, State, TopologyChange,
 };
 
 impl Node {
@@ -41,6 +41,34 @@ impl Node {
         priority: u8,
     ) -> Result<u64, ProposeError> {
         self.operate_for(id, addressee, |handle| Operation::PublishWithPriority(handle, Box::new(message), priority))
+    }
+
+    /// Proposes a connection's message with a list of users or other details. Needs version 6.
+    pub fn publish(
+        &mut self,
+        id: ConnectionId,
+        publication: Publication,
+        addressee: Option<SessionIdentity>,
+    ) -> Result<u64, ProposeError> {
+        self.operate_for(id, addressee, |handle| Operation::Publish(Some(handle), Box::new(publication)))
+    }
+
+    /// [`Self::request_queue`] for a queue whose creator has this name, and is disabled or deleted. Needs version 6.
+    pub fn adopt_queue(
+        &mut self,
+        id: ConnectionId,
+        name: &str,
+        request: QueueRequest,
+        retired_creator: &str,
+    ) -> Result<u64, ProposeError> {
+        self.flush(id);
+        self.operate(id, |handle| {
+            let change = TopologyChange::Queue(QueueCommand { session: Some(handle), name: name.into(), request });
+            Operation::Manage(Box::new(Management {
+                retired_creator: Some(retired_creator.into()),
+                ..Management::new(change)
+            }))
+        })
     }
 
     /// Proposes a change after the connection's settlements, and returns its sequence number. Needs version 4.

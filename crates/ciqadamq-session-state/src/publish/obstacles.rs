@@ -1,61 +1,77 @@
 //! Why a group or a named queue does not take a message, and when that refuses the message for all its recipients.
 
+use std::collections::BTreeSet;
+
 use crate::amqp::{Entering, NamedQueue};
 use crate::apply::Apply;
 use crate::events::EventTopic;
 use crate::sessions::Share;
-use crate::store::{Cost, Quota, Room};
-use crate::{Delivery, DiscardCause, Matches, Message, Refusal, amqp, events, store};
+use crate::store::{Cost, Quota, Room, Sender};
+use crate::{
+    Delivery, DiscardCause, HolderKind, Matches, Message, Refusal, Service, ShareId, Usage, amqp, events, sessions,
+    store,
+};
+
+/// The queues that would have refused a message, and miss it instead because they are abandoned.
+pub(super) type Missed = Vec<ShareId>;
 
 /// Refuses a message whose publisher learns of that, if its sender or one of its queues has reached a limit.
 ///
 /// A user's queue refuses only what that user has sent, or what is meant for it alone. It misses other messages.
+/// `copies` says how often the publication puts the message into a queue.
 pub(super) fn check_recipients(
     cx: &mut Apply<'_>,
     message: &Message,
     matches: &Matches,
     quota: Quota,
     entering: Entering<'_>,
-) -> Result<(), Refusal> {
+    copies: impl Fn(ShareId) -> u64,
+) -> Result<Missed, Refusal> {
     check_sender(cx, message, matches)?;
     if let Some(headers) = amqp::routing_headers_to_keep(cx, &matches.queues, entering) {
         amqp::check_routing_headers(cx, headers)?;
     }
     if matches.queues.is_empty() && matches.route.shares.is_empty() {
-        return Ok(());
+        return Ok(Missed::new());
     }
     let room = store::room(cx, quota);
-    let bytes = entering.route.and_then(|route| route.body_bytes).unwrap_or(message.size.get());
-    let is_only_recipient = !entering.reaches_sessions && matches.queues.len() == 1;
+    let bytes = u64::from(entering.route.and_then(|route| route.body_bytes).unwrap_or(message.size.get()));
     let sender = cx.sender.as_ref().map(|sender| sender.payer.key);
-    let may_refuse = |share: &&Share| share.creator().is_none_or(|user| is_only_recipient || sender == Some(user));
-    let mut shares = shares_of(cx, matches).filter(may_refuse);
-    let refusal = shares.find_map(|share| Some((share.label(), limit_reached(cx, share, bytes.into(), &room)?)));
-    drop(shares);
-    let Some(((holder, name), cause)) = refusal else { return Ok(()) };
-    cx.out.refuse(holder, &name, cause);
-    Err(Refusal::StoreFull)
+    let is_only_recipient = |share: &Share| match entering.reaches_sessions {
+        true => !entering.may_have_direct_recipients && share.kind().is_rejecting && matches.count() == 1,
+        false => matches.queues.len() == 1,
+    };
+    refuse_or_miss(cx, matches, |cx, id, share| {
+        let may_refuse = share.creator().is_none_or(|user| is_only_recipient(share) || sender == Some(user));
+        let added = || Usage { messages: copies(id), bytes: copies(id) * bytes };
+        may_refuse.then(|| limit_reached(cx, share, added(), &room))?
+    })
 }
 
 /// Refuses a user's delayed message that the backend's queues would not take now. They must take it when it is due.
 pub(crate) fn check_delayed_input(cx: &mut Apply<'_>, message: &Message) -> Result<(), Refusal> {
-    cx.sender = store::sender_of(cx, message, Quota::Client);
-    if cx.sender.is_none() {
+    if store::sender_of(cx, message, Quota::Client).is_none() {
         return Ok(());
     }
     let matches = cx.index.matches(cx.data, &message.topic, &message.publisher);
+    set_sender(cx, message, &matches, Quota::Client);
     check_sender(cx, message, &matches)?;
     let room = store::room(cx, Quota::Client);
-    let closed = shares_of(cx, &matches).find(|share| room.is_closed(share)).map(Share::label);
-    let Some((holder, name)) = closed else { return Ok(()) };
-    cx.out.refuse(holder, &name, DiscardCause::BackendFull);
-    Err(Refusal::StoreFull)
+    refuse_or_miss(cx, &matches, |_, _, share| room.is_closed(share).then_some(DiscardCause::BackendFull)).map(drop)
+}
+
+/// Notes who pays for a message, and in which of its queues.
+pub(super) fn set_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches, quota: Quota) {
+    let has_queues = !matches.queues.is_empty() || !matches.route.shares.is_empty();
+    let pays_for_events = !cx.data.rules.limits_senders_per_queue && cx.index.has_event_takers();
+    let sender = if has_queues || pays_for_events { store::sender_of(cx, message, quota) } else { None };
+    cx.sender = sender.map(|sender| Sender { service_min: best_service(cx, matches), ..sender });
 }
 
 /// Why a group or a queue misses a message. `None` if it takes it.
-pub(crate) fn obstacle(cx: &Apply<'_>, share: &Share, copy: &Delivery, room: &Room) -> Option<DiscardCause> {
-    let is_over_quota = cx.sender.as_ref().is_some_and(|sender| sender.is_over_quota);
-    if is_over_quota && copy.event().is_none() && share.kind().is_backend {
+pub(crate) fn obstacle(cx: &Apply<'_>, id: ShareId, copy: &Delivery, room: &Room) -> Option<DiscardCause> {
+    let share = cx.data.shares.get(&id)?;
+    if copy.event().is_none() && store::is_over_quota_in(cx, id, share) {
         return Some(DiscardCause::InputQuota);
     }
     if let Some(user) = share.creator().filter(|_| copy.is_dead_letter())
@@ -63,28 +79,63 @@ pub(crate) fn obstacle(cx: &Apply<'_>, share: &Share, copy: &Delivery, room: &Ro
     {
         return Some(DiscardCause::AccountFull);
     }
-    limit_reached(cx, share, u64::from(copy.size) - copy.envelope_bytes(), room)
+    // Waiting events give way by themselves, unless their queue drops nothing.
+    let is_exempt = cx.data.rules.drops_outlived_events && copy.event().is_some() && !share.kind().is_rejecting;
+    let room = if is_exempt { &room.without_refusals() } else { room };
+    let added = Usage { messages: 1, bytes: u64::from(copy.size) - copy.envelope_bytes() };
+    match limit_reached(cx, share, added, room)? {
+        DiscardCause::BackendFull if may_miss(cx, share) => Some(DiscardCause::Abandoned),
+        cause => Some(cause),
+    }
 }
 
-/// Applies the sender's quota, if the message or its push events may wait in the backend's queues.
-fn check_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches) -> Result<(), Refusal> {
-    if cx.sender.as_ref().is_none_or(|sender| !sender.is_over_quota) {
-        return Ok(());
+/// The abandoned queues among the recipients of a message that another of the backend's queues takes.
+pub(super) fn abandoned_queues(cx: &Apply<'_>, matches: &Matches) -> Missed {
+    if best_service(cx, matches) == Service::Abandoned {
+        return Missed::new();
     }
+    shares_of(cx, matches).filter(|(_, share)| may_miss(cx, share)).map(|(id, _)| id).collect()
+}
+
+/// Applies the sender's quota.
+fn check_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches) -> Result<(), Refusal> {
+    let Some(sender) = cx.sender.as_ref().filter(|sender| sender.is_over_quota) else { return Ok(()) };
     let has_devices = !matches.route.recipients.is_empty() || matches.readers > 0;
     let may_push = has_devices && events::is_reported(cx, message) && cx.index.has_takers_of(EventTopic::Offline);
-    let is_input = shares_of(cx, matches).any(|share| share.kind().is_backend);
-    if is_input || may_push { store::check_input_quota(cx) } else { Ok(()) }
+    let is_over_quota = shares_of(cx, matches).any(|(id, share)| store::is_over_quota_in(cx, id, share));
+    if is_over_quota || may_push && !cx.data.rules.limits_senders_per_queue {
+        cx.out.refuse(HolderKind::User, &sender.payer.userid, DiscardCause::InputQuota);
+        return Err(Refusal::StoreFull);
+    }
+    Ok(())
 }
 
-/// `bytes` is what the message counts as against the queue's own limits.
-fn limit_reached(cx: &Apply<'_>, share: &Share, bytes: u64, room: &Room) -> Option<DiscardCause> {
-    let rejecting = share.queue.as_deref().filter(|queue| queue.settings.rejects_publish);
-    let is_full = |queue: &NamedQueue| {
-        let held = &queue.extension.held.letters;
-        queue.overflows(&share.backlog, 1 + held.items().len() as u64, bytes + held.body_bytes())
+/// Refuses a message for the first queue that has a `limit`, unless that queue is abandoned and can miss the message.
+fn refuse_or_miss(
+    cx: &mut Apply<'_>,
+    matches: &Matches,
+    limit: impl Fn(&Apply<'_>, ShareId, &Share) -> Option<DiscardCause>,
+) -> Result<Missed, Refusal> {
+    let limited: Vec<_> = shares_of(cx, matches).filter_map(|(id, share)| Some((id, limit(cx, id, share)?))).collect();
+    let abandoned = if limited.is_empty() { Missed::new() } else { abandoned_queues(cx, matches) };
+    let abandoned = BTreeSet::from_iter(abandoned);
+    let Some((id, cause)) = limited.iter().find(|(id, _)| !abandoned.contains(id)) else {
+        return Ok(limited.into_iter().map(|(id, _)| id).collect());
     };
-    if rejecting.is_some_and(is_full) {
+    if let Some((holder, name)) = cx.data.shares.get(id).map(Share::label) {
+        cx.out.refuse(holder, &name, *cause);
+    }
+    Err(Refusal::StoreFull)
+}
+
+/// `added` is what the message counts as against the queue's own limits.
+fn limit_reached(cx: &Apply<'_>, share: &Share, added: Usage, room: &Room) -> Option<DiscardCause> {
+    let rejecting = share.queue.as_deref().filter(|queue| queue.settings.rejects_publish);
+    let is_too_long = |queue: &NamedQueue| {
+        let held = &queue.extension.held.letters;
+        queue.overflows(&share.backlog, added.messages + held.items().len() as u64, added.bytes + held.body_bytes())
+    };
+    if rejecting.is_some_and(is_too_long) {
         return Some(DiscardCause::LengthLimit);
     }
     if room.is_closed(share) {
@@ -93,12 +144,27 @@ fn limit_reached(cx: &Apply<'_>, share: &Share, bytes: u64, room: &Room) -> Opti
     if amqp::holds_too_much(cx, share) {
         return Some(DiscardCause::AccountFull);
     }
-    // A queue that is full by itself drops its oldest message instead.
-    let is_user_full = |user: &u64| room.is_user_full(cx.index.counts.user_load(*user));
-    let user = share.creator().filter(is_user_full);
-    user.filter(|_| !room.is_full(share.backlog.load(), share.kind())).map(|_| DiscardCause::AccountFull)
+    let is_full = || room.is_full(share.backlog.load(), share.kind());
+    if rejecting.is_some() && room.keeps_rejecting(share.kind()) && is_full() {
+        return Some(DiscardCause::QueueFull);
+    }
+    // Any other queue that is full by itself drops its oldest message instead.
+    let is_user_full = share.creator().is_some_and(|user| room.is_user_full(cx.index.counts.user_load(user)));
+    (is_user_full && !is_full()).then_some(DiscardCause::AccountFull)
 }
 
-fn shares_of<'s>(cx: &'s Apply<'_>, matches: &'s Matches) -> impl Iterator<Item = &'s Share> {
-    matches.queues.iter().chain(&matches.route.shares).filter_map(|id| cx.data.shares.get(id))
+/// Whether one of the backend's queues is abandoned, and has not asked to refuse messages.
+fn may_miss(cx: &Apply<'_>, share: &Share) -> bool {
+    let kind = share.kind();
+    kind.is_backend && !kind.is_rejecting && sessions::service_of(cx, share) == Service::Abandoned
+}
+
+/// How well the best served of the backend's queues among the recipients is read.
+fn best_service(cx: &Apply<'_>, matches: &Matches) -> Service {
+    let of_backend = shares_of(cx, matches).filter(|(_, share)| share.kind().is_backend);
+    of_backend.map(|(_, share)| sessions::service_of(cx, share)).max().unwrap_or(Service::Abandoned)
+}
+
+fn shares_of<'s>(cx: &'s Apply<'_>, matches: &'s Matches) -> impl Iterator<Item = (ShareId, &'s Share)> {
+    matches.queues.iter().chain(&matches.route.shares).filter_map(|id| Some((*id, cx.data.shares.get(id)?)))
 }

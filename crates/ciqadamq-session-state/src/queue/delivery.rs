@@ -21,7 +21,7 @@ pub struct Delivery {
     pub qos: QoS,
     /// The RETAIN flag to send it with.
     pub retain: bool,
-    /// Its topic has a fan-out prefix. Set from version 4 on.
+    /// Its topic has a fan-out prefix, or it has a list of several users. Set from version 4 on.
     pub(crate) is_fanout: bool,
     pub(crate) extra: Option<Box<Extra>>,
 }
@@ -34,6 +34,7 @@ pub(crate) struct Extra {
     affinity: Option<u32>,
     event: Option<Arc<MessageEvent>>,
     trail: Option<Arc<Trail>>,
+    userid: Option<Arc<str>>,
 }
 
 /// The group that a message came from, and the message's flags there.
@@ -70,6 +71,12 @@ impl Delivery {
         self.extra.as_ref()?.event.as_deref()
     }
 
+    /// For a message with a list: the user whose copy this is. It takes the place of [`crate::USERID_LEVEL`] in the
+    /// content's topic and routing key, also in an event about the message.
+    pub fn userid(&self) -> Option<&str> {
+        self.extra.as_ref()?.userid.as_deref()
+    }
+
     /// Whether it came from a group or a named queue.
     pub fn is_shared(&self) -> bool {
         self.source().is_some()
@@ -78,6 +85,7 @@ impl Delivery {
     /// The first cluster version that can encode it.
     pub fn version(&self) -> u16 {
         match self.marks() {
+            _ if self.userid().is_some() => 6,
             Some(_) => 5,
             None if self.needs_long_encoding() => 4,
             None => 1,
@@ -127,9 +135,21 @@ impl Delivery {
         self
     }
 
+    pub(crate) fn with_userid(mut self, userid: Option<Arc<str>>) -> Self {
+        if userid.is_some() {
+            self.extra.get_or_insert_default().userid = userid;
+        }
+        self
+    }
+
+    pub(crate) fn shared_userid(&self) -> Option<Arc<str>> {
+        self.extra.as_ref()?.userid.clone()
+    }
+
     /// An event about this message.
     pub(crate) fn to_event(&self, event: MessageEvent) -> Self {
-        let extra = Some(Box::new(Extra { event: Some(Arc::new(event)), ..Extra::default() }));
+        let extra =
+            Some(Box::new(Extra { event: Some(Arc::new(event)), userid: self.shared_userid(), ..Extra::default() }));
         Self { qos: QoS::AtLeastOnce, retain: false, is_fanout: false, extra, ..*self }
     }
 
@@ -146,9 +166,15 @@ impl Delivery {
 
     /// The same message with other flags, and without its source.
     pub(crate) fn with(&self, qos: QoS, retain: bool, ids: &[u32]) -> Self {
-        let event = self.extra.as_ref().and_then(|extra| extra.event.clone());
-        let trail = self.extra.as_ref().and_then(|extra| extra.trail.clone());
-        Self { qos, retain, extra: Extra::boxed(ids.into(), None, self.affinity(), event), ..*self }.with_trail(trail)
+        let extra = match self.extra.as_deref() {
+            None if ids.is_empty() => None,
+            None => Extra::of(ids.into(), None).boxed(),
+            Some(Extra { affinity, event, trail, userid, .. }) => {
+                let (event, trail, userid) = (event.clone(), trail.clone(), userid.clone());
+                Extra { ids: ids.into(), source: None, affinity: *affinity, event, trail, userid }.boxed()
+            }
+        };
+        Self { qos, retain, extra, ..*self }
     }
 
     /// A member's copy of a group's message. It can return to the group.
@@ -164,25 +190,19 @@ impl Delivery {
 }
 
 impl Extra {
-    pub(crate) fn of_ids(ids: Box<[u32]>) -> Self {
-        Self { ids, ..Self::default() }
+    pub(super) fn of(ids: Box<[u32]>, userid: Option<Arc<str>>) -> Self {
+        Self { ids, userid, ..Self::default() }
     }
 
-    /// The Subscription Identifiers, if it holds nothing else.
-    pub(crate) fn only_ids(&self) -> Option<&[u32]> {
-        let Self { ids, source: None, affinity: None, event: None, trail: None } = self else { return None };
-        Some(ids)
+    /// The Subscription Identifiers and the userid, if it holds nothing else.
+    pub(super) fn packable(&self) -> Option<(&[u32], Option<&str>)> {
+        let Self { ids, source: None, affinity: None, event: None, trail: None, userid } = self else { return None };
+        Some((ids, userid.as_deref()))
     }
 
     /// `None` if every field is empty.
-    fn boxed(
-        ids: Box<[u32]>,
-        source: Option<Source>,
-        affinity: Option<u32>,
-        event: Option<Arc<MessageEvent>>,
-    ) -> Option<Box<Self>> {
-        let is_empty = ids.is_empty() && source.is_none() && affinity.is_none() && event.is_none();
-        (!is_empty).then(|| Box::new(Self { ids, source, affinity, event, trail: None }))
+    fn boxed(self) -> Option<Box<Self>> {
+        (self.packable() != Some((&[], None))).then(|| Box::new(self))
     }
 }
 
@@ -221,6 +241,15 @@ enum EncodedExtra<'a> {
         trail: Cow<'a, Trail>,
         marks: Cow<'a, Marks>,
     },
+    Version6 {
+        ids: Cow<'a, [u32]>,
+        source: Option<Source>,
+        is_fanout: bool,
+        affinity: Option<u32>,
+        event: Option<Cow<'a, MessageEvent>>,
+        trail: Option<(Cow<'a, Trail>, Cow<'a, Marks>)>,
+        userid: Cow<'a, str>,
+    },
 }
 
 impl Serialize for Delivery {
@@ -229,7 +258,10 @@ impl Serialize for Delivery {
         let ids = Cow::Borrowed(self.subscription_ids());
         let source = self.source();
         let event = self.event().map(Cow::Borrowed);
-        let extra = if let Some((trail, marks)) = self.trail().zip(self.marks()) {
+        let extra = if let Some(userid) = self.userid().map(Cow::Borrowed) {
+            let trail = self.trail().map(|trail| (Cow::Borrowed(trail), Cow::Borrowed(&trail.marks)));
+            EncodedExtra::Version6 { ids, source, is_fanout, affinity: self.affinity(), event, trail, userid }
+        } else if let Some((trail, marks)) = self.trail().zip(self.marks()) {
             // Only named queues keep a trail, and they have no affinity.
             EncodedExtra::Version5 {
                 ids,
@@ -254,23 +286,29 @@ impl Serialize for Delivery {
 impl<'de> Deserialize<'de> for Delivery {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Encoded { payload, size, expires_at, qos, retain, extra } = Encoded::deserialize(deserializer)?;
-        let plain = Self { payload, size, expires_at, qos, retain, is_fanout: false, extra: None };
-        Ok(match extra {
-            EncodedExtra::None => plain,
-            EncodedExtra::Version1 { ids, source } => {
-                Self { extra: Extra::boxed(ids.into(), source, None, None), ..plain }
-            }
+        let shared_event = |event: Option<Cow<'_, MessageEvent>>| event.map(|event| Arc::new(event.into_owned()));
+        let marked = |(trail, marks): (Cow<'_, Trail>, Cow<'_, Marks>)| {
+            Arc::new(Trail { marks: marks.into_owned(), ..trail.into_owned() })
+        };
+        let (is_fanout, extra) = match extra {
+            EncodedExtra::None => (false, Extra::default()),
+            EncodedExtra::Version1 { ids, source } => (false, Extra { source, ..Extra::of(ids.into(), None) }),
             EncodedExtra::Version4 { ids, source, is_fanout, affinity, event, trail } => {
-                let event = event.map(|event| Arc::new(event.into_owned()));
                 let trail = trail.map(|trail| Arc::new(trail.into_owned()));
-                Self { is_fanout, extra: Extra::boxed(ids.into(), source, affinity, event), ..plain }.with_trail(trail)
+                (
+                    is_fanout,
+                    Extra { ids: ids.into(), source, affinity, event: shared_event(event), trail, userid: None },
+                )
             }
             EncodedExtra::Version5 { ids, source, is_fanout, event, trail, marks } => {
-                let event = event.map(|event| Arc::new(event.into_owned()));
-                let trail = Arc::new(Trail { marks: marks.into_owned(), ..trail.into_owned() });
-                Self { is_fanout, extra: Extra::boxed(ids.into(), source, None, event), ..plain }
-                    .with_trail(Some(trail))
+                let trail = Some(marked((trail, marks)));
+                (is_fanout, Extra { source, event: shared_event(event), trail, ..Extra::of(ids.into(), None) })
             }
-        })
+            EncodedExtra::Version6 { ids, source, is_fanout, affinity, event, trail, userid } => {
+                let extra = Extra::of(ids.into(), Some(userid.into()));
+                (is_fanout, Extra { source, affinity, event: shared_event(event), trail: trail.map(marked), ..extra })
+            }
+        };
+        Ok(Self { payload, size, expires_at, qos, retain, is_fanout, extra: extra.boxed() })
     }
 }

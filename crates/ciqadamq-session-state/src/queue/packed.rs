@@ -157,7 +157,7 @@ impl Packed {
         Some(removed)
     }
 
-    fn iter_from(&self, at: usize) -> impl Iterator<Item = Delivery> + use<'_> {
+    pub(crate) fn iter_from(&self, at: usize) -> impl Iterator<Item = Delivery> + use<'_> {
         let front = self.front.clone().filter(|_| at == 0);
         let end = (self.chunks.len(), 0);
         let (chunk, skipped) = if at < self.len() { self.locate(at.saturating_sub(1)).unwrap_or(end) } else { end };

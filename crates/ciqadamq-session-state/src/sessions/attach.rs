@@ -12,7 +12,7 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{Quota, window_max};
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Handle, Owner, Refusal, Reply, Session, SessionId,
-    SessionIdentity, events, store, streams,
+    SessionIdentity, amqp, events, store, streams,
 };
 
 pub(crate) fn attach(
@@ -82,6 +82,9 @@ pub(crate) fn attach(
     let handle = session.handle();
     cx.data.sessions.edit().insert(session.id, session);
     streams::move_reader(cx, handle.session, reader);
+    if role == Role::Superuser {
+        amqp::trust_own_queues(cx, handle.session);
+    }
     refill(cx, handle.session);
     if let Some(userid) = &attach.owner.userid {
         events::device_connected(cx, userid);

@@ -1,10 +1,14 @@
 //! Takes messages from sessions and groups for a full store.
 
 use super::discards::discard_shared;
+use super::groups::holds_up_to;
 use super::lifecycle::{check_deadlines, close};
 use crate::apply::Apply;
 use crate::queue::Class;
-use crate::{Blob, CloseReason, DiscardCause, DropReason, LossReason, QoS, SessionId, ShareId, store};
+use crate::streams::next_in;
+use crate::{
+    Blob, CloseReason, Delivery, DiscardCause, DropReason, LossReason, PayloadId, QoS, SessionId, ShareId, store,
+};
 
 /// Returns whether it has dropped a message that the client had not received.
 pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId) -> bool {
@@ -67,4 +71,22 @@ pub(crate) fn drop_events(cx: &mut Apply<'_>, id: ShareId, position: usize, coun
 pub(crate) fn drop_oldest(cx: &mut Apply<'_>, id: SessionId) {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     cx.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);
+}
+
+pub(crate) fn set_event_cursor(cx: &mut Apply<'_>, id: ShareId, position: usize) {
+    if let Some(share) = cx.data.shares.edit().get_mut(&id) {
+        share.event_cursor = position;
+    }
+}
+
+/// Whether a session of a user, one of its streams or one of its groups has a message that is as old as this one.
+pub(crate) fn may_hold(cx: &Apply<'_>, userid: &str, payload: PayloadId) -> bool {
+    let is_as_old = |first: Option<&Delivery>| first.is_some_and(|first| first.payload <= payload);
+    cx.index.sessions_with_userid(cx.data, userid).any(|session| {
+        let unread = next_in(&cx.data.streams.unread_lanes(session), session.cursor);
+        let mut groups = session.shares.iter().filter_map(|id| cx.data.shares.get(id));
+        holds_up_to(session, payload)
+            || is_as_old(unread.map(|broadcast| &broadcast.delivery))
+            || groups.any(|group| is_as_old(group.backlog.items().front()))
+    })
 }

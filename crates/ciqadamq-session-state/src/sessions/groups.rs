@@ -58,7 +58,7 @@ pub(crate) fn enqueue_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery
     let Some(share) = cx.data.shares.get(&id) else { return };
     cx.index.payloads.hold(delivery.payload, delivery.size);
     let were_members_busy = !share.backlog.items().is_empty();
-    match publish::obstacle(cx, share, &delivery, room) {
+    match publish::obstacle(cx, id, &delivery, room) {
         Some(cause) => discard_shared(cx, id, [delivery], cause),
         None => append_shared(cx, id, delivery, room),
     }
@@ -204,7 +204,7 @@ pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: 
 }
 
 /// Whether a session has a message that is at most as new as this one.
-fn holds_up_to(session: &Session, last: PayloadId) -> bool {
+pub(super) fn holds_up_to(session: &Session, last: PayloadId) -> bool {
     let oldest = session.in_flight().map(|(_, sent)| sent).chain(session.backlog.items().front()).next();
     oldest.is_some_and(|oldest| oldest.payload <= last)
 }

@@ -6,6 +6,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use crate::collections::Counted;
 use crate::routes::Subscriber;
 use crate::state::{Data, Index};
+use crate::store::user_key;
 use crate::timers::Timer;
 use crate::{Epoch, Options, Process, Session, SessionId, Subscription, streams};
 
@@ -79,6 +80,15 @@ impl Index {
     pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
         let candidates = with_key(&self.users, hash(username)).filter_map(|id| data.sessions.get(&id));
         candidates.filter(move |session| *session.owner.username == *username)
+    }
+
+    pub(crate) fn sessions_with_userid<'a>(
+        &'a self,
+        data: &'a Data,
+        userid: &str,
+    ) -> impl Iterator<Item = &'a Session> {
+        let candidates = with_key(&self.owners, user_key(userid)).filter_map(|id| data.sessions.get(&id));
+        candidates.filter(move |session| session.owner.userid.as_deref() == Some(userid))
     }
 }
 

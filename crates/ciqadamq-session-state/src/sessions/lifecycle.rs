@@ -5,6 +5,7 @@ use ciqadamq_core::Revision;
 use super::discards::trace_session;
 use super::groups::take_back;
 use super::index::unlist_session;
+use super::service::service_clock;
 use super::subscribe::unsubscribe;
 use super::wills::{clear_will, make_will_due};
 use crate::apply::Apply;
@@ -62,6 +63,7 @@ pub(super) fn close_at(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason, s
 fn unlink(cx: &mut Apply<'_>, id: SessionId, leave: Leave, since: Millis) {
     let epoch = Epoch(cx.data.next_id());
     let lags = streams::lags(cx, id);
+    let clock = service_clock(cx);
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let reader = session.reader();
     let Some(link) = session.link.take() else { return };
@@ -80,7 +82,7 @@ fn unlink(cx: &mut Apply<'_>, id: SessionId, leave: Leave, since: Millis) {
     }
     for share in session.shares.iter() {
         if let Some(share) = cx.data.shares.edit().get_mut(share) {
-            share.online.remove(&id);
+            share.remove_online(id, clock);
         }
     }
     if let Some(userid) = session.owner.userid.clone() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::delivery::offer_shared;
+use super::service::service_clock;
 use super::share::Share;
 use crate::amqp::{NamedQueue, Trail};
 use crate::apply::Apply;
@@ -12,7 +13,7 @@ use crate::{Delivery, SessionId, ShareId, SubscriptionKey};
 
 pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: NamedQueue) -> ShareId {
     let id = ShareId(cx.data.next_id());
-    let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None });
+    let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None }, service_clock(cx));
     queue.owner.and_then(|owner| cx.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
     share.queue = Owned::new(Some(Box::new(queue)));
     cx.data.shares.edit().insert(id, share);
@@ -25,9 +26,10 @@ pub(crate) fn remove_named(cx: &mut Apply<'_>, id: ShareId) -> Option<Share> {
 }
 
 pub(crate) fn set_consuming(cx: &mut Apply<'_>, id: ShareId, session: SessionId, is_consuming: bool) {
+    let clock = service_clock(cx);
     match cx.data.shares.edit().get_mut(&id) {
         Some(share) if is_consuming => drop(share.online.insert(session)),
-        Some(share) => drop(share.online.remove(&session)),
+        Some(share) => share.remove_online(session, clock),
         None => {}
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lifecycle::{check_deadlines, close_at, cost_of};
+use super::service::note_start;
 use crate::apply::{Apply, Outcome};
 use crate::state::Data;
 use crate::types::after;
@@ -52,6 +53,7 @@ pub(crate) fn join(cx: &mut Apply<'_>, process: Process, replaces: Option<u64>) 
     let member = Member { boot: process.boot, sequence: 0, is_down: false, seen: cx.now };
     cx.data.members.edit().insert(process.node, member);
     if process == cx.leader {
+        note_start(cx);
         amqp::renew_queues_after_start(cx);
     }
 }

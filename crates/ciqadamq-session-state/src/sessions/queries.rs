@@ -4,7 +4,6 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use super::index::{hash, with_key};
 use crate::state::Data;
-use crate::store::user_key;
 use crate::{
     ConnectionId, Delivery, DueWill, GroupSummary, Handle, Process, Recipient, Session, SessionId, ShareId, State,
     SubscriptionKey,
@@ -50,7 +49,7 @@ impl State {
 
     /// The sessions with this userid.
     pub fn sessions_with_userid(&self, userid: &str) -> impl Iterator<Item = &Session> {
-        self.sessions_with_key(user_key(userid)).filter(move |session| session.owner.userid.as_deref() == Some(userid))
+        self.index.sessions_with_userid(&self.data, userid)
     }
 
     /// The Will of this Client Identifier that waits to be published.

@@ -185,7 +185,7 @@ impl Session {
     }
 
     pub(crate) fn kind(&self) -> QueueKind {
-        QueueKind { lengths: Some(1), is_online: self.link.is_some(), is_backend: self.holds_backend_input() }
+        QueueKind { is_backend: self.holds_backend_input(), ..QueueKind::of_device(self.link.is_some()) }
     }
 
     pub(crate) fn copies_of(&self, broadcast: &Broadcast) -> impl Iterator<Item = Delivery> + use<> {

@@ -37,10 +37,17 @@ pub(crate) struct Share {
     /// Version 4 encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) pins: BTreeMap<u32, (SessionId, PayloadId)>,
+    /// When it was created, last had a consumer, or was last polled. Version 6 encodes this and the next field.
+    #[serde(skip)]
+    pub(crate) served_at: Millis,
+    /// The position in the backlog at which the search for an outlived event continues.
+    #[serde(skip)]
+    pub(crate) event_cursor: usize,
 }
 
 impl Share {
-    pub(crate) fn new(key: SubscriptionKey) -> Self {
+    /// `clock` is [`service_clock`].
+    pub(super) fn new(key: SubscriptionKey, clock: Millis) -> Self {
         Self {
             key,
             backlog: Backlog::default(),
@@ -51,6 +58,8 @@ impl Share {
             online: BTreeSet::new(),
             users: BTreeMap::new(),
             pins: BTreeMap::new(),
+            served_at: clock,
+            event_cursor: 0,
         }
     }
 
@@ -66,6 +75,13 @@ impl Share {
         self.note_role(member);
     }
 
+    /// `clock` is [`service_clock`].
+    pub(super) fn remove_online(&mut self, session: SessionId, clock: Millis) {
+        if self.online.remove(&session) {
+            self.served_at = clock;
+        }
+    }
+
     pub(crate) fn note_role(&mut self, session: &Session) {
         if session.standing.role == Role::User {
             self.users.insert(session.id, session.limited_user());
@@ -79,13 +95,14 @@ impl Share {
         match self.queue.as_deref() {
             Some(NamedQueue { settings, user, .. }) => {
                 let outlives_consumers = !settings.is_exclusive && (settings.is_durable || !settings.is_auto_delete);
-                QueueKind { lengths: None, is_online, is_backend: outlives_consumers && user.is_none() }
+                let is_backend = outlives_consumers && user.is_none();
+                QueueKind { lengths: None, is_online, is_backend, is_rejecting: settings.rejects_publish }
             }
             // A group holds as many messages as its members could hold separately. One without members is about to
             // end, or to get a restarted worker back.
             None => {
                 let is_backend = self.users.len() < self.members.len() || self.members.is_empty();
-                QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend }
+                QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend, is_rejecting: false }
             }
         }
     }

@@ -4,6 +4,7 @@ use ciqadamq_core::is_valid_filter;
 
 use super::delivery::enqueue;
 use super::discards::discard_shared;
+use super::service::service_clock;
 use super::share::Share;
 use crate::apply::{Apply, Outcome};
 use crate::routes::Subscriber;
@@ -49,6 +50,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     if key.share.is_none() && !is_unchanged {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
+    let clock = service_clock(cx);
     let share_id = key
         .share
         .as_ref()
@@ -74,7 +76,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
         return;
     };
     if !cx.data.shares.contains_key(&share_id) {
-        cx.data.shares.edit().insert(share_id, Share::new(key.clone()));
+        cx.data.shares.edit().insert(share_id, Share::new(key.clone(), clock));
     }
     let Some(share) = cx.data.shares.edit().get_mut(&share_id) else { return };
     if !share.members.contains_key(&id) {
@@ -91,6 +93,7 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
     if key.share.is_none() && cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
+    let clock = service_clock(cx);
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return false };
     let Ok(at) = session.find(key) else { return false };
     session.subscriptions.remove(at);
@@ -101,7 +104,7 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
         session.shares.remove(&share_id);
         share.members.remove(&id);
         cx.index.routes.remove_member(&key.filter, session.is_persistent);
-        share.online.remove(&id);
+        share.remove_online(id, clock);
         share.users.remove(&id);
         if share.members.is_empty() {
             share.ends_at = after(cx.now, MEMBER_WAIT_SECS);

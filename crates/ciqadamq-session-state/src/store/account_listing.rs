@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use super::accounts::user_key;
 use super::cost::{Cost, Object};
 use super::payloads::WHOLE;
-use crate::{Limits, State, Usage};
+use crate::{Limits, ShareId, State, Usage};
 
 /// What one user holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Account {
     pub exchanges: usize,
     /// The same for bindings.
     pub bindings: usize,
-    /// Its messages that wait in the backend's queues.
+    /// Its messages in the backend's queue in which it is nearest to its quota. Before version 6: in all of them.
     pub input: Usage,
     /// The messages that wait in its own sessions, groups and queues.
     pub queued: Usage,
@@ -39,7 +39,7 @@ impl State {
             queues: objects[Object::Queue],
             exchanges: objects[Object::Exchange],
             bindings: objects[Object::Binding],
-            input: self.data.input.load_of(user),
+            input: self.fullest_input(user).1,
             queued: self.index.counts.ranking.user_load(user),
         }
     }
@@ -67,22 +67,29 @@ impl State {
         session.limited_user().is_none_or(|user| self.index.can_afford(&self.data, user, &Cost::of_bytes(bytes)))
     }
 
-    /// The most messages and bytes that one user may have waiting in the backend's queues. 0 means no limit.
+    /// The most messages and bytes that one user may have waiting in one of the backend's queues. 0 means no limit.
     pub fn input_quota(&self) -> Usage {
         self.data.limits.map(|limits| self.data.account_policy.input_quota(&limits)).unwrap_or_default()
     }
 
+    /// The queue in which a user is nearest to its quota, and its load there. Before version 6 the quota is for all queues.
+    pub(crate) fn fullest_input(&self, user: u64) -> (Option<ShareId>, Usage) {
+        if !self.data.rules.limits_senders_per_queue {
+            return (None, self.data.input.load_of(user));
+        }
+        let fullest = self.data.input.loads_of(user).max_by_key(|(_, load)| (self.part_of_quota(*load), load.weight()));
+        fullest.map_or((None, Usage::default()), |(queue, load)| (Some(queue), load))
+    }
+
+    fn part_of_quota(&self, load: Usage) -> u64 {
+        let quota = self.input_quota();
+        part(load.messages, quota.messages).max(part(load.bytes, quota.bytes))
+    }
+
     /// The largest part that an account has of one of its limits.
     fn fullness(&self, account: &Account, limits: &Limits) -> u64 {
-        let part = |used: u64, limit: u64| used.saturating_mul(WHOLE).checked_div(limit).unwrap_or(0);
-        let quota = self.input_quota();
-        let parts = [
-            part(account.memory_bytes, self.data.account_policy.account_bytes),
-            part(account.input.messages, quota.messages),
-            part(account.input.bytes, quota.bytes),
-            account.queued.share(limits),
-        ];
-        parts.into_iter().max().unwrap_or(0)
+        let memory = part(account.memory_bytes, self.data.account_policy.account_bytes);
+        memory.max(self.part_of_quota(account.input)).max(account.queued.share(limits))
     }
 
     fn userid_of(&self, user: u64) -> Option<&str> {
@@ -103,4 +110,9 @@ fn largest(all: impl Iterator<Item = (u64, u64)>, limit: usize) -> impl Iterator
         }
     }
     kept.into_iter().map(|Reverse((_, user))| user)
+}
+
+/// In the unit of [`Usage::share`]. 0 without a limit.
+fn part(used: u64, limit: u64) -> u64 {
+    used.saturating_mul(WHOLE).checked_div(limit).unwrap_or(0)
 }

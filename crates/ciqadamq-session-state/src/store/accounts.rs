@@ -148,6 +148,10 @@ impl Accounts {
         self.others.get(&user).map(|sums| sums.dead_letters).unwrap_or_default()
     }
 
+    pub(crate) fn has_queues(&self, user: u64) -> bool {
+        self.others.get(&user).is_some_and(|sums| sums.objects[Object::Queue] > 0)
+    }
+
     /// One user may have a quarter of each limit of the cluster, and all users together three quarters.
     fn has_objects_left(&self, user: u64, added: &Objects) -> bool {
         let own = self.others.get(&user).map(|sums| sums.objects).unwrap_or_default();

@@ -2,10 +2,14 @@
 
 use super::eviction::evict_for;
 use super::legacy::{LegacyRoom, admit_by_size};
+use super::outlived::drop_outlived_events;
 use super::payloads::{COPY_BYTES, WHOLE};
 use super::room::{Budget, Closed, FAIR_SHARE, Room};
 use crate::apply::Apply;
 use crate::{Blob, Overflow, PayloadId, QoS, Refusal, Usage};
+
+/// From this part of the store on, the backend's queues are held to their share.
+pub(super) const CROWDED: u64 = WHOLE / 4 * 3;
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,6 +71,7 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
         return admit_by_size(cx, demand);
     }
     let reserve = demand.reserve_tenths();
+    drop_outlived_events(cx, demand);
     if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
         // A new message that will wait takes the place of others before it takes a reserve.
         let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
@@ -104,12 +109,13 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
     let may_close = keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
     let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
     let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
-    Room::Limited { limits: cx.limits, budget, closed, keeps_backend_input }
+    let keeps_rejecting_queues = cx.data.rules.keeps_rejecting_queues;
+    Room::Limited { limits: cx.limits, budget, closed, keeps_backend_input, keeps_rejecting_queues }
 }
 
 fn closed_queues(cx: &Apply<'_>, usage: Usage) -> Closed {
     let ranking = &cx.index.counts.ranking;
-    if !ranking.is_backend_over_half() || usage.share(&cx.limits) < WHOLE / 4 * 3 {
+    if !ranking.is_backend_over_half() || usage.share(&cx.limits) < CROWDED {
         return Closed::None;
     }
     // The backend's sum counts a message once for each queue, so the use of the store must confirm it.

@@ -6,7 +6,7 @@ use crate::apply::Apply;
 use crate::{DiscardCause, PayloadId, ShareId, sessions};
 
 /// A search passes this many messages of a queue for one unit of the budget.
-const MESSAGES_PER_SEARCH_STEP: usize = 4096;
+pub(super) const MESSAGES_PER_SEARCH_STEP: usize = 4096;
 
 /// An event in one of the backend's queues.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,7 +8,7 @@ use crate::apply::Apply;
 use crate::{DiscardCause, sessions, streams};
 
 /// The most messages that are dropped for one new message.
-const DROPS_MAX: usize = 50_000;
+pub(super) const DROPS_MAX: usize = 50_000;
 
 pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) {
     for _ in 0..DROPS_MAX {

@@ -23,6 +23,9 @@ pub(crate) struct Input {
     senders: Table<u64, SenderLoad>,
     /// The queues from which some of `messages` may have left.
     changed: BTreeSet<ShareId>,
+    /// The sums of `messages` by user key and queue. None is empty.
+    #[serde(skip)]
+    in_queues: PagedMap<(u64, ShareId), Usage>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,24 @@ impl Input {
     /// A message counts once for each queue.
     pub(crate) fn load_of(&self, user: u64) -> Usage {
         self.senders.get(&user).map(|sender| sender.load).unwrap_or_default()
+    }
+
+    pub(crate) fn load_in(&self, user: u64, queue: ShareId) -> Usage {
+        self.in_queues.get(&(user, queue)).copied().unwrap_or_default()
+    }
+
+    /// A user's load in each queue that has its messages.
+    pub(crate) fn loads_of(&self, user: u64) -> impl Iterator<Item = (ShareId, Usage)> {
+        let own = self.in_queues.range_from(Included(&(user, ShareId(0))));
+        own.take_while(move |((found, _), _)| *found == user).map(|((_, queue), load)| (*queue, *load))
+    }
+
+    /// Derives the sums that a snapshot leaves out.
+    pub(crate) fn with_sums(mut self) -> Self {
+        for ((queue, _), (user, size)) in self.messages.iter() {
+            add_load(&mut self.in_queues, (*user, *queue), *size);
+        }
+        self
     }
 
     pub(crate) fn loads(&self) -> impl Iterator<Item = (u64, Usage)> {
@@ -52,6 +73,7 @@ impl Input {
         }
         self.messages.insert(key, (sender.key, size));
         self.changed.insert(key.0);
+        add_load(&mut self.in_queues, (sender.key, key.0), size);
         match self.senders.get_mut(&sender.key) {
             Some(known) => known.load += Usage::of(size),
             None => {
@@ -62,6 +84,12 @@ impl Input {
 
     pub(crate) fn remove(&mut self, key: Key) {
         let Some((user, size)) = self.messages.remove(&key) else { return };
+        if let Some(load) = self.in_queues.get_mut(&(user, key.0)) {
+            *load -= Usage::of(size);
+            if load.messages == 0 {
+                self.in_queues.remove(&(user, key.0));
+            }
+        }
         let Some(sender) = self.senders.get_mut(&user) else { return };
         sender.load -= Usage::of(size);
         if sender.load.messages == 0 {
@@ -109,5 +137,12 @@ impl Input {
     fn oldest_in(&self, queue: ShareId) -> Option<Order> {
         let ((found, place), _) = self.messages.range_from(Included(&(queue, Order::FIRST))).next()?;
         (*found == queue).then_some(*place)
+    }
+}
+
+fn add_load(loads: &mut PagedMap<(u64, ShareId), Usage>, key: (u64, ShareId), size: u32) {
+    match loads.get_mut(&key) {
+        Some(load) => *load += Usage::of(size),
+        None => loads.insert(key, Usage::of(size)),
     }
 }

@@ -1,13 +1,11 @@
 //! The limits of earlier cluster versions. Their results must not change.
 
 use super::admission::{Demand, Quota, could_fit, fits};
+use super::eviction::DROPS_MAX;
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
 use crate::{DropReason, Limits, Overflow, Refusal, SessionId, ShareId, Usage, sessions, streams};
-
-/// The most messages that are dropped for one new message.
-const DROPS_MAX: usize = 50_000;
 
 /// A queue that no connected client waits for.
 enum Victim {

@@ -41,9 +41,12 @@ pub enum QueueHolder<'a> {
 }
 
 impl State {
-    /// What the backend's queues hold, without push events and receipts. A message counts once for each queue.
+    /// What the backend's queues hold. A message counts once for each queue. Push events and receipts count from
+    /// version 6 on, and only once they have outlived their messages.
     pub fn backend_load(&self) -> Usage {
-        self.index.counts.ranking.backend_load
+        let ranking = &self.index.counts.ranking;
+        let events = self.data.rules.drops_outlived_events.then(|| ranking.outlived_events(self.usage()));
+        ranking.backend_load + events.unwrap_or_default()
     }
 
     /// The number of messages that a full store has dropped since version 4.

@@ -40,6 +40,8 @@ pub(crate) struct Holding {
     /// See [`crate::room::QueueKind::lengths`].
     lengths: u32,
     is_backend: bool,
+    /// See [`QueueKind::is_rejecting`].
+    is_rejecting: bool,
     /// See [`Session::user_key`]. `None` for a superuser.
     user: Option<u64>,
     /// The weight of an offline session's backlog.
@@ -56,6 +58,8 @@ pub(crate) struct Ranking {
     limits: Option<Limits>,
     /// See `Rules::keeps_backend_input`.
     keeps_backend_input: bool,
+    /// See `Rules::keeps_rejecting_queues`.
+    keeps_rejecting_queues: bool,
     /// All queues that hold messages, by [`size_class`]. Only listings read it.
     pub(super) by_size: BTreeSet<(u64, QueueId)>,
     /// Those of devices and streams by age, and their sum.
@@ -63,12 +67,13 @@ pub(crate) struct Ranking {
     device_load: Usage,
     /// Those among them that are over a limit, by their share of the store.
     backlogs: BTreeSet<(u64, QueueId)>,
-    /// The backend's queues by their share, by age, and their sum.
+    /// The backend's queues by their share, by age, and their sum. Other queues that drop nothing are listed by age too.
     backend: BTreeSet<(u64, QueueId)>,
     pub(super) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
     pub(super) backend_load: Usage,
     /// Those among them that hold push events or receipts, from version 5 on. The events are not part of their loads.
     pub(super) event_queues: BTreeSet<ShareId>,
+    pub(super) event_load: Usage,
     /// By user key.
     user_loads: HashMap<u64, Usage, RandomState>,
     /// The same for the memory of the dead letters in the users' queues.
@@ -94,7 +99,7 @@ struct Places {
     user_load: Option<(u64, Usage)>,
     by_user: Option<(u64, PayloadId)>,
     offline_queues: Option<u64>,
-    has_events: bool,
+    events: Usage,
     history_bytes: Option<(u64, u64)>,
 }
 
@@ -134,6 +139,7 @@ impl Holding {
             age,
             lengths,
             is_backend: kind.is_backend,
+            is_rejecting: kind.is_rejecting,
             user: share.creator().or_else(|| share.users.values().next().copied().flatten()),
             events: sums.events,
             history_bytes: if share.creator().is_some() { sums.history_bytes } else { 0 },
@@ -145,11 +151,18 @@ impl Holding {
         let age = lane.after(PayloadId(0)).next()?.delivery.payload;
         Some(Self { load: lane.load(), age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
     }
+
+    /// Whether two holdings of one queue differ in more than a setting that version 5 does not look at.
+    pub(super) fn has_moved(before: Option<Option<Self>>, after: Option<Option<Self>>) -> bool {
+        let plain = |holding: Option<Self>| holding.map(|holding| Self { is_rejecting: false, ..holding });
+        before.map(plain) != after.map(plain)
+    }
 }
 
 impl Ranking {
     pub(crate) fn new(limits: Option<Limits>, rules: Rules) -> Self {
-        Self { limits, keeps_backend_input: rules.keeps_backend_input, ..Self::default() }
+        let Rules { keeps_backend_input, keeps_rejecting_queues, .. } = rules;
+        Self { limits, keeps_backend_input, keeps_rejecting_queues, ..Self::default() }
     }
 
     /// What a user's sessions, groups and queues hold. A message counts once for each of them.
@@ -192,8 +205,8 @@ impl Ranking {
             QueueId::Share(id) => {
                 relocate(
                     &mut self.event_queues,
-                    before.has_events.then_some(*id),
-                    after.has_events.then_some(*id),
+                    (before.events.messages > 0).then_some(*id),
+                    (after.events.messages > 0).then_some(*id),
                     |id| id,
                 );
                 self.change_history(before.history_bytes, after.history_bytes);
@@ -204,6 +217,8 @@ impl Ranking {
         self.device_load -= before.device_load;
         self.backend_load += after.backend_load;
         self.backend_load -= before.backend_load;
+        self.event_load += after.events;
+        self.event_load -= before.events;
         match (before.user_load, after.user_load) {
             (Some((user, removed)), Some((same, added))) if user == same => self.change_user(user, removed, added),
             (before, after) => {
@@ -225,9 +240,20 @@ impl Ranking {
         if let Some((_, id)) = backlog.or_else(backend) {
             return Some(id.clone());
         }
-        let (_, user) = self.greedy_users.last()?;
-        let (_, _, id) = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..).next()?;
-        Some(id.clone())
+        // A user may hold only queues that drop nothing.
+        self.greedy_users.iter().rev().find_map(|(_, user)| {
+            let mut queues = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..);
+            queues.next().filter(|(holder, ..)| holder == user).map(|(_, _, id)| id.clone())
+        })
+    }
+
+    /// The part of the store that only waiting events hold. It is too low if several devices hold the same messages.
+    pub(super) fn outlived_events(&self, stored: Usage) -> Usage {
+        let held = self.device_load + self.backend_load;
+        Usage {
+            messages: stored.messages.saturating_sub(held.messages).min(self.event_load.messages),
+            bytes: stored.bytes.saturating_sub(held.bytes).min(self.event_load.bytes),
+        }
     }
 
     /// Whether the backend's queues together hold more than half of the store.
@@ -250,10 +276,12 @@ impl Ranking {
     fn places(&self, holding: &Holding) -> Places {
         let Holding { load, age, is_backend, .. } = *holding;
         let has_messages = load.messages > 0;
+        let is_rejecting = holding.is_rejecting && self.keeps_rejecting_queues;
+        let may_drop = !is_backend && !is_rejecting;
         let mut places = Places {
             by_size: has_messages.then(|| size_class(load.weight())),
-            by_age: (has_messages && !is_backend).then_some(age),
-            backend_by_age: (has_messages && is_backend).then_some(age),
+            by_age: (has_messages && may_drop).then_some(age),
+            backend_by_age: (has_messages && !may_drop).then_some(age),
             ..Places::default()
         };
         let Some(limits) = &self.limits else {
@@ -262,9 +290,9 @@ impl Ranking {
         };
         if is_backend {
             places.backend_load = load;
-            if self.keeps_backend_input {
+            if self.keeps_backend_input && !is_rejecting {
                 places.backend_load -= holding.events;
-                places.has_events = holding.events.messages > 0;
+                places.events = holding.events;
             }
             places.backend = has_messages.then_some(places.backend_load.share(limits));
             return places;
@@ -274,9 +302,9 @@ impl Ranking {
         places.device_load = load;
         let length = u64::from(limits.queue_messages.max(1)) * u64::from(holding.lengths.max(1));
         let is_backlog = load.messages > length || load.weight() > limits.queue_bytes || share >= FAIR_SHARE;
-        places.backlogs = (is_backlog && has_messages).then_some(share);
+        places.backlogs = (is_backlog && has_messages && may_drop).then_some(share);
         let oldest = if has_messages { age } else { holding.sent_age };
-        places.by_user = holding.user.map(|user| (user, oldest));
+        places.by_user = holding.user.filter(|_| may_drop).map(|user| (user, oldest));
         places.user_load = holding.user.map(|user| (user, load + holding.sent));
         places
     }

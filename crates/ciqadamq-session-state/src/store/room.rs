@@ -20,6 +20,8 @@ pub(crate) enum Room {
         closed: Closed,
         /// See `Rules::keeps_backend_input`.
         keeps_backend_input: bool,
+        /// See `Rules::keeps_rejecting_queues`.
+        keeps_rejecting_queues: bool,
     },
 }
 
@@ -48,6 +50,14 @@ pub(crate) struct QueueKind {
     pub(crate) is_online: bool,
     /// It holds the backend's input, which does not share the budget.
     pub(crate) is_backend: bool,
+    /// It has `reject-publish`.
+    pub(crate) is_rejecting: bool,
+}
+
+impl QueueKind {
+    pub(crate) fn of_device(is_online: bool) -> Self {
+        Self { lengths: Some(1), is_online, is_backend: false, is_rejecting: false }
+    }
 }
 
 impl Budget {
@@ -92,7 +102,7 @@ impl Room {
             return false;
         }
         let mut load = share.load();
-        if *keeps_backend_input {
+        if *keeps_backend_input && !self.keeps_rejecting(share.kind()) {
             load -= share.backlog.items().sums().events;
         }
         let would_wait = load.messages > 0 || share.online.is_empty();
@@ -101,7 +111,12 @@ impl Room {
 
     /// Whether a queue drops nothing for lack of room.
     pub(crate) fn keeps_all(&self, kind: QueueKind) -> bool {
-        kind.is_backend && matches!(self, Self::Limited { keeps_backend_input: true, .. })
+        kind.is_backend && matches!(self, Self::Limited { keeps_backend_input: true, .. }) || self.keeps_rejecting(kind)
+    }
+
+    /// Whether a queue drops nothing, not even events, because it has asked to refuse messages instead.
+    pub(crate) fn keeps_rejecting(&self, kind: QueueKind) -> bool {
+        kind.is_rejecting && matches!(self, Self::Limited { keeps_rejecting_queues: true, .. })
     }
 
     /// Whether all queues of a user together have stopped growing, as one backlog would.

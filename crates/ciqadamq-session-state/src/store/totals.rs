@@ -87,7 +87,9 @@ impl Counts {
         change: Difference<ShareId, Option<Holding>>,
     ) {
         self.ranking.change(&QueueId::Share(change.key), change.before.flatten(), change.after.flatten());
-        input.edit().note_change(change.key);
+        if Holding::has_moved(change.before, change.after) {
+            input.edit().note_change(change.key);
+        }
     }
 
     pub(crate) fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {

@@ -262,5 +262,5 @@ fn lane_overflows(room: &Room, lane: &Lane, before: Usage) -> bool {
     let newest = lane.after(PayloadId(0)).next_back().map_or(0, |broadcast| broadcast.delivery.size);
     let older = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - u64::from(newest) };
     let has_grown = load.messages > before.messages || load.bytes > before.bytes;
-    has_grown && room.is_full(older, QueueKind { lengths: Some(1), is_online: true, is_backend: false })
+    has_grown && room.is_full(older, QueueKind::of_device(true))
 }

@@ -189,6 +189,11 @@ impl State {
         extras.extend(save_topology(data));
         let headers = data.routing_headers.iter();
         extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
+        let mut letters = data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters);
+        if data.rules.holds_letters_during_restore {
+            // The queues' messages may expire during the restore, and must then follow these.
+            extras.extend(&mut letters);
+        }
         extras.extend(self.data.shares.values().flat_map(save_queue));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
@@ -198,7 +203,7 @@ impl State {
         extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
         extras.extend(save_stubs(data));
         extras.extend(save_creations(data));
-        extras.extend(data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters));
+        extras.extend(letters);
         (SavedItems(self.data), extras)
     }
 
@@ -304,7 +309,8 @@ impl SavedExtra {
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
-            Self::Policy(..) | Self::DeadLetters(_) => return 5,
+            Self::Policy(..) => return 5,
+            Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)
     }

@@ -11,9 +11,11 @@ use super::encoding::{SNAPSHOT, Tag, check_header};
 use super::io::ReadFlavor;
 use super::rebuild::Parts;
 use crate::amqp::Extension;
+use crate::collections::Owned;
 use crate::rules::Rules;
 use crate::sessions::Standing;
 use crate::state::Data;
+use crate::store::Input;
 use crate::streams::StreamLoss;
 use crate::{Delayed, EncodingError, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
 
@@ -47,6 +49,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_account_policy {
             parts.serialize_element(&version_5(data))?;
         }
+        if data.rules.has_backend_policy {
+            parts.serialize_element(&version_6(data))?;
+        }
         parts.end()
     }
 }
@@ -73,6 +78,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_account_policy {
         read_version_5(&mut reader, &mut data, &mut parts)?;
+    }
+    if data.rules.has_backend_policy {
+        read_version_6(&mut reader, &mut data, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -172,7 +180,7 @@ fn version_5(data: &Data) -> impl Serialize {
 fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     data.account_policy = reader.next()?;
     data.creations = reader.next()?;
-    data.input = reader.next()?;
+    data.input = Owned::new(reader.next::<Input>()?.with_sums());
     data.routing_headers = reader.next()?;
     data.stubs = reader.next()?;
     data.dead_letters = reader.next()?;
@@ -184,6 +192,21 @@ fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     }
     data.referred = reader.next()?;
     data.queue_policies = reader.next()?;
+    Ok(())
+}
+
+fn version_6(data: &Data) -> impl Serialize {
+    let shares: Vec<_> = data.shares.iter().map(|(id, share)| (id, share.served_at, share.event_cursor)).collect();
+    (data.backend_policy, &data.started_at, shares)
+}
+
+fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
+    (data.backend_policy, data.started_at) = reader.next()?;
+    for (id, served_at, event_cursor) in reader.next::<Vec<(ShareId, _, _)>>()? {
+        let share = parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?;
+        share.served_at = served_at;
+        share.event_cursor = event_cursor;
+    }
     Ok(())
 }
 

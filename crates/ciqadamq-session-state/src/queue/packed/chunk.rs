@@ -1,9 +1,10 @@
 //! A few deliveries as bytes. This form is never stored.
 //!
 //! Each is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ from
-//! those of the previous one. Subscription Identifiers follow.
+//! those of the previous one. Subscription Identifiers and a userid follow.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::amqp::Order;
 use crate::collections::{Empty, Sparse, impl_empty};
@@ -20,6 +21,7 @@ const RETAIN: u8 = 1 << 2;
 const FANOUT: u8 = 1 << 3;
 const HAS_IDS: u8 = 1 << 4;
 const HAS_EXTRA: u8 = 1 << 5;
+const HAS_USERID: u8 = 1 << 6;
 
 impl_empty!(VecDeque<Extra> = VecDeque::new());
 
@@ -37,7 +39,7 @@ pub(super) struct Chunk {
     newest: Order,
     before_first: Base,
     last: Base,
-    /// Those that hold more than Subscription Identifiers, in order.
+    /// Those that hold more than Subscription Identifiers and a userid, in order.
     extras: Sparse<VecDeque<Extra>>,
 }
 
@@ -100,16 +102,19 @@ impl Chunk {
         self.has_had_event |= delivery.event().is_some();
         self.newest = self.newest.max(delivery.order());
         let base = Base::of(&delivery);
-        let ids = delivery.extra.as_deref().map(Extra::only_ids);
-        self.bytes.push(flags(&delivery, ids.map(|ids| ids.is_some())));
+        self.bytes.push(flags(&delivery));
         put(&mut self.bytes, delivery.size.into());
         for (value, previous) in base.0.into_iter().zip(self.last.0) {
             put(&mut self.bytes, zigzag(value.wrapping_sub(previous)));
         }
         self.last = base;
-        if let Some(ids) = ids.flatten() {
+        if let Some((ids, userid)) = delivery.extra.as_deref().and_then(Extra::packable) {
             put(&mut self.bytes, ids.len() as u64);
             ids.iter().for_each(|id| put(&mut self.bytes, (*id).into()));
+            if let Some(userid) = userid {
+                put(&mut self.bytes, userid.len() as u64);
+                self.bytes.extend_from_slice(userid.as_bytes());
+            }
         } else if let Some(extra) = delivery.extra {
             self.extras.push_back(*extra);
         }
@@ -127,14 +132,14 @@ impl Chunk {
     }
 }
 
-/// `has_only_ids` is `None` for a delivery without an [`Extra`].
-fn flags(delivery: &Delivery, has_only_ids: Option<bool>) -> u8 {
+fn flags(delivery: &Delivery) -> u8 {
     let retain = if delivery.retain { RETAIN } else { 0 };
     let fanout = if delivery.is_fanout { FANOUT } else { 0 };
-    let extra = match has_only_ids {
+    let extra = match delivery.extra.as_deref().map(Extra::packable) {
         None => 0,
-        Some(true) => HAS_IDS,
-        Some(false) => HAS_EXTRA,
+        Some(Some((_, None))) => HAS_IDS,
+        Some(Some(_)) => HAS_IDS | HAS_USERID,
+        Some(None) => HAS_EXTRA,
     };
     delivery.qos as u8 | retain | fanout | extra
 }
@@ -148,7 +153,10 @@ fn read(bytes: &mut &[u8], base: &mut Base, next_extra: impl FnOnce() -> Option<
     }
     let extra = match flags & (HAS_IDS | HAS_EXTRA) {
         0 => None,
-        HAS_IDS => Some(Extra::of_ids((0..take(bytes)).map(|_| take(bytes) as u32).collect())),
+        HAS_IDS => {
+            let ids = (0..take(bytes)).map(|_| take(bytes) as u32).collect();
+            Some(Extra::of(ids, (flags & HAS_USERID != 0).then(|| take_text(bytes))))
+        }
         _ => next_extra(),
     };
     Some(Delivery {
@@ -186,6 +194,11 @@ fn take(bytes: &mut &[u8]) -> u64 {
         }
     }
     value
+}
+
+fn take_text(bytes: &mut &[u8]) -> Arc<str> {
+    let len = take(bytes) as usize;
+    String::from_utf8_lossy(bytes.split_off(..len).unwrap_or_default()).into()
 }
 
 /// Moves the sign to the lowest bit, so that a small negative difference is a small number too.

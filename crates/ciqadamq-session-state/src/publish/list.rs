@@ -1,0 +1,114 @@
+//! Publishes one message to the topics of a list of users.
+
+use std::collections::BTreeSet;
+
+use ciqadamq_core::{Address, QUEUE_NAME_BYTES_MAX, filter_matches, topic_name_fault};
+
+use super::distribution::{Leg, distribute};
+use super::recipients::private_recipients;
+use super::{detach_stub, from_mqtt};
+use crate::amqp::{Entering, ExchangeRoute, Reach};
+use crate::apply::{Apply, Outcome};
+use crate::state::{Data, Index};
+use crate::store::Quota;
+use crate::{Audience, FromAmqp, ListedUser, Message, Publication, Refusal, Retain, State, events};
+
+/// The level of a topic, or the word of a routing key, that stands for each userid of a list.
+pub const USERID_LEVEL: &str = "{userid}";
+
+/// The most users in one list.
+pub const LISTED_USERS_MAX: usize = 1000;
+
+/// One user's Topic Name. `None` unless exactly one level of `template` is [`USERID_LEVEL`].
+pub fn topic_of_user(template: &str, userid: &str) -> Option<String> {
+    replace_level(template, &['/'], userid)
+}
+
+/// The same for a routing key of the MQTT exchange, whose words end at a dot or a slash.
+pub fn key_of_user(template: &str, userid: &str) -> Option<String> {
+    replace_level(template, &['.', '/'], userid)
+}
+
+impl State {
+    /// Whether a session of this user has a subscription in the log that matches a topic.
+    pub fn has_subscriber_of(&self, userid: &str, topic: &str) -> bool {
+        has_subscriber(&self.data, &self.index, userid, topic)
+    }
+}
+
+pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publication, quota: Quota) -> Outcome {
+    let (message, stub) = detach_stub(cx, &publication.message);
+    let is_plain = message.retain == Retain::No && message.audience == Audience::All;
+    if !is_plain || publication.users.len() > LISTED_USERS_MAX {
+        return Err(Refusal::Invalid);
+    }
+    let mut seen = BTreeSet::new();
+    let users = publication.users.iter().filter(|user| seen.insert(&user.userid));
+    let copies = users.map(|user| UserCopy::new(cx, &message, publication.from_amqp.as_ref(), user));
+    let copies = copies.collect::<Option<Vec<_>>>().ok_or(Refusal::Invalid)?;
+    let routes: Vec<_> = copies.iter().map(|copy| copy.route(publication.from_amqp.as_ref()?)).collect();
+
+    let mut legs = Vec::with_capacity(copies.len());
+    for (UserCopy { user, message, .. }, route) in copies.iter().zip(&routes) {
+        let mut matches = private_recipients(cx, &message.topic, &message.publisher);
+        let mut entering = from_mqtt(cx, message, quota, Entering::PLAIN);
+        if let Some((route, from_amqp)) = route.as_ref().zip(publication.from_amqp.as_ref()) {
+            matches.queues = route.reach.queues.keys().copied().collect();
+            entering =
+                Entering { expiry_millis: from_amqp.expiry_millis, is_refusable: true, route: Some(route), ..entering };
+        }
+        let is_unreached = !user.is_reached_directly
+            && events::wants_push(cx, message, &user.userid)
+            && !has_subscriber(cx.data, cx.index, &user.userid, &message.topic);
+        legs.push(Leg { userid: Some((*user.userid).into()), is_unreached, ..Leg::new(message, matches, entering) });
+    }
+    distribute(cx, quota, stub.as_ref(), &mut legs)
+}
+
+/// The message as if it had been published to one user's topic.
+struct UserCopy<'a> {
+    user: &'a ListedUser,
+    message: Message,
+    /// For a message from AMQP.
+    way: Option<(Address, Reach)>,
+}
+
+impl<'a> UserCopy<'a> {
+    /// `None` if the user has no valid topic or routing key.
+    fn new(cx: &Apply<'_>, message: &Message, from_amqp: Option<&FromAmqp>, user: &'a ListedUser) -> Option<Self> {
+        let is_level = !user.userid.is_empty() && !user.userid.contains(['/', '.']);
+        let topic = topic_of_user(&message.topic, &user.userid)
+            .filter(|topic| is_level && topic_name_fault(topic).is_none())?;
+        let message = Message { topic: topic.into(), members: user.members.clone(), ..message.clone() };
+        let Some(FromAmqp { routing, .. }) = from_amqp else { return Some(Self { user, message, way: None }) };
+        let key = key_of_user(&routing.address.key, &user.userid).filter(|key| key.len() <= QUEUE_NAME_BYTES_MAX)?;
+        let address = Address { key: key.into(), ..routing.address.clone() };
+        let reach = cx.index.reach(&address, routing.may_enter_mqtt);
+        Some(Self { user, message, way: Some((address, reach)) })
+    }
+
+    fn route(&self, from_amqp: &FromAmqp) -> Option<ExchangeRoute<'_>> {
+        let (address, reach) = self.way.as_ref()?;
+        Some(ExchangeRoute {
+            address,
+            reach,
+            body_bytes: Some(from_amqp.routing.body_bytes),
+            priority: from_amqp.priority,
+        })
+    }
+}
+
+fn has_subscriber(data: &Data, index: &Index, userid: &str, topic: &str) -> bool {
+    let mut subscriptions = index.sessions_with_userid(data, userid).flat_map(|session| &session.subscriptions);
+    subscriptions.any(|subscription| filter_matches(&subscription.key.filter, topic))
+}
+
+fn replace_level(template: &str, separators: &[char], userid: &str) -> Option<String> {
+    let is_whole_level = |at: &usize| {
+        let (before, behind) = (&template[..*at], &template[at + USERID_LEVEL.len()..]);
+        (before.is_empty() || before.ends_with(separators)) && (behind.is_empty() || behind.starts_with(separators))
+    };
+    let mut places = template.match_indices(USERID_LEVEL).map(|(at, _)| at).filter(is_whole_level);
+    let at = places.next().filter(|_| places.next().is_none())?;
+    Some([&template[..at], userid, &template[at + USERID_LEVEL.len()..]].concat())
+}

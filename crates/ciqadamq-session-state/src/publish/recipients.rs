@@ -1,0 +1,72 @@
+//! Finds the recipients of a message, and what their copies demand of the store.
+
+use ciqadamq_core::topic_name_fault;
+
+use crate::apply::Apply;
+use crate::sessions::Share;
+use crate::store::FAIR_SHARE;
+use crate::{Audience, Matches, Message, QoS, Recipient, Refusal, Retain, Route, streams};
+
+pub(super) fn recipients(cx: &Apply<'_>, message: &Message) -> Matches {
+    if let Audience::Direct(session, ids) = &message.audience {
+        let recipient = cx.data.sessions.contains_key(session).then(|| Recipient {
+            session: *session,
+            qos: message.qos,
+            retain_as_published: true,
+            subscription_ids: ids.clone(),
+        });
+        let route = Route { recipients: recipient.into_iter().collect(), shares: Vec::new() };
+        return Matches { route, ..Matches::default() };
+    }
+    let matches = cx.index.matches(cx.data, &message.topic, &message.publisher);
+    let Audience::Only(sessions, shares) = &message.audience else { return matches };
+    let Matches { mut route, streams, .. } = matches;
+    route.recipients.retain(|recipient| sessions.contains(&recipient.session));
+    route.shares.retain(|share| shares.contains(share));
+    // A stream cannot serve only some of its readers, so they get private copies.
+    let readers: Vec<_> = streams.iter().filter_map(|filter| cx.index.readers.get(filter)).collect();
+    let named = sessions.iter().filter(|id| readers.iter().any(|readers| readers.contains(**id)));
+    let named = named.filter_map(|id| cx.data.sessions.get(id));
+    route.recipients.extend(named.flat_map(|session| session.recipients(&message.topic, &message.publisher)));
+    Matches { route, ..Matches::default() }
+}
+
+/// The MQTT recipients of a message from AMQP.
+pub(super) fn session_recipients(
+    cx: &Apply<'_>,
+    message: &Message,
+    reaches_sessions: bool,
+) -> Result<Matches, Refusal> {
+    if message.retain != Retain::No || (reaches_sessions && topic_name_fault(&message.topic).is_some()) {
+        return Err(Refusal::Invalid);
+    }
+    Ok(if reaches_sessions { recipients(cx, message) } else { Matches::default() })
+}
+
+/// The recipients of a copy that a stream cannot take, because its payload is not new. Its readers get private copies.
+pub(crate) fn private_recipients(cx: &Apply<'_>, topic: &str, publisher: &str) -> Matches {
+    let Matches { mut route, streams, queues, .. } = cx.index.matches(cx.data, topic, publisher);
+    let readers = streams::readers_of(cx, &streams);
+    route.recipients.extend(readers.flat_map(|session| session.recipients(topic, publisher)));
+    Matches { route, queues, ..Matches::default() }
+}
+
+/// Whether a message will leave its queues soon.
+pub(crate) fn are_all_online(cx: &Apply<'_>, Matches { route, streams, queues, .. }: &Matches, qos: QoS) -> bool {
+    let is_online =
+        |recipient: &Recipient| cx.data.sessions.get(&recipient.session).is_some_and(|to| to.link.is_some());
+    // A lane limits its QoS 0 messages by itself, and the driver sends them directly once the store is full.
+    let is_brief =
+        |filter| qos == QoS::AtMostOnce || cx.index.readers.get(filter).is_none_or(|all| all.offline.is_empty());
+    // The backend's queues do not share the budget, so one with a slow consumer could fill the reserve.
+    let is_served = |group: &Share| !group.online.is_empty() && !is_large(cx, group);
+    let keeps_up = |queue: &Share| !queue.online.is_empty() && queue.backlog.items().is_empty();
+    route.recipients.iter().all(is_online)
+        && route.shares.iter().all(|id| cx.data.shares.get(id).is_some_and(is_served))
+        && streams.iter().all(is_brief)
+        && queues.iter().filter_map(|id| cx.data.shares.get(id)).all(keeps_up)
+}
+
+fn is_large(cx: &Apply<'_>, group: &Share) -> bool {
+    cx.data.rules.limits_online_groups && group.backlog.load().share(&cx.limits) >= FAIR_SHARE
+}

@@ -1,0 +1,78 @@
+//! Drops the push events and receipts that have outlived their messages, so that they never stop the messages themselves.
+
+use std::collections::BTreeSet;
+
+use super::admission::{Demand, could_fit, fits};
+use super::event_eviction::MESSAGES_PER_SEARCH_STEP;
+use super::eviction::DROPS_MAX;
+use super::payloads::WHOLE;
+use super::room::FAIR_SHARE;
+use crate::apply::Apply;
+use crate::{Delivery, DiscardCause, MessageEventKind, Service, ShareId, sessions};
+
+/// One search looks at this many messages of a queue.
+const SEARCH_LEN: usize = 64;
+
+/// Drops such events while the backend is over its share, or while the store has no room for a demand.
+pub(super) fn drop_outlived_events(cx: &mut Apply<'_>, demand: &Demand) {
+    if !cx.data.rules.drops_outlived_events {
+        return;
+    }
+    let mut searched = BTreeSet::new();
+    for _ in 0..DROPS_MAX {
+        if !must_give_way(cx, demand) || cx.budgets.event_searches == 0 {
+            return;
+        }
+        let Some(id) = fullest_queue(cx, &searched) else { return };
+        match find_outlived(cx, id) {
+            Some(position) => {
+                sessions::drop_events(cx, id, position, 1, DiscardCause::Outlived);
+                cx.settle();
+            }
+            None => drop(searched.insert(id)),
+        }
+    }
+}
+
+fn must_give_way(cx: &Apply<'_>, demand: &Demand) -> bool {
+    let ranking = &cx.index.counts.ranking;
+    if ranking.event_load.messages == 0 || ranking.event_load.share(&cx.limits) < FAIR_SHARE {
+        return false;
+    }
+    let backend = ranking.backend_load + ranking.outlived_events(cx.index.payloads.usage());
+    // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
+    let is_over_share = backend.share(&cx.limits).min(cx.index.charged(cx.data).share(&cx.limits)) > WHOLE / 2;
+    is_over_share || !fits(cx, demand, 0) && could_fit(cx, demand)
+}
+
+/// The queue with the most events. One whose consumer keeps up loses none.
+fn fullest_queue(cx: &mut Apply<'_>, searched: &BTreeSet<ShareId>) -> Option<ShareId> {
+    let queues = &cx.index.counts.ranking.event_queues;
+    cx.budgets.event_searches = cx.budgets.event_searches.saturating_sub(queues.len() / SEARCH_LEN);
+    let loads = queues.difference(searched).filter_map(|id| {
+        let share = cx.data.shares.get(id)?;
+        let events = share.backlog.items().sums().events.share(&cx.limits);
+        (events >= FAIR_SHARE || sessions::service_of(cx, share) == Service::Abandoned).then_some((events, *id))
+    });
+    loads.max().map(|(_, id)| id)
+}
+
+/// The position of the next outlived event. The search continues where the last one ended, and starts again at the end.
+fn find_outlived(cx: &mut Apply<'_>, id: ShareId) -> Option<usize> {
+    let share = cx.data.shares.get(&id)?;
+    let items = share.backlog.items();
+    let start = if share.event_cursor < items.len() { share.event_cursor } else { 0 };
+    let found = items.iter_from(start).take(SEARCH_LEN).position(|queued| has_outlived(cx, &queued));
+    let passed = found.unwrap_or(SEARCH_LEN);
+    let work = passed + start / MESSAGES_PER_SEARCH_STEP;
+    cx.budgets.event_searches = cx.budgets.event_searches.saturating_sub(work);
+    sessions::set_event_cursor(cx, id, start + passed);
+    found.map(|_| start + passed)
+}
+
+/// A receipt always has. A push event has once its user's devices hold nothing that is as old as its message.
+fn has_outlived(cx: &Apply<'_>, queued: &Delivery) -> bool {
+    queued.event().is_some_and(|event| {
+        event.kind == MessageEventKind::Delivered || !sessions::may_hold(cx, &event.userid, queued.payload)
+    })
+}
