@@ -88,6 +88,7 @@ async fn open_sessions(
     options.policy = settings::policy(config);
     options.delivery_policy = settings::delivery_policy(config);
     options.account_policy = settings::account_policy(config);
+    options.backend_policy = settings::backend_policy(config);
     options.is_only_member = voters == [settings.node];
     let opening = tokio::task::spawn_blocking(move || {
         let old_dir = settings.path.parent().filter(|_| settings.durability != Durability::Memory);

@@ -9,9 +9,9 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 const MAGIC: &[u8] = b"ciqadamq backup\n";
-/// Version 2 adds [`Record::Extra`], version 3 the items of cluster version 4, and version 4 those of cluster version 5.
+/// Version 2 adds [`Record::Extra`]. Each later version adds the items of the next cluster version: 3 those of 4, and so on.
 /// A backup has the lowest version that can hold it, so that earlier releases can restore it.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 /// Twice the largest MQTT packet.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
@@ -78,7 +78,8 @@ impl Encoder {
             ..=2 => 1,
             3 => 2,
             4 => 3,
-            5.. => VERSION,
+            5 => 4,
+            6.. => VERSION,
         };
         let output = [MAGIC, &[version]].concat();
         Self { checksum: Sha256::new_with_prefix(&output), output }
@@ -199,6 +200,6 @@ mod tests {
             }
         }
         assert!(read(&[&good[..], b"\n"].concat(), 7).is_err());
-        assert_eq!(read(&[MAGIC, &[5]].concat(), 7), Err(ArchiveError::Version(5)));
+        assert_eq!(read(&[MAGIC, &[VERSION + 1]].concat(), 7), Err(ArchiveError::Version(VERSION + 1)));
     }
 }

@@ -24,7 +24,7 @@ use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
 use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
-use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, Policy};
+use ciqadamq_session_state::{AccountPolicy, BackendPolicy, DeliveryPolicy, Policy};
 use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
@@ -79,6 +79,13 @@ fn default_account_bytes(config: &Config) -> u64 {
     const BYTES_PER_ALLOWED_SUBSCRIPTION: u64 = 32;
     let allowed = config.limits.sessions_per_user as u64 * config.limits.subscriptions_per_session as u64;
     if allowed == 0 || !has_acl(config) { 0 } else { BYTES_MIN.max(allowed * BYTES_PER_ALLOWED_SUBSCRIPTION) }
+}
+
+/// The settings that this node writes into the session log from cluster version 6 on.
+pub fn backend_policy(config: &Config) -> BackendPolicy {
+    let mut policy = BackendPolicy::default();
+    policy.abandoned_after_secs = config.mqtt.abandoned_after_secs;
+    policy
 }
 
 /// Whether the topic ACL runs. It also applies the limits of subscriptions and the publish rate.

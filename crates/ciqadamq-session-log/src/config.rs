@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use ciqadamq_core::{ClusterPart, InternalServices, NodeId, Peers, UserDirectory};
-use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
+use ciqadamq_session_state::{AccountPolicy, BackendPolicy, DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
 
 use crate::clock::millis;
 
@@ -86,6 +86,8 @@ pub struct LogOptions {
     pub scrub_every: Duration,
     /// The same from version 5 on.
     pub account_policy: AccountPolicy,
+    /// The same from version 6 on.
+    pub backend_policy: BackendPolicy,
 }
 
 /// The settings that a node writes into the log while it leads.
@@ -98,6 +100,8 @@ pub struct Policies {
     pub delivery: DeliveryPolicy,
     /// See [`LogOptions::account_policy`].
     pub accounts: AccountPolicy,
+    /// See [`LogOptions::backend_policy`].
+    pub backend: BackendPolicy,
 }
 
 impl Default for LogOptions {
@@ -111,6 +115,7 @@ impl Default for LogOptions {
             delivery_policy: DeliveryPolicy::default(),
             scrub_every: Duration::from_secs(6 * 3600),
             account_policy: AccountPolicy::default(),
+            backend_policy: BackendPolicy::default(),
         }
     }
 }

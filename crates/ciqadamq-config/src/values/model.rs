@@ -114,6 +114,8 @@ pub struct Mqtt {
     pub durability: Durability,
     /// What a full store does with a new message.
     pub store_overflow: Overflow,
+    /// The time without a consumer after which one of the backend's queues is abandoned. 0 means never.
+    pub abandoned_after_secs: u32,
     /// The persistent subscribers at which a filter's messages are stored once for all.
     pub stream_subscribers: u32,
     /// longest time between two fsyncs of what nobody waits for. Seconds.
@@ -172,6 +174,7 @@ impl Default for Mqtt {
             persist_messages: true,
             durability: Durability::Fsync,
             store_overflow: Overflow::Refuse,
+            abandoned_after_secs: 3600,
             stream_subscribers: 256,
             msg_flush_secs: 1,
             msg_queue_cap: 0,

@@ -143,6 +143,7 @@ impl Group {
                 policy: options.policy.clone(),
                 delivery: options.delivery_policy,
                 accounts: options.account_policy,
+                backend: options.backend_policy,
             })),
             options,
             health,

@@ -223,6 +223,9 @@ impl Group {
         if version >= 5 && *state.account_policy() != wanted.accounts {
             changes.push(Change::ConfigureAccounts(wanted.accounts));
         }
+        if version >= 6 && *state.backend_policy() != wanted.backend {
+            changes.push(Change::ConfigureBackend(wanted.backend));
+        }
         changes
     }
 
