@@ -315,6 +315,7 @@ impl Client {
         let key = published.key.clone();
         let publishing = async {
             let exchanges = self.server.exchanges()?;
+            let list = if session.is_superuser() { mapping::take_list(&mut published)? } else { None };
             let mut routing = mapping::routing(&published, exchanges)?;
             // A removal can change the route through a headers exchange, and the route decides what may stay.
             while mapping::has_broker_headers(&published)
@@ -323,7 +324,10 @@ impl Client {
                 routing = mapping::routing(&published, exchanges)?;
             }
             let priority: u8 = published.properties.priority().unwrap_or(0);
-            let publication = mapping::to_mqtt(published, &routing)?;
+            let mut publication = mapping::to_mqtt(published, &routing)?;
+            if let Some(list) = &list {
+                mapping::attach_list(&mut publication, list)?;
+            }
             self.access.check_publish(&**session, &publication, &routing).await?;
             session.publish_with_priority(publication, routing, priority).await
         };

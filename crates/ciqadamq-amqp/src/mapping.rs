@@ -6,6 +6,7 @@ mod annex;
 mod broker_headers;
 mod dead_letters;
 mod history;
+mod user_list;
 
 use std::num::NonZeroU32;
 
@@ -23,6 +24,7 @@ use self::broker_headers::is_broker_header;
 pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_broker_headers};
 pub use self::dead_letters::StoredMessages;
 pub(crate) use self::history::add_history;
+pub(crate) use self::user_list::{attach_list, take_list};
 use crate::protocol::{Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked};
 
 const CORRELATION_HEADER: &str = "x-correlation-id";

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::access::owners::{ChangedUsers, Owners};
 use crate::cluster::Cluster;
+use crate::cluster::surveys::Surveys;
 use crate::config::ConnectionConfig;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Routing;
@@ -44,6 +45,7 @@ pub(crate) struct BrokerDeps {
     pub(crate) directory: Option<Arc<dyn UserDirectory>>,
     pub(crate) changed_users: Arc<ChangedUsers>,
     pub(crate) events: Arc<ClientEvents>,
+    pub(crate) surveys: Arc<Surveys>,
 }
 
 pub(crate) struct Broker {
@@ -74,8 +76,18 @@ pub(crate) struct Restored(Arc<SetOnce<Arc<Broker>>>);
 
 impl Broker {
     pub(crate) fn new(deps: BrokerDeps) -> Self {
-        let BrokerDeps { env, sessions, cluster, retention, router, admission, directory, changed_users, events } =
-            deps;
+        let BrokerDeps {
+            env,
+            sessions,
+            cluster,
+            retention,
+            router,
+            admission,
+            directory,
+            changed_users,
+            events,
+            surveys,
+        } = deps;
         let replica = sessions.replica();
         let parked = Arc::new(Parked::new(env.clone(), replica.clone()));
         let routing = Arc::new(Routing::new(env.clone(), sessions.clone(), router, cluster.clone()));
@@ -106,6 +118,7 @@ impl Broker {
             routing.clone(),
             retention.clone(),
             dispatcher.clone(),
+            surveys,
         ));
         let wills = Arc::new(Wills::new(env.clone(), sessions.clone(), owners.clone(), publisher.clone()));
         let delays =

@@ -122,6 +122,7 @@ impl Connections {
 
     /// Lets this node, while it leads, route the dead letters whose content matters. Call it once, on every node.
     pub fn route_dead_letters_with(&self, reader: Box<dyn AnnexReader<Publish>>) {
+        let reader = self.env.set_annex_reader(reader);
         self.tasks.lock().spawn(crate::amqp::resolve_referrals(self.restored.clone(), reader));
     }
 
@@ -366,6 +367,7 @@ impl Connections {
             directory,
             changed_users,
             events: self.events.clone(),
+            surveys: self.surveys.clone(),
         }));
         *router = Box::new(AllRoutes::new(broker.clone(), self.calls.clone()));
         Ok(broker)

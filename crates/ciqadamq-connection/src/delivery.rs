@@ -12,7 +12,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
-use ciqadamq_session_state::{self as state, Audience, Command, Identities, Retain, SessionId, SessionIdentity};
+use ciqadamq_session_state::{
+    self as state, Audience, Command, Feature, Identities, Retain, SessionId, SessionIdentity,
+};
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
 use tracing::warn;
@@ -77,7 +79,7 @@ impl Dispatcher {
         plan: Plan,
     ) -> Result<Box<state::Message>, Failure> {
         let mut encoded = encode(self.env.config(), encoder, message, annex, retain, plan)?;
-        if self.replica.version() >= 4 {
+        if self.replica.has(Feature::MessageExpiry) {
             // The log applies the limit, which is for sessions and not for named queues.
             encoded.expiry_secs = message.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
         }
@@ -132,16 +134,16 @@ impl Dispatcher {
             Some((Header::Deliver { barrier, msg_id, to_subscribers, targets }, message)) => {
                 self.replica.reach(barrier).await;
                 if to_subscribers {
-                    let subscribers = self.routing.local_subscribers(&message).await;
-                    if let Some(msg_id) = msg_id {
-                        let names =
-                            subscribers.iter().map(|(mailbox, _)| (mailbox.id.client_id.clone(), None)).collect();
-                        self.cluster.mark_forwarded(message.from.node_id, msg_id, names).await;
-                    }
-                    self.enqueue(subscribers).await;
+                    self.deliver_to_subscribers(&message, msg_id).await;
                 }
                 if !targets.is_empty() {
                     Box::pin(self.deliver_to(&message, targets)).await;
+                }
+            }
+            Some((Header::DeliverToUsers { barrier, copies }, message)) => {
+                self.replica.reach(barrier).await;
+                for copy in copies {
+                    self.deliver_to_subscribers(&Arc::new(message.for_user(&copy.userid)), copy.msg_id).await;
                 }
             }
             Some((Header::Retain { msg_id, expiry }, message)) => {
@@ -158,6 +160,16 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// Hands another node's message to the clean sessions here that have subscribed to it.
+    async fn deliver_to_subscribers(&self, message: &Arc<Message>, msg_id: Option<engine::MsgID>) {
+        let subscribers = self.routing.local_subscribers(message).await;
+        if let Some(msg_id) = msg_id {
+            let names = subscribers.iter().map(|(mailbox, _)| (mailbox.id.client_id.clone(), None)).collect();
+            self.cluster.mark_forwarded(message.from.node_id, msg_id, names).await;
+        }
+        self.enqueue(subscribers).await;
     }
 
     /// Hands a message to connections of this node. It follows a session whose connection has ended through the log.

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ciqadamq_core::{AUDIT, FilterCache, LogBudget, Principal, excerpt};
+use ciqadamq_core::{AUDIT, AnnexReader, FilterCache, LogBudget, Principal, excerpt};
 use ciqadamq_protocol::Violation;
 use futures::FutureExt as _;
 use parking_lot::RwLock;
@@ -44,13 +44,14 @@ pub(crate) struct Env {
     unused_hooks: OnceLock<UnusedHooks>,
     publish_check: OnceLock<PublishCheck>,
     filter_cache: OnceLock<Arc<dyn FilterCache>>,
+    annex_reader: OnceLock<Arc<dyn AnnexReader<Publish>>>,
     /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
     node_names: RwLock<Vec<String>>,
 }
 
 impl_send_sync! {
     Env: scx, config, metrics, accounts, recorder, log_budget, connect_log_budget, is_v311_lenient, options,
-    unused_hooks, publish_check, filter_cache, node_names
+    unused_hooks, publish_check, filter_cache, annex_reader, node_names
 }
 
 impl Env {
@@ -69,8 +70,18 @@ impl Env {
             unused_hooks: OnceLock::new(),
             publish_check: OnceLock::new(),
             filter_cache: OnceLock::new(),
+            annex_reader: OnceLock::new(),
             node_names: RwLock::default(),
         }
+    }
+
+    /// Returns the reader that is in use, which is the first one.
+    pub(crate) fn set_annex_reader(&self, reader: Box<dyn AnnexReader<Publish>>) -> Arc<dyn AnnexReader<Publish>> {
+        self.annex_reader.get_or_init(|| reader.into()).clone()
+    }
+
+    pub(crate) fn annex_reader(&self) -> Option<&dyn AnnexReader<Publish>> {
+        self.annex_reader.get().map(|reader| &**reader)
     }
 
     pub(crate) fn set_node_names(&self, names: Vec<String>) {

@@ -16,8 +16,9 @@ pub(crate) mod timeline;
 use async_trait::async_trait;
 use ciqadamq_core::{
     ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
-    OperationError, Operations, Page, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery,
-    SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
+    OperationError, Operations, Page, PublishRequest, PublishResult, QueuePage, QueueQuery, RetainedInfo, Sample,
+    SessionDetails, SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch,
+    UserPresence,
 };
 use ciqadamq_session_log::Availability;
 
@@ -160,7 +161,12 @@ impl Operations for Connections {
     }
 
     async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError> {
-        publish::all(self.started()?, messages).await
+        let results = self.publish_requests(messages.into_iter().map(Into::into).collect()).await?;
+        Ok(results.into_iter().map(|result| result.is_matched).collect())
+    }
+
+    async fn publish_requests(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
+        publish::all(self.started()?, requests).await
     }
 
     async fn list_retained(

@@ -10,6 +10,7 @@
 
 mod complete;
 pub(crate) mod delays;
+mod list;
 mod origin;
 mod pipeline;
 mod plugin;
@@ -26,6 +27,7 @@ pub(crate) use self::pipeline::{Entry, Pipeline};
 pub(crate) use self::refusal::{Refused, Sender};
 use self::retention::Retention;
 use crate::access::owners::Owners;
+use crate::cluster::surveys::Surveys;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Routing;
 use crate::env::Env;
@@ -38,6 +40,7 @@ pub(crate) struct Publisher {
     routing: Arc<Routing>,
     retention: Arc<Retention>,
     dispatcher: Arc<Dispatcher>,
+    surveys: Arc<Surveys>,
 }
 
 impl Publisher {
@@ -48,7 +51,8 @@ impl Publisher {
         routing: Arc<Routing>,
         retention: Arc<Retention>,
         dispatcher: Arc<Dispatcher>,
+        surveys: Arc<Surveys>,
     ) -> Self {
-        Self { env, replica, owners, routing, retention, dispatcher }
+        Self { env, replica, owners, routing, retention, dispatcher, surveys }
     }
 }

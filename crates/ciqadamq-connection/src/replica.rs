@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Attach, Client, Command, ConnectionId, Detach, Identities, Node, NodeConfig, Operation, OutboxGuard,
-    ProposeError, Request, SessionIdentity, State, Urgency,
+    self as state, Attach, Client, Command, ConnectionId, Detach, Feature, Identities, Node, NodeConfig, Operation,
+    OutboxGuard, ProposeError, Request, SessionIdentity, State, Urgency,
 };
 use parking_lot::Mutex;
 use rmqtt::types::{HashMap, Publish};
@@ -244,7 +244,12 @@ impl Replica {
 
     /// Whether the log takes an [`Operation`].
     pub(crate) fn has_operations(&self) -> bool {
-        self.version() >= 3
+        self.has(Feature::Operations)
+    }
+
+    /// Whether the cluster version in force has a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.version())
     }
 
     /// The cluster version in force.

@@ -38,6 +38,16 @@ pub trait Exchanges: Send + Sync {
 
     /// Returns when the change is durable and in effect on every node. Needs cluster version 4.
     async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
+
+    /// [`Self::change_exchange`] on behalf of a user, whose account pays for what it creates.
+    async fn change_exchange_for(
+        &self,
+        _username: &str,
+        name: &ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<(), QueueError> {
+        self.change_exchange(name, request).await
+    }
 }
 
 /// A change to one exchange.

@@ -61,6 +61,7 @@ mod pattern;
 mod permissions;
 mod principal;
 mod profile;
+mod publishing;
 mod queues;
 mod retained;
 mod secret;
@@ -70,6 +71,7 @@ mod store;
 mod text;
 mod topic;
 mod user;
+mod user_list;
 
 /// Target of log events that say who did what, or was refused what: the names of `event` are stable, see
 /// `docs/security.md`.
@@ -126,6 +128,7 @@ pub use pattern::Pattern;
 pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
+pub use publishing::{MessageProperties, PublishRequest, PublishResult};
 pub use queues::{
     AMQP_PROTOCOL, AnnexReader, AppliedPolicies, Assignment, ConsumerRank, DeadLettering, Death, DeathReason,
     POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication, PublishOutcome,
@@ -146,4 +149,7 @@ pub use topic::{
 pub use user::{
     InvalidName, LOGIN_PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX, PasswordHash, Revision, User, UserChange, UserId,
     Username,
+};
+pub use user_list::{
+    LISTED_USERS_MAX, ListFault, USERID_LEVEL, USERIDS_PROPERTY, UserList, key_of_user, topic_of_user,
 };

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    FailedLogins, Inspection, NodeId, Page, QueuePage, QueueQuery, SessionDetails, SessionInfo, SessionQuery,
-    SharedGroup, Timeline, UserPresence,
+    FailedLogins, Inspection, NodeId, Page, PublishRequest, PublishResult, QueuePage, QueueQuery, SessionDetails,
+    SessionInfo, SessionQuery, SharedGroup, Timeline, UserPresence,
 };
 
 /// Operations on the whole cluster, from any node.
@@ -29,6 +29,15 @@ pub trait Operations: Send + Sync {
     ///
     /// One invalid message refuses all. The caller must not be cancelled.
     async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError>;
+
+    /// [`Self::publish`] for messages that may have properties and a list of users.
+    async fn publish_requests(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
+        if requests.iter().any(|request| request.list.is_some() || request.properties != Default::default()) {
+            return Err(OperationError::Unavailable("this broker publishes no properties and no lists".into()));
+        }
+        let matched = self.publish(requests.into_iter().map(|request| request.message).collect()).await?;
+        Ok(matched.into_iter().map(|is_matched| PublishResult::new(is_matched, Vec::new())).collect())
+    }
 
     /// The Retained Messages that match a valid filter and sort after a topic, in topic order.
     async fn list_retained(&self, filter: &str, after: &str, limit: usize)

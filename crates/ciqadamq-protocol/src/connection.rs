@@ -76,6 +76,8 @@ pub(crate) struct Requested {
     pub topic_alias_max: u16,
     /// The server has replaced `keep_alive_secs`.
     pub is_keep_alive_limited: bool,
+    /// An acknowledgement may have a Reason String.
+    pub wants_problem_info: bool,
 }
 
 impl Connection {
@@ -200,17 +202,23 @@ impl Connection {
 
     /// Sends PUBACK or PUBREC. A failure code frees a QoS 2 identifier, also in MQTT 3, which does not send the code.
     pub fn acknowledge(&mut self, packet_id: NonZeroU16, qos: QoS, code: u8) {
+        self.acknowledge_with_reason(packet_id, qos, code, None);
+    }
+
+    /// The same with a Reason String, which is left out for a client that wants none or has no room for it.
+    pub fn acknowledge_with_reason(&mut self, packet_id: NonZeroU16, qos: QoS, code: u8, reason: Option<&str>) {
+        let reason = reason.filter(|_| self.requested.wants_problem_info);
         match qos {
             QoS::AtMostOnce => {}
             QoS::AtLeastOnce => {
                 self.inbound.acknowledge();
-                self.send(|writer| writer.ack(first_byte::PUBACK, packet_id, code));
+                self.send(|writer| writer.ack_with_reason(first_byte::PUBACK, packet_id, code, reason));
             }
             QoS::ExactlyOnce => {
                 if code::is_failure(code) {
                     self.inbound.release(packet_id);
                 }
-                self.send(|writer| writer.ack(first_byte::PUBREC, packet_id, code));
+                self.send(|writer| writer.ack_with_reason(first_byte::PUBREC, packet_id, code, reason));
             }
         }
     }
@@ -328,6 +336,7 @@ impl Connection {
                     receive_max: connect.receive_max,
                     topic_alias_max: connect.topic_alias_max,
                     is_keep_alive_limited: false,
+                    wants_problem_info: connect.request_problem_info,
                 };
             }
         }

@@ -102,6 +102,26 @@ impl Writer {
         }
     }
 
+    /// The same with a Reason String, unless that makes the packet too large (MQTT-3.4.2-2).
+    pub fn ack_with_reason(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8, reason: Option<&str>) {
+        if reason.is_none_or(|reason| self.explained_ack(first_byte, packet_id, code, reason).is_err()) {
+            self.ack(first_byte, packet_id, code);
+        }
+    }
+
+    fn explained_ack(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8, reason: &str) -> Result<(), TooLarge> {
+        let reason_len = u16::try_from(reason.len()).map_err(|_| TooLarge)?;
+        let properties_len = 3 + reason.len();
+        let out = self.begin(first_byte, 3 + varint_len(properties_len) + properties_len)?;
+        out.put(&packet_id.get().to_be_bytes());
+        out.push(code);
+        out.varint(properties_len);
+        out.push(property::REASON_STRING);
+        out.put(&reason_len.to_be_bytes());
+        out.put(reason.as_bytes());
+        Ok(())
+    }
+
     /// Writes SUBACK or UNSUBACK.
     pub fn filter_ack(&mut self, first_byte: u8, packet_id: NonZeroU16, codes: &[u8]) {
         let mut body = packet_id.get().to_be_bytes().to_vec();

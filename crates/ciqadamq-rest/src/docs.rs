@@ -13,6 +13,7 @@ use salvo::http::{Method, Response};
 use salvo::oapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use salvo::oapi::{Info, License, OpenApi, PathItemType, SecurityRequirement, endpoint};
 use salvo::{Depot, Router};
+use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 use crate::app::Call;
@@ -74,7 +75,33 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
             }
         }
     }
-    document.to_json()
+    let mut document = serde_json::to_value(document)?;
+    unwrap_references(&mut document);
+    serde_json::to_string(&document)
+}
+
+/// Turns `allOf: [$ref, {description}]` into a `$ref` with a description, as OpenAPI 3.1 allows.
+///
+/// Generators of clients take every `allOf` for a merge of objects, and fail at a reference to an enumeration.
+fn unwrap_references(value: &mut Value) {
+    if let Some([reference, remark]) = value["allOf"].as_array().map(Vec::as_slice)
+        && let Some(target) = reference.get("$ref").cloned()
+        && let Some(mut unwrapped) = remark.as_object().filter(|remark| is_annotation(remark)).cloned()
+        && let Some(schema) = value.as_object_mut()
+    {
+        unwrapped.insert("$ref".into(), target);
+        schema.remove("allOf");
+        schema.append(&mut unwrapped);
+    }
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(unwrap_references),
+        Value::Array(items) => items.iter_mut().for_each(unwrap_references),
+        _ => {}
+    }
+}
+
+fn is_annotation(schema: &Map<String, Value>) -> bool {
+    schema.keys().all(|key| ["description", "default", "deprecated"].contains(&key.as_str()))
 }
 
 /// This document

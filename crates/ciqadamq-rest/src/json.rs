@@ -127,6 +127,35 @@ impl Object {
         strings.collect()
     }
 
+    /// An array of strings, if the key is there.
+    pub(crate) fn strings(&mut self, key: &str) -> Result<Option<Vec<String>>, ApiError> {
+        match self.fields.get(key) {
+            None => {
+                self.known.push(key.into());
+                Ok(None)
+            }
+            Some(Value::Array(_)) => self.required_strings(key, usize::MAX).map(Some),
+            Some(other) => Err(wrong_type(self.path_of(key), "an array of strings", other)),
+        }
+    }
+
+    /// An array of at most `max` arrays of two strings. It is empty if the key is not there.
+    pub(crate) fn string_pairs(&mut self, key: &str, max: usize) -> Result<Vec<(String, String)>, ApiError> {
+        let (path, Some(value)) = self.take(key) else { return Ok(Vec::new()) };
+        let pairs = serde_json::from_value::<Vec<(String, String)>>(value).ok().filter(|pairs| pairs.len() <= max);
+        pairs
+            .ok_or_else(|| ApiError::invalid(path, &format!("must be an array of at most {max} arrays of two strings")))
+    }
+
+    /// An object, if the key is there.
+    pub(crate) fn object(&mut self, key: &str) -> Result<Option<Self>, ApiError> {
+        if !self.fields.contains_key(key) {
+            self.known.push(key.into());
+            return Ok(None);
+        }
+        self.required_object(key).map(Some)
+    }
+
     /// An object that must be there.
     pub(crate) fn required_object(&mut self, key: &str) -> Result<Self, ApiError> {
         match self.take(key) {

@@ -35,10 +35,10 @@ pub use entry::{
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Urgency};
-pub use publish::{LISTED_USERS_MAX, USERID_LEVEL, key_of_user, topic_of_user};
 pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
+pub use rules::Feature;
 pub use sessions::{DueWill, GroupSummary, Service, Session};
 pub use state::{BEAT_SECS, State, Violation};
 pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Totals, Usage};

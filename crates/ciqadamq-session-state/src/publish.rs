@@ -13,7 +13,6 @@ use ciqadamq_core::{Routing, topic_name_fault};
 use self::distribution::{Leg, distribute};
 pub(crate) use self::legacy::publish_keyed;
 use self::list::publish_to_users;
-pub use self::list::{LISTED_USERS_MAX, USERID_LEVEL, key_of_user, topic_of_user};
 pub(crate) use self::obstacles::{check_delayed_input, obstacle};
 pub(crate) use self::recipients::{are_all_online, private_recipients};
 use self::recipients::{recipients, session_recipients};

@@ -3,10 +3,13 @@
 //! Replicas of two releases apply the same log during an upgrade, so the result of an entry must never change under a
 //! released version. To change it, add a rule for the next version, and move the old code to the `legacy` module of its owner.
 
+mod features;
 #[cfg(test)]
 mod recording;
 #[cfg(test)]
 mod tests;
+
+pub use self::features::Feature;
 
 /// Declares [`Rules`] from a table of names and the versions in which each holds.
 macro_rules! rules {

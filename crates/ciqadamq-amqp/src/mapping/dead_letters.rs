@@ -2,7 +2,7 @@
 
 use amq_protocol::protocol::basic::{AMQPProperties, parse_properties};
 use amq_protocol::types::ShortString;
-use ciqadamq_core::{Address, AnnexReader, ExchangeName, StoredMessage, topic_name_fault};
+use ciqadamq_core::{Address, AnnexReader, ExchangeName, StoredMessage, key_of_user, topic_name_fault};
 use rmqtt::types::Publish;
 
 use super::{annex, is_one_word, mqtt_properties};
@@ -41,6 +41,14 @@ impl AnnexReader<Publish> for StoredMessages {
         message.topic = topic.into();
         message.retain = false;
         Some(message)
+    }
+
+    fn annex_of_user(&self, stored: &[u8], userid: &str) -> Vec<u8> {
+        let replaced = annex::split(stored).and_then(|(exchange, key, properties)| {
+            let key = key_of_user(std::str::from_utf8(&key).ok()?, userid)?;
+            Some(annex::join(&exchange, key.as_bytes(), &properties))
+        });
+        replaced.unwrap_or_else(|| stored.into())
     }
 }
 

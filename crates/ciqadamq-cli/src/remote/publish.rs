@@ -33,6 +33,9 @@ pub struct PublishArgs {
     /// Replace the topic's retained message
     #[arg(long, short)]
     retain: bool,
+    /// Send it to the topic of each of these userids, separated by commas. One level of the topic is {userid}
+    #[arg(long, value_name = "USERIDS", value_delimiter = ',', conflicts_with = "retain")]
+    to: Vec<String>,
 }
 
 pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, Failure> {
@@ -40,19 +43,28 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
         Some(file) => read_payload(file).map_err(|error| bad_file(file, error))?,
         None => args.payload.clone().unwrap_or_default().into_bytes(),
     };
-    let message = json!({
+    let mut message = json!({
         "topic": args.topic,
         "payload": STANDARD.encode(&payload),
         "encoding": "base64",
         "qos": args.qos,
         "retain": args.retain,
     });
+    if !args.to.is_empty() {
+        message["userids"] = args.to.iter().map(|userid| userid.trim()).filter(|userid| !userid.is_empty()).collect();
+    }
     let body = api.call(Method::POST, "/api/v1/publish", Some(&message)).await?;
     if as_json {
         return Ok(format!("{body:#}").into());
     }
     let remark = if body["unmatched"] == json!([]) { "" } else { ", but no subscription matches this topic" };
-    Ok(format!("published {} bytes to {}{remark}", payload.len(), args.topic).into())
+    let mut text = format!("published {} bytes to {}{remark}", payload.len(), args.topic);
+    let users = body["no_session"].as_array().into_iter().flatten();
+    let userids: Vec<_> = users.filter_map(|user| user["userid"].as_str()).collect();
+    if !userids.is_empty() {
+        text += &format!("\nno session has subscribed for: {}", userids.join(", "));
+    }
+    Ok(text.into())
 }
 
 fn read_payload(file: &Path) -> io::Result<Vec<u8>> {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ciqadamq_codec::message_annex;
 use ciqadamq_core::{Assignment, DeathReason, QueueError, QueueProgress, Settlement, StoredMessage};
 use ciqadamq_session_state::Blob;
 use rmqtt::types::{Publish, Reason};
@@ -71,9 +70,8 @@ impl QueueClient {
                 continue;
             }
             self.broker.metrics().sent.inc();
-            // The annex describes the stored message, and not an event about it.
-            let annex = if stored.delivery.event().is_some() { &[] } else { message_annex(&blob.0) };
-            messages.push(Some(StoredMessage { message: message.publish, annex: annex.to_vec() }));
+            let annex = stored.annex(&blob, self.broker.env().annex_reader());
+            messages.push(Some(StoredMessage { message: message.publish, annex }));
         }
         Ok(messages)
     }

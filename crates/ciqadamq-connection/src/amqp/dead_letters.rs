@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_codec::message_annex;
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
 use ciqadamq_session_state::{Blob, Operation, Referral, Resolution, ShareId};
 use rmqtt::types::Publish;
@@ -25,7 +24,7 @@ const BATCH: usize = 64;
 type Reader = dyn AnnexReader<Publish>;
 
 /// Runs until it is cancelled.
-pub(crate) async fn resolve_referrals(restored: Restored, reader: Box<Reader>) {
+pub(crate) async fn resolve_referrals(restored: Restored, reader: Arc<Reader>) {
     let mut last = ShareId::default();
     loop {
         sleep(TICK).await;
@@ -80,9 +79,7 @@ async fn resolve(
     };
     let Message { from, publish, .. } =
         stored.decode(&blob).ok_or_else(|| Failure::other("a stored message is malformed"))?;
-    // The annex describes the stored message, and not an event about it.
-    let annex: &[u8] = if referral.letter.event().is_some() { &[] } else { message_annex(&blob.0) };
-    let original = StoredMessage { message: publish, annex: annex.to_vec() };
+    let original = StoredMessage { message: publish, annex: stored.annex(&blob, Some(reader)) };
     let (mut origin, priority) = reader.origin(&original);
     let Some(key) = &referral.key else {
         broker.replica().read(|state| origin.headers.retain(|name, _| state.is_routing_header(name)));
@@ -92,7 +89,7 @@ async fn resolve(
     let Provenance { is_relayed, mqtt_key, .. } = referral.letter.provenance();
     // The key of a message from MQTT may be cut.
     let first_key: Box<str> =
-        if annex.is_empty() { original.message.topic.replace('/', ".").into() } else { origin.key };
+        if original.annex.is_empty() { original.message.topic.replace('/', ".").into() } else { origin.key };
     let read_key: Option<Box<str>> = is_relayed.then(|| mqtt_key.unwrap_or(first_key));
     if !broker.owners().may_dead_letter(&referral.creator, key, read_key.as_deref())? {
         return Ok(Resolution::Forbidden);

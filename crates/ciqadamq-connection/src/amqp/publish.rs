@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ciqadamq_core::{Publication, PublishOutcome, QueueError, Routing, ServiceRefusal};
+use ciqadamq_core::{
+    ExchangeName, Publication, PublishOutcome, QueueConnection as _, QueueError, Routing, ServiceRefusal,
+};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::types::{ClientId, From, Publish};
@@ -38,7 +40,16 @@ impl QueueClient {
         if reaches_mqtt {
             publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
         }
+        let may_have_list = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt && self.is_superuser();
+        let list = may_have_list.then(|| broker.publisher().take_list(&mut publish, Some(&routing.address.key)));
         let message = Arc::new(Message::new(from, publish));
+        let list = match list.unwrap_or(Ok(None)) {
+            Ok(list) => list,
+            Err(fault) => {
+                broker.publisher().refuse(&message, &Refused::list(fault)).await;
+                return Err(QueueError::Invalid(fault.to_string()));
+            }
+        };
         if reaches_mqtt {
             self.authorize(&message, addressee).await?;
         }
@@ -49,7 +60,8 @@ impl QueueClient {
             account: self.session.account.as_ref(),
             envelope,
         };
-        let staged = broker.publisher().stage(&message, origin, self.pipeline.has_uncommitted_messages()).await;
+        let staged =
+            broker.publisher().stage(&message, list.as_ref(), origin, self.pipeline.has_uncommitted_messages()).await;
         if let Some(pause) = self.session.take_pause() {
             broker.metrics().throttled.inc();
             self.throttled_until = Some(Instant::now() + pause.min(THROTTLE_MAX));

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::delivery::message::Message;
-use crate::delivery::routing::{Routed, Target};
+use crate::delivery::routing::{ListedCopy, Routed, Target};
 use crate::env::Env;
 use crate::replica::content;
 
@@ -29,6 +29,8 @@ pub(crate) enum Header {
     Retain { msg_id: Option<MsgID>, expiry: Option<Duration> },
     /// From cluster version 2 on: the identities of the targets in the `Deliver` header that follows.
     Identities(Vec<SessionIdentity>),
+    /// From cluster version 6 on: a message with a list, for the clean subscribers of these users' topics.
+    DeliverToUsers { barrier: u64, copies: Vec<ListedCopy> },
 }
 
 impl Header {
@@ -69,7 +71,12 @@ impl Remote {
         Self { env, cluster }
     }
 
-    pub(crate) async fn send_to_nodes(&self, Routed { message, msg_id, nodes, targets, .. }: Routed, barrier: u64) {
+    pub(crate) async fn send_to_nodes(&self, routed: Routed, barrier: u64) {
+        let Routed { message, msg_id, nodes, targets, listed, .. } = routed;
+        if let Some(listed) = listed {
+            let header = |(node, copies)| (node, Header::DeliverToUsers { barrier, copies });
+            return self.send_frames(&message, listed.into_iter().map(header).collect()).await;
+        }
         let mut by_node: BTreeMap<NodeId, Vec<Target>> = nodes.iter().map(|node| (*node, Vec::new())).collect();
         for target in targets {
             by_node.entry(target.connection.0.node).or_default().push(target);

@@ -1,11 +1,12 @@
-//! Collects each node's part of a diagnosis, a trace, a queue or the statistics.
+//! Asks a node what only it knows: its part of a diagnosis, a trace, a queue or the statistics, and its clean sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
     ClientHistory, InternalService, Lane, NodeId, NodeStatistics, Peers, QueueQuery, Sample, ServiceError, Trace,
+    filter_matches, topic_of_user,
 };
 use futures::future::join_all;
 use rmqtt::types::Subscribe;
@@ -35,6 +36,8 @@ pub(crate) enum Call {
     Timeline(i64),
     ReadQueue(String, QueueQuery),
     PurgeQueue(String),
+    /// The topic of a message with a list, and some of its userids.
+    Subscribed(String, BTreeSet<String>),
 }
 
 /// One node's part of a diagnosis.
@@ -106,6 +109,25 @@ impl Surveys {
         Findings { history: self.env.recorder().history_of(client_id), filters }
     }
 
+    /// Those of the users who have a session on this node that has subscribed to their topic.
+    async fn subscribed(&self, template: &str, userids: BTreeSet<String>) -> Vec<String> {
+        let mut subscribed = Vec::new();
+        for userid in userids {
+            let topic = topic_of_user(template, &userid).unwrap_or_default();
+            let client_ids: Vec<_> = self
+                .sessions
+                .replica()
+                .read(|state| state.sessions_with_userid(&userid).map(|session| session.client_id.clone()).collect());
+            for session in client_ids.iter().filter_map(|client_id| self.sessions.table().get(client_id)) {
+                if session::list(&session.engine).await.iter().any(|own| filter_matches(&own.topic_filter, &topic)) {
+                    subscribed.push(userid);
+                    break;
+                }
+            }
+        }
+        subscribed
+    }
+
     /// This node, and its samples that are later than `since`.
     pub(crate) fn samples(&self, since: i64) -> (NodeId, Vec<Sample>) {
         (self.env.scx().node.id(), self.timeline.since(since))
@@ -141,6 +163,7 @@ impl InternalService for Surveys {
             Call::Timeline(since) => postcard::to_stdvec(&self.samples(since)),
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
+            Call::Subscribed(template, userids) => postcard::to_stdvec(&self.subscribed(&template, userids).await),
         };
         response.map_err(|error| ServiceError::Unavailable(error.to_string()))
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault};
+use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault, topic_of_user};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_state::{LossReason, Millis};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason};
@@ -54,6 +54,15 @@ impl Message {
             properties: None,
         };
         Self::new(From::from_system(Id::from(0, Default::default())), packet.into())
+    }
+
+    /// A message with a list, as if it had been published to this user's topic. It shares the payload.
+    pub(crate) fn for_user(&self, userid: &str) -> Self {
+        let mut publish = self.publish.clone();
+        if let Some(topic) = topic_of_user(&publish.topic, userid) {
+            publish.topic = topic.into();
+        }
+        Self::new(self.from.clone(), publish)
     }
 
     /// The Message Expiry Interval that the publisher set, in seconds.

@@ -2,14 +2,14 @@
 
 mod local;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Audience, ConnectionId, Identities, Matches, NodeId, Process, Recipient, Route, SessionId,
-    SessionIdentity, ShareId, State,
+    self as state, Audience, ConnectionId, Feature, Identities, ListedUser, Matches, NodeId, Process, Recipient, Route,
+    SessionId, SessionIdentity, ShareId, State,
 };
 use rmqtt::router::Router;
 use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
@@ -43,6 +43,16 @@ pub(crate) struct Routed {
     pub(crate) must_follow_log: bool,
     /// It changes a Retained Message in the log, which also delivers it to clean sessions.
     pub(crate) is_retained: bool,
+    /// For a message with a list: the users whose topics may have clean subscribers on each of `nodes`.
+    pub(crate) listed: Option<BTreeMap<NodeId, Vec<ListedCopy>>>,
+}
+
+/// The copy of a message with a list that goes to one user's topic.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListedCopy {
+    pub(crate) userid: Box<str>,
+    /// See [`Routed::msg_id`].
+    pub(crate) msg_id: Option<MsgID>,
 }
 
 impl Routed {
@@ -58,6 +68,24 @@ impl Routed {
             further_groups: 0,
             must_follow_log: false,
             is_retained: false,
+            listed: None,
+        }
+    }
+
+    /// The same for a message with a list.
+    pub(crate) fn to_list(message: Arc<Message>) -> Self {
+        Self { listed: Some(BTreeMap::new()), ..Self::nowhere(message) }
+    }
+
+    /// Adds the recipients of one user's topic. The log serves all but the clean subscribers.
+    pub(crate) fn add_user(&mut self, userid: &str, mut leg: Self) {
+        self.count += leg.count;
+        self.further_groups += leg.further_groups;
+        self.local.append(&mut leg.local);
+        for node in leg.nodes {
+            let copies = self.listed.get_or_insert_default().entry(node).or_default();
+            self.nodes.extend(copies.is_empty().then_some(node));
+            copies.push(ListedCopy { userid: userid.into(), msg_id: leg.msg_id });
         }
     }
 
@@ -106,6 +134,10 @@ pub(crate) struct Plan {
     pub(crate) has_recipients: bool,
     /// Set if it only queues QoS 0 for offline sessions, so that nobody waits: the replica's last id at routing.
     pub(crate) unawaited: Option<u64>,
+    /// The users of a message with a list.
+    pub(crate) users: Vec<ListedUser>,
+    /// Its only recipient is a named queue, which may then refuse it.
+    pub(crate) is_for_one_queue: bool,
 }
 
 /// When a message goes through the log, apart from QoS 1 and 2 for persistent sessions and groups.
@@ -148,6 +180,8 @@ struct Choices {
 struct Found {
     count: usize,
     further_groups: usize,
+    /// The named queues in `count`.
+    queues: usize,
     is_logged: bool,
     is_durable: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
@@ -174,6 +208,8 @@ impl Plan {
             flush: Flush::Now,
             has_recipients: true,
             unawaited: None,
+            users: Vec::new(),
+            is_for_one_queue: false,
         }
     }
 }
@@ -323,7 +359,9 @@ impl Routing {
         };
         let (flush, unawaited) = (Flush::now_if(found.is_durable), (!found.is_logged).then_some(found.last_id));
         let addressee = found.addressee.map(|(_, identity)| identity);
-        Some(Plan { audience, addressee, members, flush, has_recipients: found.count > 0, unawaited })
+        let is_for_one_queue = found.queues == 1 && routed.count == 1;
+        let has_recipients = found.count > 0;
+        Some(Plan { addressee, members, flush, has_recipients, unawaited, is_for_one_queue, ..Plan::to(audience) })
     }
 
     /// Takes the member whose turn it is, or asks rmqtt-shared-subscription for one.
@@ -346,7 +384,7 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
     let Message { from, publish, .. } = message;
     let is_forced = logging.is_forced();
     let mut found = Found { last_id: state.last_id(), is_logged: is_forced, is_durable: is_forced, ..Found::default() };
-    found.names_targets = state.version() > 1;
+    found.names_targets = Feature::TargetIdentities.is_in(state.version());
     let route = match publish.target_clientid.as_ref().map(|client_id| state.session(client_id)) {
         None => {
             let matches = state.matches(&publish.topic, &from.client_id);
@@ -419,6 +457,7 @@ impl Found {
         let is_acknowledged = publish.qos != QoS::AtMostOnce;
         if queues > 0 && (is_acknowledged || can_log(state, log)) {
             self.count += queues;
+            self.queues = queues;
             self.is_durable |= is_acknowledged;
             self.is_logged = true;
         }

@@ -54,7 +54,7 @@ impl Client {
             Event::DuplicatePublish(packet_id) => {
                 self.broker.scx().metrics.client_publish_duplicate_inc();
                 let code = self.waiting_code(packet_id).unwrap_or(code::SUCCESS);
-                self.respond(None, Response::Acknowledge(Ack { packet_id, qos: QoS::ExactlyOnce, code }));
+                self.respond(None, Response::Acknowledge(Ack::new(packet_id, QoS::ExactlyOnce, code)));
             }
             Event::Release { packet_id, known } => {
                 let commit = if self.session.is_persistent {

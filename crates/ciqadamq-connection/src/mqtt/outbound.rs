@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
-use ciqadamq_session_state::{self as state, Decline, PACKET_IDS, PayloadId};
+use ciqadamq_session_state::{self as state, Decline, Feature, PACKET_IDS, PayloadId};
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 
@@ -312,7 +312,7 @@ impl Client {
             Some(id) if is_logged(id) => {
                 let replica = broker.replica();
                 replica.with_outbox(&session.mailbox, |outbox| outbox?.declined(id, to_qos(delivery.qos), decline));
-                is_returned = decline == Decline::Return && delivery.is_shared && replica.version() >= 4;
+                is_returned = decline == Decline::Return && delivery.is_shared && replica.has(Feature::ReturnsToGroups);
             }
             Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
             None => {}

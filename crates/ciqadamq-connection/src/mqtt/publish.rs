@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ciqadamq_codec::fingerprint;
+use ciqadamq_core::UserList;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{Audience, CloseReason, Inbound, Request, Retain};
@@ -31,7 +32,7 @@ impl Client {
                 .with(|state| state.close.clone())
                 .unwrap_or_else(|| Close::by_log(CloseReason::NodeDown)));
         }
-        let ack = packet.packet_id.map(|packet_id| Ack { packet_id, qos: packet.qos, code: code::SUCCESS });
+        let ack = packet.packet_id.map(|packet_id| Ack::new(packet_id, packet.qos, code::SUCCESS));
         let mut publish = Publish::from(packet).create_time(self.broker.replica().log.now());
         if ack.is_some() && !self.broker.replica().may_acknowledge(availability) {
             return Box::pin(self.refuse_without_lease(publish, ack)).await;
@@ -48,9 +49,12 @@ impl Client {
         {
             publish = rewritten;
         }
-        let within_limit =
-            if publish.delay_interval.is_some() { Box::pin(self.limit_delay(&mut publish)).await? } else { Ok(()) };
-        if self.broker.publisher().could_overtake(&publish, &self.pipeline) {
+        let (list, within_limit) = match self.take_list(&mut publish) {
+            Ok(None) if publish.delay_interval.is_some() => (None, Box::pin(self.limit_delay(&mut publish)).await?),
+            Ok(list) => (list, Ok(())),
+            Err(refused) => (None, Err(refused)),
+        };
+        if self.broker.publisher().could_overtake(&publish, list.is_some(), &self.pipeline) {
             Box::pin(self.complete_direct_messages()).await?;
         }
         let message = Arc::new(Message::new(from, publish));
@@ -62,7 +66,7 @@ impl Client {
         };
         let response = match self.broker.publisher().authorize(sender, &message.publish).await.and(within_limit) {
             Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
-            Ok(()) => match self.stage(&message, ack).await {
+            Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
                 Ok(staged) => return self.submit(staged, ack).await,
                 Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
             },
@@ -103,7 +107,23 @@ impl Client {
         Ok(())
     }
 
-    async fn stage(&self, message: &Arc<Message>, ack: Option<Ack>) -> Result<Staged, Failure> {
+    /// From any other login than a superuser's, the property of a list is an ordinary one.
+    fn take_list(&self, publish: &mut Publish) -> Result<Option<UserList>, Refused> {
+        if !self.is_superuser && !self.principal.as_ref().is_some_and(|principal| principal.subject().superuser) {
+            return Ok(None);
+        }
+        // Only an acknowledgement or a DISCONNECT can tell the backend.
+        let disconnect = publish.qos == QoS::AtMostOnce;
+        let list = self.broker.publisher().take_list(publish, None);
+        list.map_err(|fault| Refused { disconnect, ..Refused::list(fault) })
+    }
+
+    async fn stage(
+        &self,
+        message: &Arc<Message>,
+        list: Option<&UserList>,
+        ack: Option<Ack>,
+    ) -> Result<Staged, Failure> {
         let replica = self.broker.replica();
         let publish = &message.publish;
         // The protocol machine detects repeats on one connection. A persistent session remembers them too.
@@ -120,7 +140,7 @@ impl Client {
             Box::pin(self.delay(message, inbound)).await
         } else {
             let follows_commit = self.pipeline.has_uncommitted_messages();
-            return self.broker.publisher().stage(message, self.origin(inbound), follows_commit).await;
+            return self.broker.publisher().stage(message, list, self.origin(inbound), follows_commit).await;
         };
         let commit = commit.inspect_err(|failure| self.broker.env().report_unstored(message, failure))?;
         Ok(Staged::unrouted(message.clone(), commit))
@@ -182,6 +202,7 @@ impl Client {
         if refused.disconnect {
             return Err(Close::new(refused.code, reason));
         }
-        Ok(ack.map_or(Response::None, |ack| Response::Acknowledge(Ack { code: refused.ack_code().into(), ..ack })))
+        let refusal = |ack| Ack { code: refused.ack_code().into(), reason_string: refused.reason_string, ..ack };
+        Ok(ack.map(refusal).map_or(Response::None, Response::Acknowledge))
     }
 }

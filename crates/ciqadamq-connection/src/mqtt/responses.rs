@@ -25,6 +25,13 @@ pub(super) struct Ack {
     pub(super) packet_id: NonZeroU16,
     pub(super) qos: QoS,
     pub(super) code: u8,
+    pub(super) reason_string: Option<&'static str>,
+}
+
+impl Ack {
+    pub(super) fn new(packet_id: NonZeroU16, qos: QoS, code: u8) -> Self {
+        Self { packet_id, qos, code, reason_string: None }
+    }
 }
 
 impl Client {
@@ -118,9 +125,9 @@ impl Client {
     fn write(&mut self, response: Response) {
         let mqtt = &mut self.socket.mqtt;
         match response {
-            Response::Acknowledge(Ack { packet_id, qos, code }) => {
+            Response::Acknowledge(Ack { packet_id, qos, code, reason_string }) => {
                 self.broker.recorder().sent_ack(&self.engine.id, packet_id, qos, code);
-                mqtt.acknowledge(packet_id, qos, code);
+                mqtt.acknowledge_with_reason(packet_id, qos, code, reason_string);
             }
             Response::Complete(packet_id, found) => {
                 self.broker.recorder().sent(&self.engine.id, || format!("PUBCOMP id={packet_id}"));

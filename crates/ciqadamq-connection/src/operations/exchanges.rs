@@ -5,7 +5,7 @@ use ciqadamq_core::{
     Address, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, Page,
     QueueError,
 };
-use ciqadamq_session_state::{ExchangeCommand, Identities, Node, Operation, ProposeError, exchange_result};
+use ciqadamq_session_state::{ExchangeCommand, Feature, Identities, Node, Operation, ProposeError, exchange_result};
 
 use super::named_queues::unavailable;
 use crate::Connections;
@@ -84,8 +84,8 @@ pub(crate) async fn change(
         _ => {}
     }
     replica.hold().await;
-    if replica.version() < 4 {
-        return Err(unavailable(Failure::OldVersion(4)));
+    if !replica.has(Feature::Exchanges) {
+        return Err(unavailable(Failure::OldVersion(Feature::Exchanges.first_version())));
     }
     let commit = replica.submit(Flush::Now, |node| propose(node, name.clone(), request.clone()));
     let outcome = match commit.await.map_err(unavailable)?.done().await {

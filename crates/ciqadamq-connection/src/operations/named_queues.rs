@@ -5,7 +5,7 @@ use ciqadamq_core::{
     ExchangeName, Exchanges, Page, QueueDeclaration, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus,
     Queues,
 };
-use ciqadamq_session_state::{Operation, QueueCommand, queue_result};
+use ciqadamq_session_state::{Feature, Operation, QueueCommand, queue_result};
 
 use crate::Connections;
 use crate::replica::failure::Failure;
@@ -61,7 +61,7 @@ async fn change(
     replica.hold().await;
     let request = within_version(replica, request)?;
     let command = Box::new(QueueCommand { session: None, name: name.into(), request: request.clone() });
-    let operation = match username.filter(|_| replica.version() >= 5) {
+    let operation = match username.filter(|_| replica.has(Feature::Creators)) {
         Some(username) => Operation::QueueFor(command, username.into()),
         None => Operation::Queue(command),
     };
@@ -75,7 +75,7 @@ pub(crate) fn within_version(replica: &Replica, request: QueueRequest) -> Result
         binding.validate()?;
     }
     match request {
-        _ if request.version() < 4 || replica.version() >= request.version() => Ok(request),
+        _ if !Feature::Exchanges.is_in(request.version()) || replica.version() >= request.version() => Ok(request),
         // Version 4 ignores the other options, and clients that send them must work during an upgrade.
         QueueRequest::DeclareFully(settings, target, options)
             if options.priority_max == 0 && target.as_ref().is_none_or(|to| to.exchange != ExchangeName::Mqtt) =>

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use ciqadamq_session_state::{Matches, Refusal, Reply, State};
+use ciqadamq_core::UserId;
+use ciqadamq_session_state::{Feature, Matches, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Pipeline, Publisher};
@@ -19,6 +20,8 @@ pub(crate) struct Staged {
     pub(super) result: Option<Result<Committed, Failure>>,
     /// See [`Origin::is_best_effort`]. A Retained Message never is, because its subscribers must see the stored one.
     pub(super) is_best_effort: bool,
+    /// The users in its list of whom no session has subscribed to their topic.
+    pub(crate) without_session: Vec<UserId>,
 }
 
 /// Keeps the direct messages of one sender in order with its logged ones.
@@ -53,12 +56,19 @@ impl Staged {
             routed,
             commit: None,
             result: None,
+            without_session: Vec::new(),
         }
     }
 
     /// A message that has no recipients now, because it is delayed or repeated.
     pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Self {
-        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false }
+        Self {
+            routed: Routed::nowhere(message),
+            commit,
+            result: None,
+            is_best_effort: false,
+            without_session: Vec::new(),
+        }
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -69,7 +79,7 @@ impl Staged {
 impl Publisher {
     /// Call it in the order of the sender's messages. It waits for the commit, if that is not done.
     pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort } = staged;
+        let Staged { mut routed, commit, mut result, is_best_effort, .. } = staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }
@@ -103,19 +113,18 @@ impl Publisher {
     }
 
     /// Whether the log could deliver this message before the sender's earlier direct ones, which must then complete first.
-    pub(crate) fn could_overtake<R>(&self, publish: &Publish, pipeline: &Pipeline<R>) -> bool {
+    pub(crate) fn could_overtake<R>(&self, publish: &Publish, has_list: bool, pipeline: &Pipeline<R>) -> bool {
         if publish.retain && self.retention.logs_retained() {
             return true;
         }
-        // Streams and named queues take QoS 0 messages into the log.
+        // Lists, streams and named queues take QoS 0 messages into the log.
         let is_logged = |state: &State| {
             let matches: Matches = state.matches(&publish.topic, "");
             !matches.streams.is_empty() || !matches.queues.is_empty()
         };
         publish.qos == QoS::AtMostOnce
             && pipeline.has_targeted_messages()
-            && self.replica.log.estimate(&publish.topic).is_none()
-            && self.replica.read(is_logged)
+            && (has_list || self.replica.log.estimate(&publish.topic).is_none() && self.replica.read(is_logged))
     }
 
     /// Waits until the other nodes have queued the sender's direct messages, so that none is overtaken through the log.
@@ -149,7 +158,7 @@ impl Publisher {
     /// version 3 on, each node hands it to its clean sessions in the order of the log.
     async fn complete_retained(&self, routed: &mut Routed, committed: Committed) -> Result<(), Failure> {
         self.replica.reach_everywhere(committed.index).await?;
-        if committed.version >= 3 {
+        if Feature::RelayedRetained.is_in(committed.version) {
             routed.local.clear();
             routed.nodes.clear();
             self.replica.reach(committed.index).await;

@@ -18,7 +18,7 @@ impl Publisher {
         msg_id: Option<MsgID>,
     ) -> Result<usize, Failure> {
         let availability = self.replica.hold().await;
-        let mut staged = self.stage(&message, Origin::Plugin(msg_id), false).await?;
+        let mut staged = self.stage(&message, None, Origin::Plugin(msg_id), false).await?;
         if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {
             // The replica may lack subscribers.
             staged.result.get_or_insert(Err(Failure::NoQuorum));

@@ -26,13 +26,15 @@ pub(crate) struct Refused {
     pub(crate) code: u8,
     /// `None` if a hook gave only a Reason Code.
     pub(crate) reason: Option<String>,
+    /// What an MQTT 5 acknowledgement says beside its code.
+    pub(crate) reason_string: Option<&'static str>,
     /// Close the connection instead of acknowledging with the code.
     pub(crate) disconnect: bool,
 }
 
 impl Refused {
     pub(crate) fn new(code: u8, reason: impl Into<String>) -> Self {
-        Self { code, reason: Some(reason.into()), disconnect: false }
+        Self { code, reason: Some(reason.into()), reason_string: None, disconnect: false }
     }
 
     /// For a message that is certainly not in the log.
@@ -51,7 +53,7 @@ impl Refused {
         let is_unspecified = verdict.reason_code == PublishAckReason::UnspecifiedError;
         let is_malformed = is_unspecified && is_malformed(publish) || asks_for_malformed(reason);
         let code = if is_malformed { code::MALFORMED_PACKET } else { verdict.reason_code.into() };
-        Self { code, reason: reason.map(Into::into), disconnect: verdict.disconnect }
+        Self { code, reason: reason.map(Into::into), reason_string: None, disconnect: verdict.disconnect }
     }
 }
 

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::encode_message;
-use ciqadamq_core::ExchangeName;
+use ciqadamq_core::{ExchangeName, UserList};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{
-    self as state, Audience, Command, ConnectionId, KeyedMessage, Request, Retain, RoutedMessage, SessionIdentity,
+    self as state, Audience, Command, ConnectionId, Feature, FromAmqp, Identities, KeyedMessage, Operation,
+    Publication, Request, Retain, RoutedMessage, SessionIdentity,
 };
 use rmqtt::types::{self as engine, MsgID, QoS};
 
@@ -33,10 +34,11 @@ impl Publisher {
     pub(crate) async fn stage(
         &self,
         message: &Arc<Message>,
+        list: Option<&UserList>,
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
-        let staged = self.try_stage(message, origin, follows_commit).await;
+        let staged = self.try_stage(message, list, origin, follows_commit).await;
         staged.inspect_err(|failure| self.env.report_unstored(message, failure))
     }
 
@@ -71,19 +73,17 @@ impl Publisher {
     async fn try_stage(
         &self,
         message: &Arc<Message>,
+        list: Option<&UserList>,
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
         if let Some(account) = origin.account().filter(|account| account.paused_until().is_some()) {
             Box::pin(account.wait_for_turn()).await?;
         }
-        let msg_id = match &origin {
-            Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
-            Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
-                self.archive(engine, message).await
-            }
-            Origin::Plugin(msg_id) => *msg_id,
-        };
+        if let Some(list) = list {
+            return Box::pin(self.stage_list(message, list, origin)).await;
+        }
+        let msg_id = self.archive_for(&origin, message).await;
         let retain = match &origin {
             _ if !message.publish.retain => Retain::No,
             Origin::Mqtt { engine, .. } | Origin::Api(engine) => Box::pin(self.retain(engine, message, msg_id)).await?,
@@ -106,17 +106,40 @@ impl Publisher {
         }
         let mut staged = Staged::new(routed, &origin);
         if let Some(plan) = plan {
-            match boxed(|| self.propose(message, origin, retain, plan)).await {
-                Ok(commit) => staged.commit = commit,
-                Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
-                Err(failure) => return Err(failure),
-            }
+            staged = self.with_commit(staged, origin, retain, plan).await?;
         }
         if staged.routed.must_follow_log && staged.commit.is_none() && staged.result.is_none() {
             // Without a quorum the earlier message does not arrive either.
             staged.commit = Box::pin(self.replica.propose(Command::Beat, Flush::Later)).await.ok();
         }
         Ok(staged)
+    }
+
+    /// Proposes a routed message.
+    pub(super) async fn with_commit(
+        &self,
+        mut staged: Staged,
+        origin: Origin<'_>,
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Staged, Failure> {
+        match boxed(|| self.propose(&staged.routed.message, origin, retain, plan)).await {
+            Ok(commit) => staged.commit = commit,
+            Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
+            Err(failure) => return Err(failure),
+        }
+        Ok(staged)
+    }
+
+    /// Gives a message to rmqtt-message-storage if that is due, and returns its number there.
+    pub(super) async fn archive_for(&self, origin: &Origin<'_>, message: &Message) -> Option<MsgID> {
+        match origin {
+            Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
+            Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
+                self.archive(engine, message).await
+            }
+            Origin::Plugin(msg_id) => *msg_id,
+        }
     }
 
     fn logging(&self, origin: &Origin<'_>, retain: &Retain, follows_commit: bool) -> Logging {
@@ -139,7 +162,7 @@ impl Publisher {
         }
     }
 
-    async fn report_unrouted(&self, message: &Message) {
+    pub(super) async fn report_unrouted(&self, message: &Message) {
         self.env.scx().extends.hook_mgr().message_nonsubscribed(message.from.clone()).await;
     }
 
@@ -170,7 +193,7 @@ impl Publisher {
         message: &Message,
         origin: Origin<'_>,
         retain: Retain,
-        plan: Plan,
+        mut plan: Plan,
     ) -> Result<Option<Commit>, Failure> {
         let replica = &self.replica;
         // A hook may publish, and must not wait for itself.
@@ -184,6 +207,8 @@ impl Publisher {
         let flush = plan.flush;
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
         let identities = plan.identities();
+        let users = std::mem::take(&mut plan.users);
+        let may_be_refused = plan.is_for_one_queue && replica.has(Feature::RefusalBySoleQueue);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
         let mut encoded = match &origin {
             Origin::Mqtt { encoder, .. } => self.dispatcher.encode_with(encoder, message, annex, retain, plan)?,
@@ -192,6 +217,12 @@ impl Publisher {
         self.attach_stub(message, &mut encoded)?;
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None);
+        }
+        if may_be_refused || !users.is_empty() {
+            let mut publication = Publication::new(*encoded);
+            publication.users = users;
+            publication.has_direct_recipients = !may_be_refused;
+            return self.propose_publication(publication, origin, flush).await.map(Some);
         }
         let commit = match origin {
             Origin::Mqtt { connection, inbound, .. } => {
@@ -209,6 +240,31 @@ impl Publisher {
         commit.map(Some)
     }
 
+    /// The message is for the subscribers of its topic, and names no session.
+    async fn propose_publication(
+        &self,
+        mut publication: Publication,
+        origin: Origin<'_>,
+        flush: Flush,
+    ) -> Result<Commit, Failure> {
+        match origin {
+            Origin::Mqtt { connection, inbound, .. } => {
+                publication.inbound = inbound;
+                self.replica.submit(flush, |node| node.publish(connection, publication, None)).await
+            }
+            Origin::Amqp { connection, envelope, .. } => {
+                let Envelope { routing, expiry_millis, priority, is_confirmed, .. } = *envelope;
+                let flush = Flush::now_if(is_confirmed || publication.message.qos != state::QoS::AtMostOnce);
+                publication.from_amqp = Some(FromAmqp { routing, expiry_millis, priority });
+                self.replica.submit(flush, |node| node.publish(connection, publication, None)).await
+            }
+            Origin::Api(_) | Origin::Plugin(_) => {
+                let operation = Operation::Publish(None, Box::new(publication));
+                self.replica.submit(flush, |node| node.propose_operation(operation, Identities::default())).await
+            }
+        }
+    }
+
     async fn propose_routed(
         &self,
         connection: ConnectionId,
@@ -217,9 +273,9 @@ impl Publisher {
         addressee: Option<SessionIdentity>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
-        if self.replica.version() >= 4 {
+        if self.replica.has(Feature::Exchanges) {
             let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
-            if priority > 0 && self.replica.version() >= 5 {
+            if priority > 0 && self.replica.has(Feature::Priorities) {
                 return self
                     .replica
                     .submit(flush, |node| node.publish_with_priority(connection, routed, addressee, priority))
@@ -230,7 +286,7 @@ impl Publisher {
         let is_direct = match routing.address.exchange {
             ExchangeName::Default if addressee.is_none() => true,
             ExchangeName::Mqtt => false,
-            _ => return Err(Failure::OldVersion(4)),
+            _ => return Err(Failure::OldVersion(Feature::Exchanges.first_version())),
         };
         let keyed = KeyedMessage { message, reaches_sessions, key: routing.address.key, is_direct, expiry_millis };
         self.replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await

@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
-use ciqadamq_codec::{Decoder, event_message, from_qos};
+use ciqadamq_codec::{Decoder, event_message, from_qos, message_annex};
+use ciqadamq_core::AnnexReader;
 use ciqadamq_session_log::{Payload, SessionLog};
 use ciqadamq_session_state::{self as state, Blob, PayloadId};
 use parking_lot::Mutex;
@@ -51,20 +52,32 @@ impl Stored {
 
     /// The message that its recipient gets. For an event, that is not the one in `content`.
     pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
-        decode(&content.0).map(|message| self.event_about(&message).unwrap_or(message))
+        decode(&content.0).map(|message| self.derive(&message).unwrap_or(message))
+    }
+
+    /// The AMQP part of that message. An event has none.
+    pub(crate) fn annex(&self, content: &Blob, reader: Option<&dyn AnnexReader<Publish>>) -> Vec<u8> {
+        let annex = if self.delivery.event().is_some() { &[] } else { message_annex(&content.0) };
+        match reader.zip(self.delivery.userid()) {
+            Some((reader, userid)) => reader.annex_of_user(annex, userid),
+            None => annex.into(),
+        }
     }
 
     pub(crate) fn payload(&self) -> Option<Payload> {
         self.payload.clone()
     }
 
-    fn event_about(&self, message: &Message) -> Option<Message> {
-        let (from, publish) = event_message(self.delivery.event()?, &message.publish);
+    /// `None` if the recipient gets the message as it is stored.
+    fn derive(&self, stored: &Message) -> Option<Message> {
+        let for_user = self.delivery.userid().map(|userid| stored.for_user(userid));
+        let Some(event) = self.delivery.event() else { return for_user };
+        let (from, publish) = event_message(event, &for_user.as_ref().unwrap_or(stored).publish);
         Some(Message::new(from, publish))
     }
 
     fn with(&self, message: Arc<Message>) -> Delivery {
-        let message = self.event_about(&message).map_or(message, Arc::new);
+        let message = self.derive(&message).map_or(message, Arc::new);
         let (state::Delivery { size, expires_at, qos, retain, .. }, ids) =
             (&self.delivery, self.delivery.subscription_ids());
         let subscription_ids = (!ids.is_empty()).then(|| ids.into());

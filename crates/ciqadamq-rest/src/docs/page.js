@@ -117,7 +117,7 @@ function describe(reference) {
   if (schema.properties) {
     const rows = Object.entries(schema.properties).flatMap(([name, field]) => {
       const required = schema.required?.includes(name) ? "yes" : "no";
-      const meaning = [field, ...(field.allOf ?? []), resolve(field)].find((part) => part.description)?.description;
+      const meaning = [field, resolve(field)].find((part) => part.description)?.description;
       /** @param {Node | string} type */
       const own = (type) => row("td", make("code", {}, name), required, type, prose(meaning ?? ""));
       const details = describe(field);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use ciqadamq_session_state::{Change, PayloadId, Record};
+use ciqadamq_session_state::{Change, Feature, PayloadId, Record};
 
 use super::Group;
 use crate::Changes;
@@ -51,7 +51,7 @@ impl Group {
     fn irreparable_payloads(&self) -> Vec<PayloadId> {
         let store = self.store();
         let lost = store.faults.lost.lock();
-        if lost.is_empty() || self.replica.version() < 2 {
+        if lost.is_empty() || !Feature::DroppingUnreadable.is_in(self.replica.version()) {
             return Vec::new();
         }
         let payloads = self.replica.payloads.read();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
-use ciqadamq_session_state::{Blob, Change, PreparedEntry, VersionedEntry};
+use ciqadamq_session_state::{Blob, Change, Feature, PreparedEntry, VersionedEntry};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -214,16 +214,16 @@ impl Group {
         let wanted = self.policies();
         let state = self.replica.state.read();
         let mut changes = Vec::new();
-        if version >= 3 && *state.policy() != wanted.policy {
+        if Feature::Policy.is_in(version) && *state.policy() != wanted.policy {
             changes.push(Change::Configure(Box::new(wanted.policy.clone())));
         }
-        if version >= 4 && *state.delivery_policy() != wanted.delivery {
+        if Feature::DeliveryPolicy.is_in(version) && *state.delivery_policy() != wanted.delivery {
             changes.push(Change::ConfigureDelivery(wanted.delivery));
         }
-        if version >= 5 && *state.account_policy() != wanted.accounts {
+        if Feature::AccountPolicy.is_in(version) && *state.account_policy() != wanted.accounts {
             changes.push(Change::ConfigureAccounts(wanted.accounts));
         }
-        if version >= 6 && *state.backend_policy() != wanted.backend {
+        if Feature::BackendPolicy.is_in(version) && *state.backend_policy() != wanted.backend {
             changes.push(Change::ConfigureBackend(wanted.backend));
         }
         changes

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_consensus::runtime::{blocking, random};
 use ciqadamq_core::PeerError;
-use ciqadamq_session_state::{Blob, PayloadId};
+use ciqadamq_session_state::{Blob, Feature, PayloadId};
 use openraft::LogIdOptionExt as _;
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ pub(super) async fn send(
         return Ok(());
     }
     // Read before the copy, whose version is then no lower.
-    let piece_bytes = if replica.version() >= 4 { BATCH_BYTES as u64 } else { u64::MAX };
+    let piece_bytes = if Feature::SnapshotPieces.is_in(replica.version()) { BATCH_BYTES as u64 } else { u64::MAX };
     let mut state = Spool::new(store.disk.clone());
     // The copy of the state costs more memory the longer it lasts, so it is encoded at once.
     let encode = blocking(move || {

@@ -9,7 +9,7 @@ use crate::{ExchangeCommand, Inbound, Message, QueueCommand, SessionId, ShareId}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Publication {
-    /// With a list of users, one level of its topic is [`crate::USERID_LEVEL`], and it must not be retained.
+    /// With a list of users, one level of its topic is [`ciqadamq_core::USERID_LEVEL`], and it must not be retained.
     pub message: Message,
     /// The exchange of a client's QoS 2 message.
     pub inbound: Option<Inbound>,
@@ -24,7 +24,7 @@ pub struct Publication {
 /// The way of a [`Publication`] through the exchanges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FromAmqp {
-    /// With a list of users, one word of its key is [`crate::USERID_LEVEL`].
+    /// With a list of users, one word of its key is [`ciqadamq_core::USERID_LEVEL`].
     pub routing: Routing,
     /// How long it may wait in a named queue.
     pub expiry_millis: Option<u64>,
@@ -35,7 +35,7 @@ pub struct FromAmqp {
 /// One user in the list of a [`Publication`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedUser {
-    /// It takes the place of [`crate::USERID_LEVEL`]. A repeated one is ignored.
+    /// It takes the place of [`ciqadamq_core::USERID_LEVEL`]. A repeated one is ignored.
     pub userid: Box<str>,
     /// A clean session of this user gets the message from the driver, so the lack of a stored session causes no push event.
     pub is_reached_directly: bool,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{Address, QUEUE_NAME_BYTES_MAX, filter_matches, topic_name_fault};
+use ciqadamq_core::{
+    Address, LISTED_USERS_MAX, QUEUE_NAME_BYTES_MAX, filter_matches, key_of_user, topic_name_fault, topic_of_user,
+};
 
 use super::distribution::{Leg, distribute};
 use super::recipients::private_recipients;
@@ -12,22 +14,6 @@ use crate::apply::{Apply, Outcome};
 use crate::state::{Data, Index};
 use crate::store::Quota;
 use crate::{Audience, FromAmqp, ListedUser, Message, Publication, Refusal, Retain, State, events};
-
-/// The level of a topic, or the word of a routing key, that stands for each userid of a list.
-pub const USERID_LEVEL: &str = "{userid}";
-
-/// The most users in one list.
-pub const LISTED_USERS_MAX: usize = 1000;
-
-/// One user's Topic Name. `None` unless exactly one level of `template` is [`USERID_LEVEL`].
-pub fn topic_of_user(template: &str, userid: &str) -> Option<String> {
-    replace_level(template, &['/'], userid)
-}
-
-/// The same for a routing key of the MQTT exchange, whose words end at a dot or a slash.
-pub fn key_of_user(template: &str, userid: &str) -> Option<String> {
-    replace_level(template, &['.', '/'], userid)
-}
 
 impl State {
     /// Whether a session of this user has a subscription in the log that matches a topic.
@@ -101,14 +87,4 @@ impl<'a> UserCopy<'a> {
 fn has_subscriber(data: &Data, index: &Index, userid: &str, topic: &str) -> bool {
     let mut subscriptions = index.sessions_with_userid(data, userid).flat_map(|session| &session.subscriptions);
     subscriptions.any(|subscription| filter_matches(&subscription.key.filter, topic))
-}
-
-fn replace_level(template: &str, separators: &[char], userid: &str) -> Option<String> {
-    let is_whole_level = |at: &usize| {
-        let (before, behind) = (&template[..*at], &template[at + USERID_LEVEL.len()..]);
-        (before.is_empty() || before.ends_with(separators)) && (behind.is_empty() || behind.starts_with(separators))
-    };
-    let mut places = template.match_indices(USERID_LEVEL).map(|(at, _)| at).filter(is_whole_level);
-    let at = places.next().filter(|_| places.next().is_none())?;
-    Some([&template[..at], userid, &template[at + USERID_LEVEL.len()..]].concat())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use ciqadamq_core::{AUDIT, Revision, UserId, UserQuery};
-use ciqadamq_session_state::{Command, Operation, State};
+use ciqadamq_session_state::{Command, Feature, Operation, State};
 use tracing::info;
 
 use super::{Owners, PAGE};
@@ -57,7 +57,9 @@ impl Owners {
 
     pub(super) async fn forget_presence(&self, userids: &BTreeSet<UserId>) -> Result<(), Failure> {
         let replica = self.sessions.replica();
-        let Some(directory) = self.directory.as_ref().filter(|_| replica.version() >= 4) else { return Ok(()) };
+        let Some(directory) = self.directory.as_ref().filter(|_| replica.has(Feature::ForgettingPresence)) else {
+            return Ok(());
+        };
         let mut last_commit = None;
         for userid in userids {
             tokio::task::consume_budget().await;

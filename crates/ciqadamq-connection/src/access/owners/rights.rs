@@ -1,7 +1,7 @@
 //! Applies a user's current rights to what it has left in the log: subscriptions, delayed messages and queues.
 
 use ciqadamq_core::{ExchangeName, Identity, Subject, names_event};
-use ciqadamq_session_state::{Creator, Operation, Owner, Refusal, Request};
+use ciqadamq_session_state::{Creator, Feature, Operation, Owner, Refusal, Request};
 
 use super::{Owners, Standing};
 use crate::access::kept;
@@ -39,7 +39,7 @@ impl Owners {
                 last_commit = Some(replica.change_session((handle, identity), request, Flush::Later).await?);
             }
         }
-        if must_suspend != is_suspended && replica.version() >= 4 {
+        if must_suspend != is_suspended && replica.has(Feature::Suspension) {
             let operation = Operation::Suspend(handle, must_suspend);
             last_commit = Some(replica.propose_operation(operation, Some(identity)).await?);
         }

@@ -1,0 +1,46 @@
+//! The header with which the backend sends one message to a list of users.
+
+use amq_protocol::types::AMQPValue;
+use ciqadamq_core::{ExchangeName, ListFault, Publication, QueueError, USERIDS_PROPERTY, UserList};
+use rmqtt::types::Publish;
+
+use crate::protocol::{Published, integer};
+
+/// Removes the list from a superuser's message for the MQTT exchange, because no recipient may see it.
+///
+/// The header is a text with commas, or an array. A userid of digits may be a number.
+pub(crate) fn take_list(published: &mut Published) -> Result<Option<UserList>, QueueError> {
+    let headers = published.properties.headers().as_ref().filter(|_| published.exchange == ExchangeName::Mqtt);
+    let Some(header) = headers.and_then(|all| all.inner().get(USERIDS_PROPERTY)) else { return Ok(None) };
+    let values = match header {
+        AMQPValue::FieldArray(values) => values.as_slice(),
+        value => std::slice::from_ref(value),
+    };
+    let texts = values.iter().enumerate().map(|(at, value)| text(value).ok_or(ListFault::InvalidUserid(at)));
+    let texts = texts.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    let list = UserList::parse(texts.iter().map(String::as_str)).map_err(invalid)?;
+    published.remove_headers(|name| name == USERIDS_PROPERTY);
+    Ok(Some(list))
+}
+
+/// Puts the list where the broker finds that of an MQTT client.
+pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserList) -> Result<(), QueueError> {
+    if !publication.reaches_mqtt {
+        return Err(QueueError::Invalid("the routing key of a message with a list must be a topic with dots".into()));
+    }
+    let properties = publication.message.properties.get_or_insert_default();
+    properties.user_properties.push((USERIDS_PROPERTY.into(), list.to_value().into()));
+    Ok(())
+}
+
+fn text(value: &AMQPValue) -> Option<String> {
+    match value {
+        AMQPValue::LongString(text) => String::from_utf8(text.as_bytes().into()).ok(),
+        AMQPValue::ByteArray(bytes) => String::from_utf8(bytes.as_slice().into()).ok(),
+        other => Some(integer(other)?.to_string()),
+    }
+}
+
+fn invalid(fault: ListFault) -> QueueError {
+    QueueError::Invalid(fault.to_string())
+}

@@ -1,0 +1,138 @@
+//! A message that the backend sends to a list of users. The log stores it once, and serves all persistent sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ciqadamq_core::{
+    ListFault, QUEUE_NAME_BYTES_MAX, USER_PROPERTIES_MAX, USERIDS_PROPERTY, UserId, UserList, key_of_user,
+    topic_of_user,
+};
+use ciqadamq_protocol::code;
+use ciqadamq_session_state::{Audience, Feature, ListedUser, NodeId, Retain, State};
+use futures::future::join_all;
+use rmqtt::types::{Publish, QoS};
+
+use super::{Origin, Publisher, Refused, Staged};
+use crate::cluster::surveys::Call;
+use crate::delivery::message::Message;
+use crate::delivery::routing::{Logging, Plan, Routed};
+use crate::replica::Flush;
+use crate::replica::failure::Failure;
+
+impl Refused {
+    pub(crate) fn list(fault: ListFault) -> Self {
+        let code = match fault {
+            ListFault::NoLevel | ListFault::TopicTooLong => code::TOPIC_NAME_INVALID,
+            ListFault::TooLong | ListFault::TooManyProperties => code::QUOTA_EXCEEDED,
+            _ => code::IMPLEMENTATION_SPECIFIC_ERROR,
+        };
+        Self { reason_string: Some(fault.as_str()), ..Self::new(code, fault.as_str()) }
+    }
+}
+
+impl Publisher {
+    /// Reads the list in a message of the backend. `key` is the routing key of a message from AMQP.
+    pub(crate) fn read_list(&self, publish: &Publish, key: Option<&str>) -> Result<Option<UserList>, ListFault> {
+        let properties = publish.properties.as_ref().map_or(&[][..], |all| &all.user_properties);
+        let mut values = properties.iter().filter(|(name, _)| &**name == USERIDS_PROPERTY).peekable();
+        if values.peek().is_none() {
+            return Ok(None);
+        }
+        // The decoder has cut off further ones.
+        if properties.len() > USER_PROPERTIES_MAX {
+            return Err(ListFault::TooManyProperties);
+        }
+        if publish.retain {
+            return Err(ListFault::Retained);
+        }
+        if publish.delay_interval.is_some() || publish.topic.starts_with("$delayed/") {
+            return Err(ListFault::Delayed);
+        }
+        let list = UserList::parse(values.map(|(_, value)| &**value))?;
+        check_templates(&list, publish, key)?;
+        if self.replica.has(Feature::UserLists) { Ok(Some(list)) } else { Err(ListFault::OldCluster) }
+    }
+
+    /// [`Self::read_list`], which also removes the list, because no recipient may see it.
+    pub(crate) fn take_list(&self, publish: &mut Publish, key: Option<&str>) -> Result<Option<UserList>, ListFault> {
+        let list = self.read_list(publish, key)?;
+        if let Some(properties) = publish.properties.as_mut().filter(|_| list.is_some()) {
+            properties.user_properties.retain(|(name, _)| &**name != USERIDS_PROPERTY);
+        }
+        Ok(list)
+    }
+
+    /// Routes the message to each user's topic, and proposes it once.
+    pub(super) async fn stage_list(
+        &self,
+        message: &Arc<Message>,
+        list: &UserList,
+        origin: Origin<'_>,
+    ) -> Result<Staged, Failure> {
+        if list.userids().is_empty() {
+            return Ok(Staged::unrouted(message.clone(), None));
+        }
+        let (without_session, reached_directly) = self.find_unsubscribed(&message.publish.topic, list).await;
+        let mut routed = Routed::to_list(message.clone());
+        let mut users = Vec::with_capacity(list.userids().len());
+        for userid in list.userids().iter().map(UserId::as_str) {
+            let copy = Arc::new(message.for_user(userid));
+            let msg_id = self.archive_for(&origin, &copy).await;
+            let (leg, plan) = self.routing.route(copy, msg_id, Logging::Always).await;
+            if leg.count == 0 {
+                self.report_unrouted(&leg.message).await;
+            }
+            routed.add_user(userid, leg);
+            users.push(ListedUser {
+                userid: userid.into(),
+                is_reached_directly: reached_directly.contains(userid),
+                members: plan.map(|plan| plan.members).unwrap_or_default(),
+            });
+        }
+        let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
+        let plan = Plan { users, flush, ..Plan::to(Audience::All) };
+        let staged = Staged { without_session, ..Staged::new(routed, &origin) };
+        self.with_commit(staged, origin, Retain::No, plan).await
+    }
+
+    /// Splits the users without a subscription in the log: those without any, and those with one of a clean session.
+    ///
+    /// Only its own node knows the subscriptions of a clean session. If that node does not respond, the user has none.
+    async fn find_unsubscribed(&self, template: &str, list: &UserList) -> (Vec<UserId>, BTreeSet<String>) {
+        let (mut unlogged, by_node) = self.replica.read(|state| {
+            let unlogged = without_logged_subscription(state, template, list);
+            let by_node = by_node_of_clean_session(state, &unlogged);
+            (unlogged, by_node)
+        });
+        let ask = |(node, userids)| self.surveys.ask::<Vec<String>>(node, Call::Subscribed(template.into(), userids));
+        let responses = join_all(by_node.into_iter().map(ask)).await;
+        let subscribed: BTreeSet<_> = responses.into_iter().flatten().flatten().collect();
+        unlogged.retain(|userid| !subscribed.contains(userid.as_str()));
+        (unlogged, subscribed)
+    }
+}
+
+fn check_templates(list: &UserList, publish: &Publish, key: Option<&str>) -> Result<(), ListFault> {
+    let longest = list.userids().iter().map(UserId::as_str).max_by_key(|userid| userid.len()).unwrap_or_default();
+    let topic = topic_of_user(&publish.topic, longest).filter(|_| publish.target_clientid.is_none());
+    let topic_len = topic.ok_or(ListFault::NoLevel)?.len();
+    let key_len = key.map_or(Some(0), |key| Some(key_of_user(key, longest)?.len())).ok_or(ListFault::NoLevel)?;
+    if topic_len > u16::MAX.into() || key_len > QUEUE_NAME_BYTES_MAX { Err(ListFault::TopicTooLong) } else { Ok(()) }
+}
+
+fn without_logged_subscription(state: &State, template: &str, list: &UserList) -> Vec<UserId> {
+    let is_subscribed =
+        |userid: &str| topic_of_user(template, userid).is_some_and(|topic| state.has_subscriber_of(userid, &topic));
+    list.userids().iter().filter(|userid| !is_subscribed(userid.as_str())).cloned().collect()
+}
+
+fn by_node_of_clean_session(state: &State, userids: &[UserId]) -> BTreeMap<NodeId, BTreeSet<String>> {
+    let mut by_node = BTreeMap::<_, BTreeSet<_>>::new();
+    for userid in userids.iter().map(UserId::as_str) {
+        let clean = state.sessions_with_userid(userid).filter(|session| !session.is_persistent);
+        for (process, _) in clean.filter_map(|session| session.connection()) {
+            by_node.entry(process.node).or_default().insert(userid.to_owned());
+        }
+    }
+    by_node
+}

@@ -1,0 +1,57 @@
+//! What the backend publishes without a connection. These types have no `Debug`, which keeps contents out of logs.
+
+use std::num::NonZeroU32;
+
+use crate::{ApplicationMessage, UserId, UserList};
+
+/// A message with all that an MQTT 5 publisher can say about it.
+#[non_exhaustive]
+pub struct PublishRequest {
+    /// The message.
+    pub message: ApplicationMessage,
+    /// Its properties.
+    pub properties: MessageProperties,
+    /// The users to whose topics it goes.
+    pub list: Option<UserList>,
+}
+
+/// The properties of an MQTT 5 message.
+#[derive(Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageProperties {
+    /// The Payload Format Indicator.
+    pub is_utf8_payload: bool,
+    /// The Message Expiry Interval in seconds.
+    pub expiry_secs: Option<NonZeroU32>,
+    /// The Content Type.
+    pub content_type: Option<String>,
+    /// The Response Topic.
+    pub response_topic: Option<String>,
+    /// The Correlation Data.
+    pub correlation_data: Option<Vec<u8>>,
+    /// The User Properties, in their order.
+    pub user_properties: Vec<(String, String)>,
+}
+
+/// What became of a [`PublishRequest`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct PublishResult {
+    /// Whether a subscription matched.
+    pub is_matched: bool,
+    /// The users in its list of whom no session has subscribed to their topic.
+    pub without_session: Vec<UserId>,
+}
+
+impl From<ApplicationMessage> for PublishRequest {
+    fn from(message: ApplicationMessage) -> Self {
+        Self { message, properties: MessageProperties::default(), list: None }
+    }
+}
+
+impl PublishResult {
+    /// The result of a message with these recipients.
+    pub fn new(is_matched: bool, without_session: Vec<UserId>) -> Self {
+        Self { is_matched, without_session }
+    }
+}
