@@ -42,9 +42,13 @@ impl Store {
         }
     }
 
-    /// The content of a delivery, or a description of the event about it.
+    /// The content of a delivery, or a description of the event about it. The userid of a listed user takes its place there.
     pub fn text(&self, delivery: &Delivery) -> String {
         let content = &self.payloads[&delivery.payload];
+        let content = &match delivery.userid() {
+            Some(userid) => content.replace(ciqadamq_core::USERID_LEVEL, userid),
+            None => content.clone(),
+        };
         let Some(event) = delivery.event() else { return content.clone() };
         let to = event.client_id.as_ref().unwrap_or(&event.userid);
         match event.kind {
@@ -166,8 +170,10 @@ fn policy_after<'a>(upgrade: &'a Option<(u64, u64, Policy)>, store: &Store) -> O
     let (version_3, version_4, policy) = upgrade.as_ref()?;
     let index = store.state.applied() + 1;
     (index >= *version_3).then_some((
-        if index >= 2 * *version_4 {
+        if index >= 2 * *version_4 + 50 {
             LATEST_VERSION
+        } else if index >= 2 * *version_4 {
+            5
         } else if index >= *version_4 {
             4
         } else {

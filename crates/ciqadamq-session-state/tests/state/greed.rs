@@ -23,7 +23,7 @@ const FAIR_MESSAGES: usize = 4;
 const GREEDY_DEVICES: usize = 12;
 const STEPS: usize = 250;
 
-fn seeds() -> impl Iterator<Item = u64> {
+pub fn seeds() -> impl Iterator<Item = u64> {
     let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let first = setting("SIM_SEED", 0);
     (first..first + setting("SIM_SEEDS", 6)).inspect(|seed| println!("SIM_SEED={seed} SIM_SEEDS=1"))
@@ -74,7 +74,8 @@ impl World {
         });
         rig.limit_accounts(|policy| {
             policy.account_bytes = 20_000;
-            policy.input_messages = 10;
+            // The group then stays below a sixteenth of the store, at which the backend's share would close it.
+            policy.input_messages = 4;
         });
         let mut world = Self {
             rng,
@@ -160,8 +161,12 @@ impl World {
         }
     }
 
+    #[track_caller]
     fn assert_may_refuse(&self, refusal: Refusal) {
-        assert!(self.rig.version < 4 || self.rig.policy.overflow == Overflow::Refuse, "{refusal}");
+        let state = self.rig.state();
+        let largest: Vec<_> = state.largest_queues().map(|queue| (queue.is_backend, queue.load)).take(5).collect();
+        let may_refuse = self.rig.version < 4 || self.rig.policy.overflow == Overflow::Refuse;
+        assert!(may_refuse, "{refusal}: {:?} at {:?}, {largest:?}", self.rig.last_refusal(), state.charged());
     }
 
     /// A fair user fetches everything, and may then leave.

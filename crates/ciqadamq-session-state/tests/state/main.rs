@@ -12,4 +12,5 @@ mod values;
 mod version_3;
 mod version_4;
 mod version_5;
+mod version_6;
 mod versions;

@@ -279,6 +279,9 @@ impl Rig {
         let mut rig = Self::with_version(self.version, self.policy.clone(), self.limits);
         rig.configure(|policy| *policy = self.delivery_policy);
         rig.limit_accounts(|policy| *policy = self.account_policy);
+        if self.version >= 6 {
+            rig.commit(vec![Change::ConfigureBackend(*self.state().backend_policy())]);
+        }
         rig.violation.clone_from(&self.violation);
         rig.now = self.now;
         let steps = (0..).zip(items).map(|(number, item)| Restore::Item(number, Some(item)));

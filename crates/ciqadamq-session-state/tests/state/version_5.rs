@@ -2,10 +2,10 @@
 
 mod accounts;
 mod backend;
-mod dead_letters;
+pub mod dead_letters;
 mod events;
-mod held_letters;
-mod policies;
+pub mod held_letters;
+pub mod policies;
 mod priorities;
 mod referrals;
 mod thresholds;
@@ -24,41 +24,41 @@ use crate::version_4::{ROOMY, chat_policy, device, numbers, rig, sized, worker};
 const NONE: [&str; 0] = [];
 const POLICIES: [Overflow; 2] = [Overflow::Refuse, Overflow::DropOldest];
 /// The store and the queues of configs/chat.toml.
-const CHAT: Limits = Limits { queue_messages: 10_000, store_messages: 30_000_000, store_bytes: 10 << 30, ..ROOMY };
+pub const CHAT: Limits = Limits { queue_messages: 10_000, store_messages: 30_000_000, store_bytes: 10 << 30, ..ROOMY };
 
 impl Rig {
     /// The clean session of an ordinary user. Its Client Identifier is the user's name.
-    fn user(&mut self, name: &str) -> ConnectionId {
+    pub fn user(&mut self, name: &str) -> ConnectionId {
         if !self.connections.contains_key(name) {
             self.connect(Attach { owner: owner(name, 1), ..clean(name) }, 1);
         }
         self.connections[name]
     }
 
-    fn publish_as(&mut self, user: &str, message: Message) -> Result<Reply, Refusal> {
+    pub fn publish_as(&mut self, user: &str, message: Message) -> Result<Reply, Refusal> {
         self.user(user);
         self.request(user, Request::Publish(Box::new(Message { publisher: user.into(), ..message }), None))
     }
 
     /// A worker that has subscribed, and is down.
-    fn absent_worker(&mut self, name: &str, filter: &str) {
+    pub fn absent_worker(&mut self, name: &str, filter: &str) {
         self.subscriber(worker(name), &[filter]);
         self.disconnect(name);
     }
 
     /// What that worker gets when it returns.
-    fn resume_worker(&mut self, name: &str) -> Vec<String> {
+    pub fn resume_worker(&mut self, name: &str) -> Vec<String> {
         self.connect(worker(name), 100);
         self.texts(name)
     }
 
-    fn ask_as_user(&mut self, user: &str, queue: &str, request: QueueRequest) -> Result<u64, QueueError> {
+    pub fn ask_as_user(&mut self, user: &str, queue: &str, request: QueueRequest) -> Result<u64, QueueError> {
         let id = self.user(user);
         self.ask_as(id, queue, request)
     }
 
     /// A user declares a queue that outlives its connection, and binds it to each exchange with its key.
-    fn users_queue(
+    pub fn users_queue(
         &mut self,
         user: &str,
         name: &str,
@@ -83,11 +83,11 @@ impl Rig {
     }
 
     /// The messages that this queue has discarded for this cause.
-    fn discarded(&self, name: &str, cause: &'static str) -> u64 {
+    pub fn discarded(&self, name: &str, cause: &'static str) -> u64 {
         self.discards.get(&(name.to_owned(), cause)).copied().unwrap_or(0)
     }
 
-    fn last_refusal(&self) -> Option<(&str, &str)> {
+    pub fn last_refusal(&self) -> Option<(&str, &str)> {
         self.refusals.last().map(|(name, cause)| (name.as_str(), *cause))
     }
 }

@@ -137,11 +137,11 @@ fn a_users_durable_queues_displace_nothing_of_the_backend() {
 
 #[test]
 fn a_creator_that_has_become_trusted_takes_its_queue_along() {
-    let mut rig = limited(0, Overflow::Refuse, CHAT);
+    let mut rig = Rig::with_version(5, chat_policy(Overflow::Refuse, 256), CHAT);
     let is_backend = |rig: &Rig| rig.state().largest_queues().next().unwrap().is_backend;
     rig.users_queue("worker", "jobs", &[], &[("amq.topic", "jobs")]);
     rig.publish_numbers("jobs", Q1, 0..1);
-    // Another trusted user's declaration changes nothing.
+    // Before version 6, another trusted user's declaration changes nothing.
     rig.queue("jobs", &[], &[]);
     assert!(!is_backend(&rig));
     rig.disconnect("worker");

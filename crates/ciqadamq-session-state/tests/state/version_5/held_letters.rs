@@ -5,7 +5,7 @@ use QueueArgument::{Number, Text};
 use super::dead_letters::{expires, ttl};
 use super::*;
 
-const REJECTING: (&str, QueueArgument<'_>) = ("x-overflow", Text("reject-publish"));
+pub const REJECTING: (&str, QueueArgument<'_>) = ("x-overflow", Text("reject-publish"));
 
 /// The arguments of a queue that gives up each message at once, and one more.
 pub fn careful<'a>(exchange: &'a str, more: (&'a str, QueueArgument<'a>)) -> [(&'a str, QueueArgument<'a>); 6] {

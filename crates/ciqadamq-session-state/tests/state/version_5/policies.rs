@@ -7,13 +7,13 @@ use super::held_letters::{careful, held};
 use super::*;
 
 /// The name is also its pattern.
-fn set(name: &str, key: &str, value: PolicyValue) -> Operation {
+pub fn set(name: &str, key: &str, value: PolicyValue) -> Operation {
     let definition = [(key.into(), value)].into();
     let policy = QueuePolicy { pattern: name.into(), scope: PolicyScope::All, priority: 0, definition };
     Operation::SetPolicy(PolicyName { is_operator: false, name: name.into() }, Some(Box::new(policy)))
 }
 
-fn delete(name: &str) -> Operation {
+pub fn delete(name: &str) -> Operation {
     Operation::SetPolicy(PolicyName { is_operator: false, name: name.into() }, None)
 }
 
