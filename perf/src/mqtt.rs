@@ -205,8 +205,18 @@ pub fn frame(first: u8, body: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(body);
 }
 
-fn head(first: u8, mut length: usize, out: &mut Vec<u8>) {
+/// Appends bytes with their length as a Variable Byte Integer.
+pub fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_length(bytes.len(), out);
+    out.extend_from_slice(bytes);
+}
+
+fn head(first: u8, length: usize, out: &mut Vec<u8>) {
     out.push(first);
+    put_length(length, out);
+}
+
+fn put_length(mut length: usize, out: &mut Vec<u8>) {
     while length > 127 {
         out.push((length % 128) as u8 | 0x80);
         length /= 128;

@@ -16,6 +16,7 @@ mod presence;
 pub mod rehearsal;
 mod restart;
 mod results;
+pub mod rooms;
 mod site;
 pub mod storage;
 

@@ -97,11 +97,27 @@ fn a_broker_that_loses_sessions_fails_the_run_and_keeps_its_figures() {
 #[test]
 fn a_small_rehearsal_loses_nothing_and_refuses_the_flood() {
     let dir = tempfile::tempdir().unwrap();
-    let args = "--users 40 --messages 5 --rate 100 --wide-messages 0";
+    let args = "--users 40 --messages 5 --rate 100 --wide-messages 0 --fleet-messages 10100";
     measure("perf-rehearsal", &args.split(' ').collect::<Vec<_>>(), dir.path());
     let rows = rows(&dir.path().join("perf-rehearsal.csv"));
     let figure = |name: &str| cell(rows.iter().find(|row| cell(row, "figure") == name).unwrap(), "value");
     assert_eq!(["greedy_accepted", "arrived", "reported"].map(figure), ["10000", "200", "200"]);
+    assert_eq!(figure("fleet_arrived"), "10100");
+}
+
+#[test]
+fn a_list_stores_and_replicates_its_payload_once() {
+    let dir = tempfile::tempdir().unwrap();
+    measure("perf-rooms", &["--members", "50", "--messages", "5"], dir.path());
+    let rows = rows(&dir.path().join("perf-rooms.csv"));
+    let figure = |scenario: &str, name: &str| {
+        let row = rows.iter().find(|row| [cell(row, "scenario"), cell(row, "figure")] == [scenario, name]);
+        cell(row.unwrap(), "value").parse::<f64>().unwrap()
+    };
+    assert!(figure("separate", "stored_kb") > 100.0 && figure("list", "stored_kb") < 10.0);
+    assert_eq!((figure("list_larger_payload", "stored_kb") - figure("list", "stored_kb")).round(), 18.0);
+    assert!(figure("list", "to_follower_kb") < figure("separate", "to_follower_kb") / 2.0);
+    assert!(figure("busy_room", "chat_messages") > 0.0);
 }
 
 #[test]

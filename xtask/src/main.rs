@@ -120,6 +120,9 @@ enum Task {
     /// Rehearse a chat service whose workers are down, with greedy users and the loss of a node
     #[command(disable_help_flag = true)]
     PerfRehearsal(perf::Args),
+    /// One message for a list of users, beside a separate publish for each of them
+    #[command(disable_help_flag = true)]
+    PerfRooms(perf::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     #[command(disable_help_flag = true)]
     PerfStorage(perf::Args),
@@ -175,6 +178,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfScale(args) => perf::run("perf-scale", &args),
         Task::PerfMillion(args) => perf::run_million(&args),
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
+        Task::PerfRooms(args) => perf::run("perf-rooms", &args),
         Task::PerfStorage(args) => perf::run("perf-storage", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),
         Task::Flamegraph(args) => perf::run("flamegraph", &args),

@@ -16,6 +16,8 @@ pub const FANOUT: &str = "fanout/all";
 pub const PAYLOAD_BYTES: usize = 100;
 /// Unacknowledged messages. The broker reads up to 1,024 ahead.
 const WINDOW: usize = 1000;
+const MESSAGE_EXPIRY: u8 = 0x02;
+const USER_PROPERTY: u8 = 0x26;
 
 /// A message to publish.
 pub struct Message<'a> {
@@ -81,6 +83,18 @@ impl Backend {
 
     /// Adds a message to the next write. With a full window, it writes and waits until half of the window is free.
     pub async fn queue(&mut self, message: &Message<'_>) -> anyhow::Result<()> {
+        self.queue_with(message, Vec::new()).await
+    }
+
+    /// The same for a message to a list of userids, which are separated by commas.
+    pub async fn queue_to_list(&mut self, message: &Message<'_>, userids: &str) -> anyhow::Result<()> {
+        let mut property = vec![USER_PROPERTY];
+        mqtt::put(&mut property, b"x-userids");
+        mqtt::put(&mut property, userids.as_bytes());
+        self.queue_with(message, property).await
+    }
+
+    async fn queue_with(&mut self, message: &Message<'_>, mut properties: Vec<u8>) -> anyhow::Result<()> {
         let mut body = Vec::with_capacity(message.payload.len() + 64);
         mqtt::put(&mut body, message.topic.as_bytes());
         if message.qos > 0 {
@@ -88,14 +102,11 @@ impl Backend {
             self.unacknowledged += 1;
             body.extend_from_slice(&self.packet_id.to_be_bytes());
         }
-        match message.expires {
-            Some(expires) => {
-                // The only property is the Message Expiry Interval.
-                body.extend_from_slice(&[5, 0x02]);
-                body.extend_from_slice(&secs_until(expires).to_be_bytes());
-            }
-            None => body.push(0),
+        if let Some(expires) = message.expires {
+            properties.push(MESSAGE_EXPIRY);
+            properties.extend_from_slice(&secs_until(expires).to_be_bytes());
         }
+        mqtt::put_sized(&mut body, &properties);
         body.extend_from_slice(message.payload);
         mqtt::frame(0x30 | message.qos << 1 | u8::from(message.retain), &body, &mut self.unsent);
         if self.unacknowledged >= WINDOW {

@@ -1,12 +1,13 @@
 //! `cargo xtask perf-rehearsal`: a chat service with `configs/chat.toml` on three nodes, while much goes wrong.
 //!
-//! The backend and then the push worker are down, three users are greedy, and the leader is killed. The run fails if an
-//! acknowledged message is lost.
+//! The site is untidy, the backend and then the push worker are down, three users are greedy, and the leader is killed.
+//! The run fails if an acknowledged message is lost, or an honest user is refused.
 
 mod binder;
 mod greed;
 mod input;
 mod output;
+mod untidy;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -46,12 +47,15 @@ pub struct Args {
     /// Messages that the users with the most subscriptions and bindings each send to themselves
     #[arg(long, default_value_t = 1000)]
     wide_messages: u16,
+    /// Messages that the fleet sends through its one login
+    #[arg(long, default_value_t = 12_000)]
+    fleet_messages: usize,
 }
 
 /// Runs the rehearsal, and writes `perf-rehearsal.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
     let work = async |site: &mut Site, results: &mut Results| rehearse(args, site, results).await;
-    on_chat_cluster("perf-rehearsal", &args.binary, &args.out, args.users() + greed::USERS, work).await
+    on_chat_cluster("perf-rehearsal", &args.binary, &args.out, args.fleet_user() + 1, work).await
 }
 
 /// Runs `work` on three nodes with `configs/chat.toml`, and writes `TASK.csv` to `out`.
@@ -82,6 +86,7 @@ pub(super) async fn on_chat_cluster(
 }
 
 async fn rehearse(args: &Args, site: &mut Site, results: &mut Results) -> anyhow::Result<()> {
+    untidy::leave_leftovers(site).await?;
     input::rehearse(args, site, results).await?;
     output::rehearse(args, site, results).await?;
     results.enter("end");
@@ -92,6 +97,11 @@ async fn rehearse(args: &Args, site: &mut Site, results: &mut Results) -> anyhow
 impl Args {
     fn users(&self) -> usize {
         self.users as usize
+    }
+
+    /// Its number follows those of the greedy users.
+    fn fleet_user(&self) -> usize {
+        self.users() + greed::USERS
     }
 
     /// The messages in each direction.

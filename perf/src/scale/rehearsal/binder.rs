@@ -1,4 +1,4 @@
-//! An AMQP 0-9-1 client that can only declare exclusive queues and bind them.
+//! An AMQP 0-9-1 client that can only declare queues and bind them.
 
 use std::net::SocketAddr;
 
@@ -23,10 +23,11 @@ const METHOD_FRAME: u8 = 1;
 const FRAME_END: u8 = 0xCE;
 const EMPTY_TABLE: &[u8] = &[0; 4];
 const RESERVED: &[u8] = &[0; 2];
+const DURABLE: u8 = 0b10;
 const EXCLUSIVE: u8 = 0b100;
 const PRECONDITION_FAILED: u16 = 406;
 
-/// A connection with one channel. Its queues last until it is dropped, also after a refusal has closed the channel.
+/// A connection with one channel. Its exclusive queues last until it is dropped, also after a refusal has closed the channel.
 pub struct Binder(TcpStream);
 
 impl Binder {
@@ -51,6 +52,11 @@ impl Binder {
     /// Returns `false` if a limit refuses the queue.
     pub async fn declare_queue(&mut self) -> anyhow::Result<bool> {
         self.call(1, DECLARE, &[RESERVED, &short(""), &[EXCLUSIVE], EMPTY_TABLE]).await
+    }
+
+    /// The same for a queue that outlives the connection.
+    pub async fn declare_durable(&mut self, name: &str) -> anyhow::Result<bool> {
+        self.call(1, DECLARE, &[RESERVED, &short(name), &[DURABLE], EMPTY_TABLE]).await
     }
 
     /// Binds the last queue to the MQTT exchange. Returns `false` if a limit refuses that.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{Args, greed, text};
+use super::{Args, greed, text, untidy};
 use crate::mqtt::{self, ANSWER, within};
 use crate::scale::chat::beside;
 use crate::scale::device::{Device, consume};
@@ -54,7 +54,10 @@ pub async fn rehearse(args: &Args, site: &mut Site, results: &mut Results) -> an
     beside(site, results, async |results| Visits::new(args, site, last..args.users()).run(results).await).await?;
 
     results.enter("backend_returns");
-    beside(site, results, async |results| drain(args, site, greed.accepted, results).await).await
+    beside(site, results, async |results| drain(args, site, greed.accepted, results).await).await?;
+
+    results.enter("fleet");
+    beside(site, results, async |results| untidy::run_fleet(args, site, WORKER, results).await).await
 }
 
 async fn kill_the_leader_during(
