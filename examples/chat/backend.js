@@ -9,6 +9,8 @@ const CONTACTS = new Map([
   ["u1", ["u2"]],
   ["u2", ["u1"]],
 ]);
+/** So it does with the members of a room. No device of u3 has ever connected. */
+const ROOMS = new Map([["lobby", ["u1", "u2", "u3"]]]);
 const DEVICES = ["phone", "laptop"];
 const SESSION_SECS = 30 * 24 * 3600;
 /** A receipt must have room for the id within `events.max_bytes`. */
@@ -47,10 +49,11 @@ async function startBackend(broker) {
  * Sends a message to all devices of its recipient, and a copy to those of its sender.
  * @param {mqtt.MqttClient} sender
  * @param {string} topic The ACL guarantees that it ends with the publisher's userid.
- * @param {{ id?: unknown, to?: unknown, text?: unknown }} body
+ * @param {{ id?: unknown, to?: unknown, room?: unknown, text?: unknown }} body
  */
-async function route(sender, topic, { id, to, text }) {
+async function route(sender, topic, { id, to, room, text }) {
   const from = topic.split("/")[1];
+  if (typeof room === "string") return routeToRoom(sender, from, room, { id, text });
   const isValid = typeof id === "string" && typeof to === "string" && typeof text === "string";
   if (!isValid || id.length > ID_LENGTH_MAX || !CONTACTS.get(from)?.includes(to)) {
     console.error(`ignored an invalid message from ${from}`);
@@ -63,6 +66,24 @@ async function route(sender, topic, { id, to, text }) {
     sender.publishAsync(`chat/${to}/inbox`, message, { qos: 1, properties }),
     sender.publishAsync(`chat/${from}/sent`, message, { qos: 1 }),
   ]);
+}
+
+/**
+ * Sends one message to all members of a room, its sender among them. The broker puts each userid in place of `{userid}`.
+ * @param {mqtt.MqttClient} sender
+ * @param {string} from
+ * @param {string} room
+ * @param {{ id?: unknown, text?: unknown }} body
+ */
+async function routeToRoom(sender, from, room, { id, text }) {
+  const members = ROOMS.get(room);
+  if (typeof id !== "string" || typeof text !== "string" || !members?.includes(from)) {
+    console.error(`ignored an invalid message from ${from}`);
+    return;
+  }
+  const message = JSON.stringify({ id, from, room, text });
+  const properties = { userProperties: { "x-userids": members.join(",") } };
+  await sender.publishAsync("chat/{userid}/room", message, { qos: 1, properties });
 }
 
 /**

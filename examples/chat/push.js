@@ -6,6 +6,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const TOKENS = new Map([
   ["u1", new Set(["u1-phone"])],
   ["u2", new Set(["u2-old-phone", "u2-phone"])],
+  ["u3", new Set(["u3-phone"])],
 ]);
 /** Their sum is below the Keep Alive, because the worker's connection reads nothing meanwhile. */
 const RETRY_PAUSES_MS = [1000, 4000, 16_000];
@@ -16,7 +17,7 @@ const GONE = 410;
  * @typedef {object} PushEvent
  * @property {string} userid
  * @property {string} topic
- * @property {"offline" | "disconnected" | "timeout"} reason
+ * @property {"offline" | "disconnected" | "timeout" | "no_session"} reason
  * @property {string} payload
  * @property {boolean} [truncated] The payload is cut off, so it is no valid JSON.
  */
@@ -28,8 +29,10 @@ const GONE = 410;
  */
 async function push({ userid, topic, reason, payload, truncated }) {
   const tokens = TOKENS.get(userid);
-  if (!tokens || topic !== `chat/${userid}/inbox`) return;
+  if (!tokens || ![`chat/${userid}/inbox`, `chat/${userid}/room`].includes(topic)) return;
   const message = truncated ? undefined : JSON.parse(payload);
+  // The sender is a member of the room too.
+  if (message?.from === userid) return;
   const text = message ? `${message.from} wrote ${JSON.stringify(message.text)}` : "a long message";
   for (const token of tokens) {
     const status = await callWithRetries(token, text);

@@ -98,6 +98,14 @@ async function overflowQueue () {
   assert.equal(await page.getByText(gap).count(), 1, 'a device without a gap shows one')
 }
 
+async function writeToRoom () {
+  await device('u1-phone').getByRole('textbox').fill('Hello, all.')
+  await press('u1-phone', 'Room')
+  for (const name of ['u1-phone', 'u1-laptop', 'u2-phone', 'u2-laptop']) await see(name, 'u1 in lobby: Hello, all.')
+  assert.equal(await printed('push to u3 (no_session): '), 'u1 wrote "Hello, all."')
+  await shoot('room')
+}
+
 async function story () {
   await page.goto(await printed('chat: '))
   await see('u1-phone', 'u2 is online')
@@ -133,6 +141,7 @@ async function story () {
 
   await freezeAndThaw()
   await overflowQueue()
+  await writeToRoom()
   assert.equal(output.filter(isRefusal).length, 1, 'the push worker has repeated a refused call')
 }
 

@@ -17,12 +17,12 @@ pub const CROSS_NODE_HAPROXY_TEST: &str = "nodes::behind_haproxy_";
 
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
-    (Requirement::Tool(tools::PAHO), &["clients::paho_", "clients::documented_examples_"]),
+    (Requirement::Tool(tools::PAHO), &["clients::paho_", "libraries::paho_", "clients::documented_examples_"]),
     (
         Requirement::Tool(tools::MQTT_JS),
-        &["clients::mqtt_js_", "slow_links::mqtt_js_", "clients::documented_examples_"],
+        &["clients::mqtt_js_", "libraries::mqtt_js_", "slow_links::mqtt_js_", "clients::documented_examples_"],
     ),
-    (Requirement::Tool(tools::AMQP_PYTHON), &["pika_serves_", "haproxy::pika_"]),
+    (Requirement::Tool(tools::AMQP_PYTHON), &["pika_serves_", "haproxy::pika_", "libraries::pika_sends_"]),
     (Requirement::Tool(tools::AMQP_MODULES), &["amqplib_serves_"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::", "vault_lockout::openbao_"]),
     (Requirement::Tool(tools::VAULT), &["hashicorp_vault::", "kubernetes::the_vault_"]),
@@ -58,6 +58,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["openssl"]), &["tls_files::", "amqp::listener::tls_"]),
     (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_"]),
     (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_"]),
+    (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),

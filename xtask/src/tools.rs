@@ -166,6 +166,15 @@ pub const SCHEMATHESIS: Tool = Tool {
     install: |dir| pip_install(dir, "schemathesis>=4,<5"),
 };
 
+/// Python with openapi-python-client, which generates a client from the OpenAPI document.
+pub const GENERATOR_PYTHON: Tool = Tool {
+    variable: "CIQADAMQ_GENERATOR_PYTHON",
+    program: None,
+    path: "generator/venv/bin/python",
+    works: |python| is_there(Command::new(python).args(["-c", "import openapi_python_client"])),
+    install: |dir| pip_install(&dir.join("generator"), "openapi-python-client>=0.26,<1"),
+};
+
 /// The OpenBao server.
 pub const OPENBAO: Tool = Tool {
     variable: "CIQADAMQ_BAO",

@@ -1,12 +1,13 @@
 // Runs each device in a card of its own. A real app runs one.
 
 /** @typedef {{ username: string, userid: string, password: string, contacts: string[] }} Login */
-/** @typedef {{ id: string, from: string, text: string }} Message */
+/** @typedef {{ id: string, from: string, room?: string, text: string }} Message */
 /** @typedef {{ reason: string, at: number }} Gap */
 
 /** @type {typeof import("mqtt")} */
 const mqtt = Reflect.get(globalThis, "mqtt");
 const SESSION_SECS = 30 * 24 * 3600;
+const ROOM = "lobby";
 
 class Device {
   /** @type {import("mqtt").MqttClient | undefined} */
@@ -36,7 +37,7 @@ class Device {
     this.freezeButton.onclick = () => this.toggleFreeze();
     find(this.card, "form").onsubmit = (event) => {
       event.preventDefault();
-      this.send();
+      this.send(event.submitter?.matches("[name=room]") ? { room: ROOM } : { to: this.contact });
     };
   }
 
@@ -97,9 +98,10 @@ class Device {
     this.render();
   }
 
-  send() {
+  /** @param {{ to: string } | { room: string }} recipient */
+  send(recipient) {
     const input = find(this.card, "input");
-    const message = { id: crypto.randomUUID(), to: this.contact, text: input.value };
+    const message = { id: crypto.randomUUID(), ...recipient, text: input.value };
     this.client?.publish(`chatsync/${this.login.userid}`, JSON.stringify(message), { qos: 1 });
     input.value = "";
   }
@@ -118,7 +120,8 @@ class Device {
     } else if (kind === "gap") {
       if (clientId === encodeURIComponent(this.login.username)) this.showGap(body);
     } else if (!this.items.has(body.id)) {
-      this.items.set(body.id, this.append(body.text, body.from === this.login.userid ? "own" : ""));
+      const text = body.room ? `${body.from} in ${body.room}: ${body.text}` : body.text;
+      this.items.set(body.id, this.append(text, body.from === this.login.userid ? "own" : ""));
     }
   }
 

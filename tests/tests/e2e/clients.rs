@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, programs};
 
+use crate::chat::retention::sample_options;
+
 /// A program whose lines are awaited; killed when dropped.
 struct Running {
     child: Child,
@@ -169,10 +171,14 @@ fn rumqttc_v5_is_told_why_it_is_refused() {
 /// The lines that the README and `cargo xtask run` tell a new operator to type.
 #[test]
 fn the_next_lines_of_the_readme_work_word_for_word() {
+    [BrokerOptions::new(), sample_options()].into_iter().for_each(type_the_next_lines);
+}
+
+fn type_the_next_lines(options: BrokerOptions) {
     let readme = include_str!("../../../README.md");
     let (_, rest) = readme.split_once("<!-- next lines -->\n```sh\n").expect("the block in the README");
     let (lines, _) = rest.split_once("```").expect("the end of the block");
-    let broker = Broker::start(BrokerOptions::new().own_token());
+    let broker = Broker::start(options.own_token());
     // Only the ports differ: other tests run at the same time.
     let lines = lines
         .replace(":8090", &format!(":{}", broker.rest.addr.port()))
@@ -199,7 +205,11 @@ fn example(language: &str, broker: &Broker) -> String {
 /// The browser example runs under Node.js, with `clients/page.js` as a stand-in for the page.
 #[test]
 fn documented_examples_relay_messages_and_resume_the_session() {
-    let broker = Broker::start_default();
+    [BrokerOptions::new(), sample_options()].into_iter().for_each(run_the_examples);
+}
+
+fn run_the_examples(options: BrokerOptions) {
+    let broker = Broker::start(options);
     let backend = broker.superuser("backend");
     let wait_subscribed = |client_id: &str| {
         ciqadamq_tests::eventually("the example is subscribed", || {

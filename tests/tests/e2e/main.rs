@@ -14,6 +14,7 @@
 //! | `operations` | diagnosis, traces, publishing over REST, the read-only token and the console |
 //! | `store` | what a full store drops, delayed messages, groups and lost rights |
 //! | `chat` | presence, push events, receipts, long retention and the chat example |
+//! | `rooms` | one message for a list of users |
 //! | `amqp` | AMQP 0-9-1 backends beside MQTT devices |
 //! | `auth_http` | logins and permissions from a service with RabbitMQ's HTTP protocol |
 //! | `official_plugins` | rmqtt's plugins with real clients |
@@ -123,6 +124,7 @@ mod rest_misuse;
 mod restarts;
 mod resumed;
 mod retained;
+mod rooms;
 mod secrets;
 mod shares;
 mod size;
