@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use ciqadamq_config::{capacity, effective, load, plugins, settings};
+use ciqadamq_config::{capacity, effective, load, plugins, settings, thresholds};
 
 use crate::args::Global;
 use crate::print::{failed, said};
@@ -18,6 +18,9 @@ pub fn run(global: &Global, print: bool) -> ExitCode {
     }
     if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
         text += &format!("\n{capacity}");
+    }
+    if let Some(thresholds) = thresholds::of_config(&loaded.config) {
+        text += &format!("\n{thresholds}");
     }
     if print {
         // Standard output must be valid TOML.

@@ -11,6 +11,7 @@ pub mod official;
 pub mod plugins;
 pub mod settings;
 mod system_limits;
+pub mod thresholds;
 mod values;
 
 pub use values::{

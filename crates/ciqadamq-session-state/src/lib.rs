@@ -41,7 +41,7 @@ pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use rules::Feature;
 pub use sessions::{DueWill, GroupSummary, Service, Session};
 pub use state::{BEAT_SECS, State, Violation};
-pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Totals, Usage};
+pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Thresholds, Totals, Usage};
 pub use streams::{Broadcast, StreamNotice};
 pub use transfer::{
     Addressee, BackupId, EncodingError, FORMAT_VERSION, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter,

@@ -15,6 +15,7 @@ mod queries;
 mod ranking;
 mod room;
 mod senders;
+mod thresholds;
 mod totals;
 
 pub use self::account_listing::Account;
@@ -34,6 +35,7 @@ pub(crate) use self::senders::{
     Sender, as_sender, charge_input, defer_sender, forget_deferred_sender, forget_input, forget_taken_input,
     is_over_quota_in, sender_of,
 };
+pub use self::thresholds::Thresholds;
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};
 use crate::collections::{Owned, owner};

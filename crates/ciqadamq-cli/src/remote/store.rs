@@ -2,6 +2,7 @@
 
 use std::num::NonZeroUsize;
 
+use ciqadamq_config::thresholds;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -89,6 +90,9 @@ fn store_text(body: &Value) -> String {
         lines.push("\naccounts:".into());
         lines.extend(account_table(body));
     }
+    let store = ["messages_max", "bytes_max"].map(number);
+    let quota = ["input_messages_max", "input_bytes_max"].map(number);
+    lines.extend(thresholds::describe(store, quota).map(|text| format!("\n{text}")));
     lines.join("\n")
 }
 

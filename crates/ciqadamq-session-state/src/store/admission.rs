@@ -10,6 +10,8 @@ use crate::{Blob, Overflow, PayloadId, QoS, Refusal, Usage};
 
 /// From this part of the store on, the backend's queues are held to their share.
 pub(super) const CROWDED: u64 = WHOLE / 4 * 3;
+/// From this part on, that includes the small ones.
+pub(super) const NEARLY_FULL: u64 = WHOLE / 8 * 7;
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +121,7 @@ fn closed_queues(cx: &Apply<'_>, usage: Usage) -> Closed {
         return Closed::None;
     }
     // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
-    let is_nearly_full = usage.share(&cx.limits) >= WHOLE / 8 * 7;
+    let is_nearly_full = usage.share(&cx.limits) >= NEARLY_FULL;
     let closes_all = cx.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
     if closes_all { Closed::Waiting } else { Closed::Large }
 }

@@ -11,7 +11,7 @@ use self::backend::Backend;
 use super::site::PATIENCE;
 use crate::replication::devices::Devices;
 
-const LATEST: i64 = 5;
+const LATEST: i64 = 6;
 
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);
