@@ -113,7 +113,7 @@ pub(crate) struct Index {
     /// The number of topics in `retained_by_user`.
     pub(crate) retained_owned: Owned<usize, ByRetained>,
     pub(crate) delayed_by_user: Owned<BTreeMap<Box<str>, BTreeSet<Delayed>>, ByDelayed>,
-    /// The connections that each [`Watch`] waits for.
+    /// The connections that each `Watch` waits for.
     pub(crate) watched: Owned<BTreeSet<(SessionId, WatchKey)>, ByEvents>,
     pub(crate) connections: Owned<BTreeMap<(Process, Epoch), SessionId>, BySessions>,
     pub(crate) presence: Owned<PresenceIndex, ByEvents>,

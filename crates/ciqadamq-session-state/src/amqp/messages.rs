@@ -1,6 +1,6 @@
 //! The messages of named queues: their limits, their expiry, and what connections do with them.
 //!
-//! [`Apply::dispatch`] hands them out, as it does a group's.
+//! `dispatch` hands them out, as it does a group's.
 
 use std::sync::Arc;
 

@@ -101,7 +101,7 @@ pub(crate) struct NamedQueue {
     pub(crate) extension: Extension,
 }
 
-/// The field of a [`Share`] that makes it a named queue.
+/// The field of a [`crate::sessions::Share`] that makes it a named queue.
 pub(crate) type QueuePart = Owned<Option<Box<NamedQueue>>, ByAmqp>;
 
 /// The part of a [`NamedQueue`] that version 5 adds.

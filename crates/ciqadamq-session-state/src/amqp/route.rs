@@ -126,7 +126,7 @@ impl Walk<'_> {
 }
 
 impl Index {
-    /// Tells the [`Estimator`] whether a named queue may get a message that is published to a topic.
+    /// Tells the [`crate::Estimator`] whether a named queue may get a message that is published to a topic.
     pub(crate) fn announce_bindings(&self) {
         self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
     }

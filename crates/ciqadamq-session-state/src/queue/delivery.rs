@@ -71,7 +71,7 @@ impl Delivery {
         self.extra.as_ref()?.event.as_deref()
     }
 
-    /// For a message with a list: the user whose copy this is. It takes the place of [`crate::USERID_LEVEL`] in the
+    /// For a message with a list: the user whose copy this is. It takes the place of [`ciqadamq_core::USERID_LEVEL`] in the
     /// content's topic and routing key, also in an event about the message.
     pub fn userid(&self) -> Option<&str> {
         self.extra.as_ref()?.userid.as_deref()

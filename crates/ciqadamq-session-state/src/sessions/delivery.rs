@@ -86,7 +86,7 @@ pub(crate) fn widen(cx: &mut Apply<'_>, id: SessionId, window: NonZeroU16) -> Re
     Ok(())
 }
 
-/// See [`Link::must_bind`].
+/// See `Link::must_bind`.
 pub(crate) fn bind(cx: &mut Apply<'_>, id: SessionId, position: u64) -> Result<(), Refusal> {
     let session = cx.data.sessions.edit().get_mut(&id).ok_or(Refusal::Stale)?;
     let link = session.link.as_mut().ok_or(Refusal::Stale)?;

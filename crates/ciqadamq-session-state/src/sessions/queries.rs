@@ -106,7 +106,7 @@ impl State {
         Some(self.data.shares.get(self.index.shares.get(key)?)?.backlog.items().iter())
     }
 
-    /// The sessions that have this key in [`Index::owners`].
+    /// The sessions that have this key in [`crate::state::Index::owners`].
     pub(crate) fn sessions_with_key(&self, key: u64) -> impl Iterator<Item = &Session> {
         with_key(&self.index.owners, key).filter_map(|id| self.session_by_id(id))
     }

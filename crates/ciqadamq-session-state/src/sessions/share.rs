@@ -46,7 +46,7 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// `clock` is [`service_clock`].
+    /// `clock` is [`super::service::service_clock`].
     pub(super) fn new(key: SubscriptionKey, clock: Millis) -> Self {
         Self {
             key,
@@ -75,7 +75,7 @@ impl Share {
         self.note_role(member);
     }
 
-    /// `clock` is [`service_clock`].
+    /// `clock` is [`super::service::service_clock`].
     pub(super) fn remove_online(&mut self, session: SessionId, clock: Millis) {
         if self.online.remove(&session) {
             self.served_at = clock;

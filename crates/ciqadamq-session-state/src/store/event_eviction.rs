@@ -27,7 +27,7 @@ pub(super) fn oldest_event(cx: &Apply<'_>) -> Option<WaitingEvent> {
 
 /// Drops the events about messages that full queues have dropped, if no device holds the message any more.
 ///
-/// It finds the events that were published with their messages. The others stay until [`Self::oldest_event`] names them.
+/// It finds the events that were published with their messages. The others stay until [`oldest_event`] names them.
 pub(crate) fn drop_events_of_dropped(cx: &mut Apply<'_>) {
     for payload in std::mem::take(&mut cx.out.dropped) {
         let references = cx.index.payloads.references(payload);

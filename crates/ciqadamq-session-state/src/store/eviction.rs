@@ -1,4 +1,4 @@
-//! Makes room in a full store, in the order of [`crate::ranking::Ranking::victim`].
+//! Makes room in a full store, in the order of [`super::ranking::Ranking::victim`].
 
 use super::admission::{Demand, fits};
 use super::event_eviction::oldest_event;

@@ -37,10 +37,10 @@ pub(crate) struct Holding {
     sent: Usage,
     /// The age of all that the session holds.
     sent_age: PayloadId,
-    /// See [`crate::room::QueueKind::lengths`].
+    /// See [`super::room::QueueKind::lengths`].
     lengths: u32,
     is_backend: bool,
-    /// See [`QueueKind::is_rejecting`].
+    /// See [`super::room::QueueKind::is_rejecting`].
     is_rejecting: bool,
     /// See [`Session::user_key`]. `None` for a superuser.
     user: Option<u64>,
