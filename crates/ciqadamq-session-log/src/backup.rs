@@ -37,13 +37,13 @@ impl CapturedPayloads {
 impl SessionLog {
     /// A copy of the replica at one index, and handles to its content. Blocks, but entries do not wait for it.
     pub fn capture(&self) -> io::Result<(State, BTreeMap<PayloadId, Payload>)> {
-        let (_, snapshot, payloads) = self.group.replica.copy();
+        let (.., snapshot, payloads) = self.group.replica.copy();
         Ok((snapshot.into_state(), payloads.into_live().collect()))
     }
 
     /// The same without a handle for each message, which would take as much memory as the replica.
     pub fn capture_shared(&self) -> (State, CapturedPayloads) {
-        let (_, snapshot, payloads) = self.group.replica.copy();
+        let (.., snapshot, payloads) = self.group.replica.copy();
         (snapshot.into_state(), CapturedPayloads(payloads))
     }
 }

@@ -17,6 +17,7 @@ mod replica;
 mod status;
 mod stopwatch;
 mod store;
+mod terms;
 mod types;
 
 pub use backup::{CapturedPayloads, Commits};

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::{Load, Report, Summary};
 use crate::store::checkpoint::Coverage;
+use crate::terms::Terms;
 use crate::types::{Data, Lineage, Vote, transfer_time};
 
 /// A larger call is sent in parts.
@@ -96,6 +97,16 @@ pub(crate) enum SnapshotStep {
     Resume(u64),
     /// The checksums of the next payloads. The reply is the identifier after which the receiver lacks them.
     Offer(Vec<(PayloadId, u32)>),
+    /// Follows the payloads. Since version 2.5.0.
+    Origin(Origin),
+}
+
+/// The history of a snapshot.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) terms: Terms,
+    /// The sender could not read some payloads, and has left them out.
+    pub(crate) lacks_payloads: bool,
 }
 
 #[derive(Serialize, Deserialize)]

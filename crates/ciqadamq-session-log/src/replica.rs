@@ -1,6 +1,5 @@
 //! The state and its payloads: applies entries, tells the driver, and takes checkpoints.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
@@ -21,11 +20,11 @@ use crate::lease::Lease;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
 use crate::store::{Payloads, Store, payloads};
-use crate::types::{Applied, Entry, GROUP, LogId, weight};
+use crate::terms::Terms;
+use crate::types::{Applied, Entry, GROUP, weight};
 
 /// The approximate space that an ended session frees in the next checkpoint.
 const SESSION_BYTES: u64 = 128;
-const TERM_STARTS_MAX: usize = 16;
 
 /// An entry that this node has encoded as the leader, so that it need not decode it.
 pub(crate) type Proposed = (PreparedEntry, Blob);
@@ -55,8 +54,8 @@ pub(crate) struct Replica {
     /// Rises whenever a snapshot replaces the state.
     pub(crate) generation: AtomicU64,
     pub(crate) digests: Mutex<Digests>,
-    /// The first applied entry of each recent term. They outlast the log, which is purged.
-    pub(crate) term_starts: Mutex<VecDeque<LogId>>,
+    /// They outlast the log, which is purged.
+    pub(crate) terms: Mutex<Terms>,
     pub(crate) applies: Stopwatch,
     /// That of the state. Only a snapshot replaces it.
     pub(crate) estimator: RwLock<Estimator>,
@@ -91,7 +90,7 @@ impl Replica {
             checkpoints: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             digests: Mutex::default(),
-            term_starts: Mutex::default(),
+            terms: Mutex::default(),
             applies: Stopwatch::default(),
             estimator: RwLock::default(),
             proposed: Mutex::default(),
@@ -117,20 +116,16 @@ impl Replica {
             self.garbage_bytes.fetch_add(weight(&entry) as u64, Relaxed);
             self.uncovered_bytes.fetch_add(weight(&entry) as u64, Relaxed);
             let id = entry.log_id;
-            match entry.payload {
+            match &entry.payload {
                 EntryPayload::Blank => {}
                 EntryPayload::Membership(members) => {
-                    position.last_membership = StoredMembership::new(Some(id), members)
+                    position.last_membership = StoredMembership::new(Some(id), members.clone())
                 }
                 EntryPayload::Normal(data) => {
                     self.apply_one(id.index, &data.bytes, store.is_durable(id.index))?;
                 }
             }
-            if position.last_log_id.replace(id).is_none_or(|last| last.leader_id != id.leader_id) {
-                let mut starts = self.term_starts.lock();
-                starts.push_front(id);
-                starts.truncate(TERM_STARTS_MAX);
-            }
+            self.terms.lock().note(position.last_log_id.replace(id), &entry);
         }
         self.announce(position);
         Ok(())
@@ -212,7 +207,7 @@ impl Replica {
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
         *self.estimator.write() = state.estimator();
         *self.digests.lock() = Digests::default();
-        self.term_starts.lock().clear();
+        *self.terms.lock() = image.terms;
         self.note_history(&state);
         if let Some(driver) = self.driver() {
             driver.installed(&state);
@@ -232,9 +227,10 @@ impl Replica {
     }
 
     /// Copy-on-write views at one index.
-    pub(crate) fn copy(&self) -> (Applied, Snapshot, Payloads) {
+    pub(crate) fn copy(&self) -> (Applied, Terms, Snapshot, Payloads) {
         let position = self.position.lock();
-        (position.clone(), self.snapshot(), self.payloads.read().clone())
+        let terms = self.terms.lock().clone();
+        (position.clone(), terms, self.snapshot(), self.payloads.read().clone())
     }
 
     /// Writes a checkpoint from copies, so that entries do not wait for it.
@@ -244,9 +240,11 @@ impl Replica {
         let uncovered = self.uncovered_bytes.load(Relaxed);
         if let Some(disk) = &store.disk {
             let snapshot = self.snapshot();
+            let terms = self.terms.lock().clone();
             let view = self.payloads.write().begin();
             drop(position);
             let stored = payloads::write_out(&self.payloads, disk, view)?;
+            store.save_terms(terms)?;
             let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &stored.numbers())?;
             self.state_bytes.store(state_bytes, Relaxed);
             let unused = self.payloads.write().cover(&stored);

@@ -1,5 +1,7 @@
 //! Notices that this node has applied other entries than the majority.
 
+use std::io;
+
 use ciqadamq_consensus::Incarnation;
 use ciqadamq_consensus::leadership::contradicts;
 use ciqadamq_consensus::runtime::Safeguard;
@@ -14,6 +16,7 @@ use super::contacts::Contacts;
 use crate::digests::Digest;
 use crate::status::{Own, Status};
 use crate::store::{Divergence, Store};
+use crate::terms::{TermsAt, differ_at, shared_until};
 use crate::types::{GROUP, LogId, Types, Vote};
 
 /// The most entries that are read to say what a divergence has cost.
@@ -70,6 +73,22 @@ impl Group {
     pub(super) fn may_take_snapshot(&self) -> bool {
         let own = self.observe().status;
         self.replica.lease.applied().is_none() || (own.is_active && self.leadership().leader(&own).is_some())
+    }
+
+    /// Notes a divergence if a snapshot of `node` with these terms lacks an applied entry. The raft must be stopped.
+    pub(super) fn refuse_other_history(&self, store: &Store, node: NodeId, snapshot: TermsAt<'_>) -> io::Result<()> {
+        let applied = self.replica.lease.applied().map_or(0, |id| id.index);
+        let difference = differ_at((&self.replica.terms.lock(), applied), snapshot);
+        let Some(index) = difference.filter(|_| Safeguard::ConflictCheck.is_on()) else { return Ok(()) };
+        self.note_divergence(store, Divergence { node, index, cause: "a snapshot lacks an entry that was committed" });
+        Err(io::Error::other("this node's sessions have diverged"))
+    }
+
+    /// Whether a snapshot with these terms certainly has all entries that the state has. The raft must be stopped.
+    pub(super) fn is_continued_by(&self, snapshot: TermsAt<'_>) -> bool {
+        let applied = self.replica.lease.applied().map_or(0, |id| id.index);
+        let shared = shared_until((&self.replica.terms.lock(), applied), snapshot);
+        shared >= Some(self.replica.state.read().applied())
     }
 
     /// Notes a divergence if a current leader's log, of which `ids` is a sample, lacks a committed entry.

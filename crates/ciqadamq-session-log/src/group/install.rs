@@ -14,10 +14,11 @@ use openraft::LogIdOptionExt;
 use tokio::time::Instant;
 
 use super::Group;
-use crate::protocol::{Reply, SnapshotStep};
+use crate::protocol::{Origin, Reply, SnapshotStep};
 use crate::store::checkpoint::{self, Image};
 use crate::store::payloads::Received;
 use crate::store::{Allocation, Cause, INCOMING, Payloads, Spool, Store};
+use crate::terms::Terms;
 use crate::types::Applied;
 
 /// A transfer without progress for this long is deleted.
@@ -31,10 +32,19 @@ pub(super) struct Incoming {
     transfer: u64,
     state: Spool,
     payloads: Received,
+    /// Empty if the sender is older than version 2.5.0.
+    origin: Origin,
     /// The payloads that the sender has offered, and the number that it has announced.
     offered: Option<(u64, u64)>,
     received_bytes: u64,
     touched: Instant,
+}
+
+/// What the replica has before an install.
+struct Own {
+    payloads: Payloads,
+    /// The snapshot certainly continues its history.
+    is_same_history: bool,
 }
 
 pub(super) enum Progress {
@@ -82,6 +92,7 @@ impl Group {
             (SnapshotStep::Resume(count), earlier) => self.begin(&store, transfer, Some(count), earlier).await?,
             (SnapshotStep::Offer(checksums), Some(current)) => self.compare(current, checksums).await?,
             (SnapshotStep::Payloads(batch), Some(current)) => write(&store, move || current.add(batch)).await?,
+            (SnapshotStep::Origin(origin), Some(current)) => Incoming { origin, ..current },
             (SnapshotStep::State(piece), Some(current)) => write(&store, move || current.add_state(&piece)).await?,
             (SnapshotStep::Finish(coverage, piece), Some(current)) => {
                 let whole = write(&store, move || current.add_state(&piece)).await?;
@@ -125,7 +136,7 @@ impl Group {
         earlier: Option<Incoming>,
     ) -> io::Result<Incoming> {
         let (payloads, received_bytes) = match earlier {
-            Some(earlier) => (earlier.payloads, earlier.received_bytes),
+            Some(earlier) => (earlier.payloads.resumed(), earlier.received_bytes),
             None => {
                 let keeps_own = count.is_some() && !self.needs_all_payloads.load(SeqCst);
                 let own_until = self.replica.payloads.read().last_id().filter(|_| keeps_own);
@@ -135,13 +146,14 @@ impl Group {
         };
         let state = Spool::new(store.disk.clone());
         let offered = count.map(|count| (0, count));
-        Ok(Incoming { transfer, state, payloads, offered, received_bytes, touched: Instant::now() })
+        let origin = Origin::default();
+        Ok(Incoming { transfer, state, payloads, origin, offered, received_bytes, touched: Instant::now() })
     }
 
     async fn compare(&self, mut current: Incoming, checksums: Vec<(PayloadId, u32)>) -> io::Result<Incoming> {
         current.offered = current.offered.map(|(done, all)| (done + checksums.len() as u64, all));
         let replica = self.replica.clone();
-        let compare = move || Ok(current.payloads.agrees_with(&replica.payloads, &checksums).then_some(current));
+        let compare = move || Ok(current.payloads.compare(&replica.payloads, &checksums).then_some(current));
         blocking(compare).await?.ok_or_else(|| self.give_up_own_payloads())
     }
 
@@ -162,8 +174,11 @@ impl Group {
     async fn install(self: &Arc<Self>, store: Arc<Store>, applied: Applied, snapshot: Incoming) -> io::Result<()> {
         let _checkpointing = self.checkpointing.lock().await;
         let stopped = self.stop_raft().await;
-        if applied.last_log_id > self.replica.lease.applied() {
-            let own = self.replica.payloads.read().clone();
+        if let Some(last) = applied.last_log_id.filter(|last| Some(*last) > self.replica.lease.applied()) {
+            let theirs = (&snapshot.origin.terms, last.index);
+            self.refuse_other_history(&store, last.leader_id.node_id, theirs)?;
+            let own =
+                Own { is_same_history: self.is_continued_by(theirs), payloads: self.replica.payloads.read().clone() };
             let is_unloaded = self.unload_if_large(&store).await?;
             let installed = self.replace_checkpoint(store, applied, snapshot, own).await;
             if is_unloaded && self.replica.lease.applied().is_none() {
@@ -195,30 +210,35 @@ impl Group {
         store: Arc<Store>,
         applied: Applied,
         snapshot: Incoming,
-        own: Payloads,
+        own: Own,
     ) -> io::Result<()> {
-        let Incoming { state, payloads, received_bytes, .. } = snapshot;
+        let Incoming { state, payloads, origin, received_bytes, .. } = snapshot;
         let decode = move || {
             let image = Image::decode(applied, &state)?;
-            Ok(payloads.continues(&own, &image.state).then_some((image, state, payloads, own)))
+            Ok(payloads.continues(&own.payloads, &image.state).then_some((image, state, payloads, own)))
         };
         let (mut image, state, payloads, own) = blocking(decode).await?.ok_or_else(|| self.give_up_own_payloads())?;
         let replica = self.replica.clone();
+        let is_same_history = own.is_same_history && !self.needs_all_payloads.load(SeqCst);
         write(&store.clone(), move || {
             let Some(last) = image.applied.last_log_id else { return Ok(()) };
-            image.payloads = payloads.join(own, &image.state, &store.faults)?;
+            image.payloads = payloads.join(own.payloads, &image.state, is_same_history, &store.faults)?;
+            image.terms = origin.terms.clone();
             let numbers = image.payloads.numbers();
             store.require_version(image.state.version())?;
             // Entries after a matching one may have been acknowledged, and must stay.
             if store.entries.lock().id_at(last.index).is_some_and(|id| id != last) {
                 store.cut(last.index)?;
             }
+            // A crash must not leave the terms of one history with the checkpoint of another.
+            store.save_terms(Terms::default())?;
             store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::install(disk, &image, &state))?;
             *store.checkpoint.lock() = image.applied.clone();
             store.entries.lock().purge(last);
             replica.install(image);
             let bytes = received_bytes + state.len();
             tracing::info!(index = last.index, bytes, "installed a snapshot of the sessions");
+            store.save_terms(origin.terms)?;
             store.rotate(Allocation::ByDemand);
             store.trim()?;
             store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::clean(disk, &numbers))

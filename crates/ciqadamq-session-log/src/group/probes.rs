@@ -16,6 +16,9 @@ use crate::lease::LEASE_OVER;
 use crate::status::{Details, Figures, Leading, Load, Own, Status};
 use crate::store::Store;
 
+/// The terms that a response names.
+const TERM_STARTS_MAX: usize = 16;
+
 impl Group {
     /// Responds to the probe of another node.
     pub(super) fn probed_by(&self, (node, incarnation): (NodeId, Incarnation), lease_for: Option<Process>) -> Status {
@@ -91,7 +94,7 @@ impl Group {
         // The group must not continue from a damaged log.
         let last = store.entries.lock().last().filter(|_| !store.faults.is_renounced.load(SeqCst));
         let digest = self.replica.digests.lock().last();
-        let term_starts = self.replica.term_starts.lock().iter().map(|id| (*id).into()).collect();
+        let term_starts = self.replica.terms.lock().starts().take(TERM_STARTS_MAX).collect();
         let figures = Figures {
             version_max: self.version_max(),
             wall: self.clock.wall(),

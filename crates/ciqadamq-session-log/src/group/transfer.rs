@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::install::ABANDONED_AFTER;
 use crate::Payload;
 use crate::error::is_damage;
-use crate::protocol::{Link, MemberCall, Reply, SnapshotStep, unexpected_reply};
+use crate::protocol::{Link, MemberCall, Origin, Reply, SnapshotStep, unexpected_reply};
 use crate::replica::Replica;
 use crate::store::{Payloads, Spool, Store};
 use crate::types::{GROUP, transfer_time};
@@ -30,6 +30,12 @@ struct Transfer<'a> {
     needed: Option<u64>,
     /// The approximate number of payloads. `None` if the receiver is older than version 2.4.0, and needs them all.
     count: Option<u64>,
+}
+
+/// The numbers of payloads that a snapshot lacks.
+#[derive(Clone, Copy, Default)]
+struct Omitted {
+    damaged: usize,
 }
 
 /// Sends the current state, unless the receiver's checkpoint already has the index `needed`.
@@ -56,15 +62,21 @@ pub(super) async fn send(
     let mut state = Spool::new(store.disk.clone());
     // The copy of the state costs more memory the longer it lasts, so it is encoded at once.
     let encode = blocking(move || {
-        let (applied, snapshot, payloads) = replica.copy();
+        let (applied, terms, snapshot, payloads) = replica.copy();
         snapshot.write(GROUP, &mut state)?;
-        Ok((applied, state.reader(), state.len(), payloads))
+        Ok((applied, terms, state.reader(), state.len(), payloads))
     });
-    let (applied, mut state, state_bytes, payloads) = encode.await.map_err(unreadable)?;
+    let (applied, terms, mut state, state_bytes, payloads) = encode.await.map_err(unreadable)?;
     let node = link.to.0;
     tracing::info!(node, index = applied.last_log_id.index(), "sending a snapshot of the sessions");
 
-    let payload_bytes = transfer.send_payloads(payloads).await?;
+    let (payload_bytes, omitted) = transfer.send_payloads(payloads).await?;
+    let origin = Origin { terms, lacks_payloads: omitted.damaged > 0 };
+    match transfer.call(SnapshotStep::Origin(origin), STEP_TIMEOUT).await {
+        // The receiver is older than version 2.5.0.
+        Err(PeerError::Refused(_)) => {}
+        sent => drop(sent?),
+    }
     let last_piece = loop {
         let piece;
         (piece, state) =
@@ -95,20 +107,21 @@ impl Transfer<'_> {
     }
 
     /// Sends the payloads that the receiver lacks, and returns their size.
-    async fn send_payloads(&self, payloads: Payloads) -> Result<usize, PeerError> {
+    async fn send_payloads(&self, payloads: Payloads) -> Result<(usize, Omitted), PeerError> {
         let is_resumable = self.count.is_some();
         let mut payloads = payloads.into_live();
         let mut sent_bytes = 0;
+        let mut omitted = Omitted::default();
         loop {
             let read = move || {
-                let batch = read_batch(&mut payloads, is_resumable)?;
+                let batch = read_batch(&mut payloads, is_resumable, &mut omitted)?;
                 let checksums = batch.iter().map(|(id, content)| (*id, crc32fast::hash(&content.0))).collect();
-                Ok((batch, checksums, payloads))
+                Ok((batch, checksums, (payloads, omitted)))
             };
             let (mut batch, checksums, rest) = blocking(read).await.map_err(unreadable)?;
-            payloads = rest;
+            (payloads, omitted) = rest;
             if batch.is_empty() {
-                return Ok(sent_bytes);
+                return Ok((sent_bytes, omitted));
             }
             if is_resumable {
                 let Reply::Index(last) = self.call(SnapshotStep::Offer(checksums), STEP_TIMEOUT).await? else {
@@ -144,6 +157,7 @@ impl Transfer<'_> {
 fn read_batch(
     payloads: &mut impl Iterator<Item = (PayloadId, Payload)>,
     can_repair: bool,
+    omitted: &mut Omitted,
 ) -> io::Result<Vec<(PayloadId, Blob)>> {
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -151,7 +165,10 @@ fn read_batch(
         && let Some((id, payload)) = payloads.next()
     {
         let content = match payload.read() {
-            Err(error) if can_repair && is_damage(&error) => continue,
+            Err(error) if can_repair && is_damage(&error) => {
+                omitted.damaged += 1;
+                continue;
+            }
             read => read?,
         };
         bytes += size_of_val(&id) + content.0.len();

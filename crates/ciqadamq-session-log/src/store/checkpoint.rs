@@ -11,12 +11,17 @@ use super::disk::{Disk, INCOMING, PAYLOADS};
 use super::format::{self, Tag};
 use super::payloads::{self, Opening, Payloads};
 use super::spool::Spool;
+use crate::error::is_damage;
+use crate::terms::Terms;
 use crate::types::{Applied, GROUP};
 
 pub(super) const NAME: &str = "checkpoint";
 const TAG: Tag = b"CQLC";
 /// The encoded state names its own version, and `meta` keeps an older build away from it.
 const HEADER: (Tag, u16) = (TAG, FORMAT_VERSION);
+/// The terms have a file of their own, which earlier versions ignore.
+const TERMS: &str = "terms";
+const TERMS_TAG: Tag = b"CQLT";
 
 /// The stored and sent form of [`Applied`].
 #[derive(Serialize, Deserialize)]
@@ -38,6 +43,7 @@ impl From<&Applied> for Coverage {
 #[derive(Default)]
 pub(crate) struct Image {
     pub(crate) applied: Applied,
+    pub(crate) terms: Terms,
     pub(crate) state: State,
     pub(crate) state_bytes: u64,
     pub(crate) payloads: Payloads,
@@ -63,7 +69,23 @@ pub(super) fn load(disk: &Arc<Disk>, opening: Opening) -> io::Result<Image> {
     };
     let state_bytes = state.unread_bytes();
     let image = Image::read(coverage.into(), state, state_bytes)?;
-    Ok(Image { payloads: payloads::open(disk, &listed, &image.state, opening)?, listed, ..image })
+    let terms = load_terms(disk)?.until(image.applied.last_log_id);
+    Ok(Image { payloads: payloads::open(disk, &listed, &image.state, opening)?, terms, listed, ..image })
+}
+
+/// A node can do without its terms, so a damaged file counts as none.
+fn load_terms(disk: &Arc<Disk>) -> io::Result<Terms> {
+    match format::load(disk, TERMS, TERMS_TAG) {
+        Err(error) if is_damage(&error) => Ok(Terms::default()),
+        loaded => Ok(loaded?.map(|(_, terms, _)| terms).unwrap_or_default()),
+    }
+}
+
+pub(super) fn save_terms(disk: &Arc<Disk>, terms: &Terms) -> io::Result<()> {
+    if *terms == Terms::default() {
+        return disk.remove(TERMS);
+    }
+    format::save(disk, TERMS, (TERMS_TAG, FORMAT_VERSION), terms, &[])
 }
 
 /// Removes the files that the checkpoint with these segments does not use.

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::file_cache::{CachedFile, FileCache};
 use super::payloads::{COMPACTING, Reports};
-use crate::error::damaged;
+use crate::error::{damaged, is_damage};
 use crate::{DiskHook, Fault, LogConfig};
 
 pub(crate) const LOG: &str = "log";
@@ -72,6 +72,13 @@ impl Faults {
 
     pub(crate) fn note_damage(&self, description: String) {
         self.damage.get_or_init(|| description);
+    }
+
+    /// Takes the error of a read of the log or the checkpoint.
+    pub(super) fn note_if_damage(&self, error: &io::Error) {
+        if is_damage(error) {
+            self.note_damage(error.to_string());
+        }
     }
 
     pub(crate) fn first(&self) -> Option<Fault> {
@@ -283,14 +290,8 @@ impl DiskFile {
         self.read(0, self.len()? as usize)
     }
 
-    /// Records damage, and returns it as an error.
     pub(crate) fn damaged(&self, offset: u64, reason: impl std::fmt::Display) -> io::Error {
-        let text = format!("{} is damaged at byte {offset}: {reason}", self.name);
-        // A damaged payload file costs only the payloads that cannot be read, and their readers record those.
-        if !self.name.starts_with(PAYLOADS) {
-            self.disk.faults.note_damage(text.clone());
-        }
-        damaged(text)
+        damaged(format!("{} is damaged at byte {offset}: {reason}", self.name))
     }
 }
 

@@ -63,10 +63,12 @@ pub(super) struct Location {
 
 impl Location {
     pub(super) fn read(&self) -> io::Result<Entry> {
-        match self.file.decode(&self.file.file.read(self.offset, self.len)?, self.offset) {
+        let file = &self.file.file;
+        let entry = file.read(self.offset, self.len).and_then(|bytes| match self.file.decode(&bytes, self.offset) {
             Some((Frame::Entry(entry), ..)) => Ok(entry.into()),
-            _ => Err(self.file.file.damaged(self.offset, "invalid entry")),
-        }
+            _ => Err(file.damaged(self.offset, "invalid entry")),
+        });
+        entry.inspect_err(|error| file.disk.faults.note_if_damage(error))
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) use self::wal::Allocation;
 use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
 use crate::stopwatch::Stopwatch;
+use crate::terms::Terms;
 use crate::types::{Applied, Entry, GROUP, INLINE_BYTES_MAX, LogId, Vote, weight};
 use crate::{Durability, Fault, LogConfig};
 
@@ -57,6 +58,8 @@ pub(crate) struct Store {
     pub(crate) entries: Mutex<Entries>,
     /// The position of the durable checkpoint.
     pub(crate) checkpoint: Mutex<Applied>,
+    /// The content of their file, if this process has written it.
+    saved_terms: Mutex<Option<Terms>>,
     pub(crate) disk_bytes: AtomicU64,
     /// `u64::MAX` if it is unknown, or in memory mode.
     free_bytes: AtomicU64,
@@ -82,6 +85,7 @@ impl Store {
             faults,
             entries,
             checkpoint,
+            saved_terms: Mutex::default(),
             disk_bytes,
             free_bytes: AtomicU64::new(u64::MAX),
             appends: Stopwatch::default(),
@@ -129,10 +133,21 @@ impl Store {
     /// Reads the stored checkpoint again. The raft must be stopped, and applies the later entries when it starts.
     pub(crate) fn reload(&self) -> io::Result<Image> {
         let Some(disk) = &self.disk else { return Err(io::ErrorKind::Unsupported.into()) };
-        let image = checkpoint::load(disk, self.opening)?;
+        let image = checkpoint::load(disk, self.opening).inspect_err(|error| self.faults.note_if_damage(error))?;
         *self.checkpoint.lock() = image.applied.clone();
         image.applied.last_log_id.inspect(|covered| self.entries.lock().purge(*covered));
         Ok(image)
+    }
+
+    /// Stores the terms for the next checkpoint, if they have changed. A single node has no use for them.
+    pub(crate) fn save_terms(&self, terms: Terms) -> io::Result<()> {
+        let mut saved = self.saved_terms.lock();
+        if let Some(disk) = self.disk.as_ref().filter(|_| self.config.is_clustered && saved.as_ref() != Some(&terms)) {
+            *saved = None;
+            checkpoint::save_terms(disk, &terms)?;
+            *saved = Some(terms);
+        }
+        Ok(())
     }
 
     pub(crate) fn identity(&self) -> Identity {

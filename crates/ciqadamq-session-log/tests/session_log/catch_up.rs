@@ -55,15 +55,8 @@ fn a_snapshot_brings_only_the_payloads_that_the_node_lacks() {
 #[test]
 fn a_node_keeps_none_of_its_payloads_if_one_names_another_message() {
     let (mut cluster, leader, late) = with_absent_node();
-    // An intact record with other content, as in a store that has diverged.
-    let (own, other) = (b"last message", b"other secret");
-    for path in files(&cluster.payload_dir(late)) {
-        let mut bytes = fs::read(&path).unwrap();
-        let Some(at) = bytes.windows(own.len()).position(|text| text == own) else { continue };
-        let checksum = crc32fast::hash(&[&bytes[at - 16..at - 8], other].concat());
-        bytes.splice(at - 4..at + own.len(), checksum.to_le_bytes().into_iter().chain(*other));
-        fs::write(path, bytes).unwrap();
-    }
+    let own = b"last message";
+    replace_payload(&cluster.payload_dir(late), own, b"other secret");
     cluster.purge_log(leader);
     let (received, _) = catch_up(&mut cluster, late);
     assert!(cluster[late].has("last message", own) && received > STORED_BYTES);

@@ -22,6 +22,7 @@ const SNAPSHOT: u32 = 4;
 pub const FETCH: u32 = 8;
 pub const FINISH: u32 = 2;
 pub const RESUME: u32 = 4;
+pub const ORIGIN: u32 = 6;
 
 /// Sees each call, and may change it, shorten its time limit or fail it.
 pub type Filter = Box<dyn FnMut(&mut Vec<u8>, &mut Duration) -> Result<(), PeerError> + Send>;

@@ -8,6 +8,7 @@ mod damage;
 #[path = "../support/directory.rs"]
 mod directory;
 mod failover;
+mod histories;
 mod members;
 mod node;
 mod repair;

@@ -54,6 +54,18 @@ pub fn corrupt(dir: &Path, text: &[u8]) {
     assert_ne!(hits.count(), 0);
 }
 
+/// Gives a payload in this directory other content with a valid checksum, as in a store that has diverged.
+pub fn replace_payload<const N: usize>(dir: &Path, own: &[u8; N], other: &[u8; N]) {
+    let hits = files(dir).into_iter().filter_map(|path| {
+        let mut bytes = fs::read(&path).unwrap();
+        let at = bytes.windows(N).position(|text| text == own)?;
+        let checksum = crc32fast::hash(&[&bytes[at - 16..at - 8], other].concat());
+        bytes.splice(at - 4..at + N, checksum.to_le_bytes().into_iter().chain(*other));
+        fs::write(path, bytes).ok()
+    });
+    assert_ne!(hits.count(), 0);
+}
+
 type Before = Arc<dyn Fn(&str, &Path) -> io::Result<()> + Send + Sync>;
 
 #[derive(Default)]

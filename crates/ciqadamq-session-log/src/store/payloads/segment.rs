@@ -167,6 +167,11 @@ impl Segment {
         self.index.get(id).map(|slot| self.payload(slot))
     }
 
+    /// Whether the file has a record with this identifier, which may be released.
+    pub(super) fn has_record(&self, id: PayloadId) -> bool {
+        self.index.contains(id)
+    }
+
     pub(super) fn live_ids(&self) -> impl Iterator<Item = PayloadId> {
         self.index.live().map(|slot| slot.id)
     }

@@ -66,6 +66,11 @@ impl Index {
         self.slot(self.position(id)?)
     }
 
+    /// Includes the released payloads.
+    pub(super) fn contains(&self, id: PayloadId) -> bool {
+        self.position(id).is_some()
+    }
+
     /// Returns the slot if it was live.
     pub(super) fn release(&mut self, id: PayloadId) -> Option<Slot> {
         let at = self.position(id)?;

@@ -1,0 +1,77 @@
+//! A snapshot lacks a payload, and its receiver has one with the same identifier.
+
+use std::fs;
+
+use ciqadamq_core::{NodeId, PeerError};
+use ciqadamq_session_log::Durability::Fsync;
+
+use crate::cluster::{Cluster, FETCH, ORIGIN, member_call, snapshot_step};
+use crate::node::*;
+
+/// Keeps the nodes from repairing payloads. `is_older` also makes them behave as version 2.4.0 during a snapshot.
+fn block_repairs(cluster: &Cluster, is_older: bool) {
+    cluster.world.lock().filter = Some(Box::new(move |body, _| match member_call(body) {
+        Some((FETCH, _)) => Err(PeerError::Unavailable("blocked".into())),
+        _ if is_older && snapshot_step(body) == Some(ORIGIN) => Err(PeerError::Refused("unknown variant".into())),
+        _ => Ok(()),
+    }));
+}
+
+/// Damages a message on these nodes, and starts them.
+fn restart_with_damage(cluster: &mut Cluster, ids: [NodeId; 2], content: &[u8]) {
+    for id in ids {
+        cluster.kill(id);
+        corrupt(&cluster.payload_dir(id), content);
+    }
+    ids.into_iter().for_each(|id| cluster.start(id));
+}
+
+#[test]
+fn a_payload_that_could_not_be_compared_is_not_kept_and_does_not_return_at_a_restart() {
+    let mut cluster = Cluster::new(3, Fsync);
+    // No compaction merges segments of this size, so the message is not in the last one.
+    for topic in ["real message", "next message"] {
+        cluster[1].propose(topic, topic.as_bytes(), u32::MAX);
+        cluster[1].put(&format!("large/{topic}"), &[1; 1 << 20]);
+        cluster.store(&[&format!("after/{}", &topic[..4])]);
+    }
+    cluster.kill(3);
+    replace_payload(&cluster.payload_dir(3), b"real message", b"other secret");
+    block_repairs(&cluster, true);
+    restart_with_damage(&mut cluster, [1, 2], b"real message");
+    (1..=2).for_each(|id| cluster.purge_log(id));
+
+    cluster.start(3);
+    eventually(|| cluster[3].driver.0.lock().installs > 0);
+    assert!(cluster[3].payload("real message").unwrap().read().is_err());
+    cluster.kill(3);
+    cluster.start(3);
+    assert!(cluster[3].payload("real message").unwrap().read().is_err());
+    assert!(cluster[3].has("next message", b"next message"));
+}
+
+#[test]
+fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_no_stranger() {
+    let mut cluster = Cluster::new(3, Fsync);
+    (1..=3).for_each(|id| cluster.kill(id));
+    let older = [1, 2].map(|id| read_tree(&cluster.dir(id)).unwrap());
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster.store(&["for alice"]);
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=2).for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
+    for (path, bytes) in older.into_iter().flatten() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    (1..=2).for_each(|id| cluster.start(id));
+    cluster.store(&["for bob"]);
+    block_repairs(&cluster, false);
+    restart_with_damage(&mut cluster, [1, 2], b"for bob");
+    (1..=2).for_each(|id| cluster.purge_log(id));
+
+    cluster.start(3);
+    eventually(|| cluster[3].payload("for bob").is_some());
+    assert!(cluster[3].payload("for bob").unwrap().read().is_err());
+    assert!(cluster[3].reports("session-divergence", "diverged"));
+    cluster.check();
+}
