@@ -119,6 +119,11 @@ impl Default for LogOptions {
 pub trait DiskHook: fmt::Debug + Send + Sync {
     /// Runs before each `create`, `write`, `sync`, `rename` and `remove`. An error fails the operation.
     fn before(&self, operation: &str, path: &Path) -> io::Result<()>;
+
+    /// Runs before each read of a file. An error fails the read.
+    fn before_read(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The parts of a cluster node that the log uses.

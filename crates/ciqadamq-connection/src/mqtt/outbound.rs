@@ -236,15 +236,18 @@ impl Client {
         }
     }
 
-    /// Loads messages one by one after `failure`, unless another node has a copy. The log drops those that cannot be read.
+    /// Loads messages one by one after `failure`, unless another node has a copy. The log drops those that are damaged.
     async fn load_readable(&self, stored: &[Stored], failure: Failure) -> Flow<Vec<Option<Delivery>>> {
         error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
-        if !self.broker.replica().log.has_only_copy() {
+        if failure.can_pass() || !self.broker.replica().log.has_only_copy() {
             return Err(failure.into());
         }
         let mut loaded = Vec::new();
         for one in stored.chunks(1) {
-            loaded.push(self.broker.sessions().contents().load(one).await.ok().and_then(|mut all| all.pop()));
+            match self.broker.sessions().contents().load(one).await {
+                Err(failure) if failure.can_pass() => return Err(failure.into()),
+                result => loaded.push(result.ok().and_then(|mut all| all.pop())),
+            }
         }
         Ok(loaded)
     }

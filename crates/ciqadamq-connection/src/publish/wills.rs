@@ -101,10 +101,11 @@ impl Wills {
         {
             return;
         }
-        let details = content::read(vec![payload]).await.map(|mut all| all.pop()).unwrap_or_else(|reason| {
-            error!(client_id = &*client_id, %reason, "Will discarded: it cannot be read");
-            None
-        });
+        let details = match content::read(vec![payload]).await {
+            Ok(mut all) => all.pop(),
+            // The log itself drops a Will of which no node has an intact copy.
+            Err(reason) => return error!(client_id = &*client_id, %reason, "Will postponed: it cannot be read"),
+        };
         let (who, standing) = self.owners.judge(&client_id, &owner);
         let stand_in = |state: &State| {
             let is_due = state.due_will(&client_id).is_some_and(|will| will.epoch == epoch);

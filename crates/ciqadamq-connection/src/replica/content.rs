@@ -144,7 +144,7 @@ pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Fa
     for result in results {
         contents.push(match result {
             Ok(content) => content,
-            Err(damaged) => Box::pin(damaged.repaired()).await.map_err(Failure::other)?,
+            Err(damaged) => Box::pin(damaged.repaired()).await.map_err(Failure::of_read)?,
         });
     }
     Ok(contents)

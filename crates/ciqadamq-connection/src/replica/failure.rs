@@ -1,5 +1,6 @@
 //! The ways in which a change to the session log fails.
 
+use std::io;
 use std::time::Duration;
 
 use ciqadamq_core::OperationError;
@@ -26,6 +27,9 @@ pub(crate) enum Failure {
     NoQuorum,
     #[error("the session log did not respond in time")]
     TimedOut,
+    /// An I/O error, which can pass.
+    #[error("{0}")]
+    ReadFailed(String),
     #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
     OldVersion(u16),
     #[error("the user's messages have too many recipients for its publish rate")]
@@ -39,6 +43,20 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn other(error: impl ToString) -> Self {
         Self::Other(error.to_string())
+    }
+
+    /// The failure to read a stored message.
+    pub(crate) fn of_read(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::InvalidData {
+            Self::other(error)
+        } else {
+            Self::ReadFailed(error.to_string())
+        }
+    }
+
+    /// Whether a message that could not be read may be intact.
+    pub(crate) fn can_pass(&self) -> bool {
+        matches!(self, Self::ReadFailed(_) | Self::TimedOut)
     }
 
     /// What an operator should check, where the message alone could mislead.

@@ -87,7 +87,7 @@ impl Group {
     }
 }
 
-/// A failed read also starts the repair of this node's copy.
+/// A failed read also starts the repair of this node's copy. An I/O error fails the call, because the copy may be intact.
 fn read_reply(handles: Vec<Option<Payload>>, mut offset: usize) -> io::Result<Vec<Fetched>> {
     let mut reply = Vec::new();
     let mut room = REPLY_BYTES;

@@ -40,7 +40,7 @@ use ciqadamq_consensus::leadership::TICK;
 use ciqadamq_consensus::runtime::{blocking, inherit, random};
 use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
-use ciqadamq_core::{Condition, Health, NodeId};
+use ciqadamq_core::{Condition, Health, LogBudget, NodeId};
 use ciqadamq_session_state::{Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
@@ -110,6 +110,8 @@ pub(crate) struct Group {
     transfers: retention::Transfers,
     signals: Signals,
     needs_checkpoint: AtomicBool,
+    /// Limits the log lines about payloads that cannot be read.
+    read_errors: LogBudget,
     reserves: reserve::Reserves,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
@@ -168,6 +170,7 @@ impl Group {
             transfers: retention::Transfers::default(),
             signals: Signals::default(),
             needs_checkpoint: AtomicBool::new(false),
+            read_errors: LogBudget::default(),
             reserves: reserve::Reserves::default(),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),

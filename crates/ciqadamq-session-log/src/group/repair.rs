@@ -1,4 +1,6 @@
 //! Finds damaged payloads, and replaces each by another node's copy.
+//!
+//! An I/O error proves no damage. Such a payload is replaced too if a copy arrives, but it is never given up.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,8 +29,9 @@ struct Attempt {
     store: Arc<Store>,
     /// That of the replica to which the identifiers belong.
     generation: u64,
-    history: Option<History>,
     missing: Vec<PayloadId>,
+    /// Their reads fail with I/O errors. In ascending order.
+    failing: Vec<PayloadId>,
 }
 
 impl Group {
@@ -42,7 +45,7 @@ impl Group {
             let has_copies = self.config.is_clustered && !self.has_only_copy();
             if let Err(error) = blocking(move || segment.scrub(has_copies)).await {
                 tracing::error!(%error, "a payload file could not be verified; check the disk");
-                self.counters.damage.inc();
+                self.counters.damage.inc_by(is_damage(&error).into());
             }
             sleep(Duration::from_millis(paced_bytes / SCRUB_BYTES_PER_MILLI)).await;
         }
@@ -88,18 +91,25 @@ impl Group {
         blocking(move || group.serve_readers(&attempt, readers)).await
     }
 
-    /// Reads the reported payloads again, and marks those as missing that fail. Blocks for the disk.
+    /// Reads the reported payloads again, and marks those as missing that are damaged. Blocks for the disk.
     fn confirm_damage(&self, store: Arc<Store>, reported: &[PayloadId]) -> io::Result<Attempt> {
         let replica = &self.replica;
-        let mut attempt =
-            Attempt { store, generation: replica.generation.load(SeqCst), history: None, missing: Vec::new() };
-        let is_damaged =
-            |id: &&PayloadId| self.read_payload(**id).is_some_and(|read| read.as_ref().is_err_and(is_damage));
-        let damaged: Vec<_> = reported.iter().filter(is_damaged).collect();
+        let generation = replica.generation.load(SeqCst);
+        let mut attempt = Attempt { store, generation, missing: Vec::new(), failing: Vec::new() };
+        let mut damaged = Vec::new();
+        for id in reported {
+            match self.read_payload(*id) {
+                Some(Err(error)) if is_damage(&error) => damaged.push(id),
+                Some(Err(error)) => {
+                    self.report_read_error(&error);
+                    attempt.failing.push(*id);
+                }
+                Some(Ok(_)) | None => {}
+            }
+        }
 
-        let position = replica.position.lock();
+        let _position = replica.position.lock();
         self.check_replica(&attempt)?;
-        attempt.history = self.history(&position);
         let mut payloads = replica.payloads.write();
         damaged.into_iter().for_each(|id| payloads.mark_missing(*id, &attempt.store.faults));
         attempt.missing = payloads.missing().collect();
@@ -119,14 +129,16 @@ impl Group {
         let mut have_all_responded =
             knows_directory && directory.iter().chain([&me]).all(|node| members.get_node(node).is_some());
         let mut has_older_node = false;
+        let mut wanted = known.iter().chain(&attempt.failing).copied().collect();
         for (node, member) in members.nodes().filter(|(node, _)| **node != me) {
-            let asked = self.fetch_from(&self.link(*node, member.incarnation), attempt, known).await;
+            let asked = self.fetch_from(&self.link(*node, member.incarnation), attempt, &mut wanted).await;
             if let Err(error) = asked {
                 tracing::debug!(node, %error, "a node did not supply copies of damaged messages");
                 have_all_responded = false;
                 has_older_node |= matches!(error, PeerError::Refused(_));
             }
         }
+        known.retain(|id| wanted.contains(id));
         self.check_replica(attempt)?;
         let faults = &attempt.store.faults;
         *faults.lost.lock() = known.iter().copied().filter(|_| have_all_responded).collect();
@@ -148,7 +160,10 @@ impl Group {
             if attempt.store.disk.is_some() && self.replica.payloads.read().repaired_bytes() >= SEGMENT_BYTES {
                 return Err(unavailable("earlier copies are still being written"));
             }
-            let history = attempt.history.ok_or_else(|| unavailable("this node has applied no entry"))?;
+            // A member confirms only a recent history, and the previous call may have taken seconds.
+            let (group, current) = (self.clone(), attempt.clone());
+            let history = blocking(move || group.current_history(&current)).await;
+            let history = history.map_err(|error| unavailable(&error.to_string()))?;
             let (covered, copies) = fetch(link, history, unasked).await?;
             unasked = &unasked[covered..];
             let ids: Vec<_> = copies.iter().map(|(id, _)| *id).collect();
@@ -162,14 +177,28 @@ impl Group {
         Ok(())
     }
 
-    /// Returns the number of payloads that were still missing. The checkpoint that follows writes them.
-    fn take_copies(&self, attempt: &Attempt, copies: Vec<(PayloadId, Blob)>) -> io::Result<usize> {
+    /// Blocks while entries are applied.
+    fn current_history(&self, attempt: &Attempt) -> io::Result<History> {
+        let position = self.replica.position.lock();
+        self.check_replica(attempt)?;
+        self.history(&position).ok_or_else(|| io::Error::other("this node has applied no entry"))
+    }
+
+    /// Returns the numbers of missing and of failing payloads that were still live. A checkpoint writes them later.
+    fn take_copies(&self, attempt: &Attempt, copies: Vec<(PayloadId, Blob)>) -> io::Result<(usize, usize)> {
         let _position = self.replica.position.lock();
         self.check_replica(attempt)?;
         let mut payloads = self.replica.payloads.write();
-        let repaired = copies.into_iter().filter(|(id, content)| payloads.repair(*id, content.clone())).count();
-        self.needs_checkpoint.fetch_or(repaired > 0, SeqCst);
-        Ok(repaired)
+        let (mut repaired, mut replaced) = (0, 0);
+        for (id, content) in copies {
+            if attempt.failing.binary_search(&id).is_ok() {
+                replaced += usize::from(payloads.replace(id, content, &attempt.store.faults));
+            } else {
+                repaired += usize::from(payloads.repair(id, content));
+            }
+        }
+        self.needs_checkpoint.fetch_or(repaired + replaced > 0, SeqCst);
+        Ok((repaired, replaced))
     }
 
     /// A reader whose payload is still unreadable gets an error. Blocks for the disk.
@@ -207,7 +236,16 @@ impl Group {
         }
     }
 
-    fn report_repaired(&self, link: &Link, messages: usize) {
+    fn report_read_error(&self, error: &io::Error) {
+        if let Some(suppressed) = self.read_errors.spend() {
+            tracing::error!(%error, suppressed, "a stored message cannot be read, and is kept; check the disk");
+        }
+    }
+
+    fn report_repaired(&self, link: &Link, (messages, replaced): (usize, usize)) {
+        if replaced > 0 {
+            tracing::warn!(messages = replaced, node = link.to.0, "unreadable messages were copied from another node");
+        }
         if messages > 0 {
             tracing::warn!(messages, node = link.to.0, "damaged messages were repaired from another node");
             self.counters.repaired.inc_by(messages as u64);

@@ -22,6 +22,8 @@ const BATCH_BYTES: usize = 4 << 20;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// A few bad sectors must not keep a follower out. With more I/O errors the transfer fails, and is tried again.
+const FAILING_MAX: usize = 256;
 
 struct Transfer<'a> {
     link: &'a Link,
@@ -36,6 +38,8 @@ struct Transfer<'a> {
 #[derive(Clone, Copy, Default)]
 struct Omitted {
     damaged: usize,
+    /// Their reads have failed with I/O errors.
+    failing: usize,
 }
 
 /// Sends the current state, unless the receiver's checkpoint already has the index `needed`.
@@ -71,7 +75,7 @@ pub(super) async fn send(
     tracing::info!(node, index = applied.last_log_id.index(), "sending a snapshot of the sessions");
 
     let (payload_bytes, omitted) = transfer.send_payloads(payloads).await?;
-    let origin = Origin { terms, lacks_payloads: omitted.damaged > 0 };
+    let origin = Origin { terms, lacks_payloads: omitted.damaged + omitted.failing > 0 };
     match transfer.call(SnapshotStep::Origin(origin), STEP_TIMEOUT).await {
         // The receiver is older than version 2.5.0.
         Err(PeerError::Refused(_)) => {}
@@ -153,7 +157,7 @@ impl Transfer<'_> {
     }
 }
 
-/// Empty at the end. A damaged payload is left out if the receiver `can_repair` it.
+/// Empty at the end. An unreadable payload is left out if the receiver `can_repair` it.
 fn read_batch(
     payloads: &mut impl Iterator<Item = (PayloadId, Payload)>,
     can_repair: bool,
@@ -167,6 +171,10 @@ fn read_batch(
         let content = match payload.read() {
             Err(error) if can_repair && is_damage(&error) => {
                 omitted.damaged += 1;
+                continue;
+            }
+            Err(_) if can_repair && omitted.failing < FAILING_MAX => {
+                omitted.failing += 1;
                 continue;
             }
             read => read?,

@@ -42,7 +42,7 @@ pub(crate) enum Cause {
 pub(crate) struct Faults {
     any: AtomicBool,
     all: Mutex<BTreeMap<Cause, Fault>>,
-    /// The first failed read of the log or the checkpoint.
+    /// The first damage that was found in the log or the checkpoint.
     damage: OnceLock<String>,
     /// The store has left the group because of that damage, and waits to be replaced.
     pub(crate) is_renounced: AtomicBool,
@@ -116,6 +116,8 @@ pub(crate) struct Disk {
     pub(super) faults: Arc<Faults>,
     hook: Option<Arc<dyn DiskHook>>,
     cache: FileCache,
+    /// An operator is saving what can be read, so an I/O error counts as damage.
+    pub(super) is_inspected: AtomicBool,
     /// The lock file. `None` after `close`, which keeps unfinished background work out of a successor's files.
     lock: RwLock<Option<File>>,
 }
@@ -147,6 +149,7 @@ impl Disk {
             cache: FileCache::new(&path),
             path,
             faults,
+            is_inspected: AtomicBool::new(false),
             hook: config.disk_hook.clone(),
             lock: RwLock::new(Some(lock)),
         }))
@@ -229,6 +232,10 @@ impl Disk {
         Ok(newest.is_some_and(|(_, is_discarded)| !is_discarded))
     }
 
+    fn before_read(&self, name: &str) -> io::Result<()> {
+        self.hook.as_ref().map_or(Ok(()), |hook| hook.before_read(&self.path.join(name)))
+    }
+
     fn change<T>(&self, operation: &str, name: &str, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let (lock, path) = (self.lock.read(), self.path.join(name));
         if lock.is_none() {
@@ -278,8 +285,20 @@ impl DiskFile {
 
     pub(crate) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; len];
-        read_at(&self.file, &mut bytes, offset).map_err(|error| self.damaged(offset, error))?;
+        self.read_into(&mut bytes, offset)?;
         Ok(bytes)
+    }
+
+    /// Only a file that is too short is damaged. Any other error can pass.
+    fn read_into(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        let read = self.disk.before_read(&self.name).and_then(|()| read_at(&self.file, bytes, offset));
+        read.map_err(|error| {
+            if error.kind() == ErrorKind::UnexpectedEof || self.disk.is_inspected.load(Ordering::Relaxed) {
+                self.damaged(offset, error)
+            } else {
+                io::Error::other(format!("{} cannot be read at byte {offset}: {error}", self.name))
+            }
+        })
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -314,8 +333,7 @@ impl FileReader {
 impl Read for FileReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.unread_bytes().min(buffer.len() as u64) as usize;
-        let offset = self.unread.start;
-        read_at(&self.file.file, &mut buffer[..len], offset).map_err(|error| self.file.damaged(offset, error))?;
+        self.file.read_into(&mut buffer[..len], self.unread.start)?;
         self.unread.start += len as u64;
         Ok(len)
     }

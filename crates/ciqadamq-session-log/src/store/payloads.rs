@@ -108,6 +108,12 @@ impl Payloads {
         was_missing
     }
 
+    /// Takes another node's copy in place of a record that fails with I/O errors. Returns whether the payload is live.
+    pub(crate) fn replace(&mut self, id: PayloadId, content: Blob, faults: &Arc<Faults>) -> bool {
+        self.mark_missing(id, faults);
+        self.repair(id, content)
+    }
+
     /// The segment whose checksums were compared longest ago, unless that was within `period`.
     pub(crate) fn next_to_scrub(&self, period: Duration) -> Option<Segment> {
         let oldest = self.segments.iter().min_by_key(|segment| segment.verified_at())?;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ciqadamq_consensus::runtime::random;
 use ciqadamq_session_state::State;
@@ -35,7 +36,7 @@ impl Remains {
     /// Locks a store that must exist.
     pub(crate) fn lock(config: &LogConfig) -> io::Result<Arc<Disk>> {
         std::fs::metadata(&config.path)?;
-        Disk::lock(config, Arc::default())
+        Disk::lock(config, Arc::default()).inspect(|disk| disk.is_inspected.store(true, Relaxed))
     }
 
     pub(crate) fn read(config: &LogConfig) -> io::Result<Self> {

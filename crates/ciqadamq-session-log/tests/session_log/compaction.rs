@@ -151,7 +151,9 @@ fn a_segment_that_cannot_be_opened_for_a_while_loses_nothing() {
     // A link to itself cannot be opened, and is not missing either.
     std::os::unix::fs::symlink(&segment, &segment).unwrap();
     let payload = store.node.payload("kept/0").unwrap();
-    assert!(payload.read().is_err() && store.node.run(payload.repaired()).is_err());
+    assert!(payload.read().is_err());
+    let wait = async { tokio::time::timeout(Duration::from_secs(1), payload.repaired()).await };
+    assert!(store.node.run(wait).is_err(), "the reader did not wait");
     std::fs::rename(&aside, &segment).unwrap();
     assert!(store.is_kept_by(&store.node));
 }

@@ -11,6 +11,7 @@ mod failover;
 mod histories;
 mod members;
 mod node;
+mod read_errors;
 mod repair;
 mod replication;
 mod single;

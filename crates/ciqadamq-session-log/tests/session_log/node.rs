@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
 pub const PATIENCE: Duration = Duration::from_secs(30);
+const EIO: i32 = 5;
 
 pub fn config(node: u64, dir: &Path) -> LogConfig {
     let limits = Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
@@ -69,15 +71,34 @@ pub fn replace_payload<const N: usize>(dir: &Path, own: &[u8; N], other: &[u8; N
 type Before = Arc<dyn Fn(&str, &Path) -> io::Result<()> + Send + Sync>;
 
 #[derive(Default)]
-pub struct Hook(RwLock<Option<Before>>);
+pub struct Hook {
+    changes: RwLock<Option<Before>>,
+    reads: RwLock<Option<Before>>,
+}
 
 impl Hook {
     pub fn set(&self, before: impl Fn(&str, &Path) -> io::Result<()> + Send + Sync + 'static) {
-        *self.0.write() = Some(Arc::new(before));
+        *self.changes.write() = Some(Arc::new(before));
+    }
+
+    pub fn set_reads(&self, before: impl Fn(&Path) -> io::Result<()> + Send + Sync + 'static) {
+        *self.reads.write() = Some(Arc::new(move |_, path| before(path)));
+    }
+
+    /// Returns the number of reads that have failed since.
+    pub fn fail_reads(&self) -> Arc<AtomicUsize> {
+        let failures = Arc::new(AtomicUsize::new(0));
+        let counter = failures.clone();
+        self.set_reads(move |_| {
+            counter.fetch_add(1, SeqCst);
+            Err(io::Error::from_raw_os_error(EIO))
+        });
+        failures
     }
 
     pub fn clear(&self) {
-        *self.0.write() = None;
+        *self.changes.write() = None;
+        *self.reads.write() = None;
     }
 
     /// Holds up the creation of a file with this name until the sender is dropped. The receiver tells when it does.
@@ -135,8 +156,13 @@ pub fn read_tree(path: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 impl DiskHook for Hook {
     fn before(&self, operation: &str, path: &Path) -> io::Result<()> {
-        let before = self.0.read().clone();
+        let before = self.changes.read().clone();
         before.map_or(Ok(()), |before| before(operation, path))
+    }
+
+    fn before_read(&self, path: &Path) -> io::Result<()> {
+        let before = self.reads.read().clone();
+        before.map_or(Ok(()), |before| before("read", path))
     }
 }
 

@@ -5,16 +5,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_session_state::{Blob, PayloadId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::segment::Record;
-use crate::error::damaged;
+use crate::error::{damaged, is_damage};
 use crate::store::disk::Faults;
 
 const REPAIR_WAIT: Duration = Duration::from_secs(10);
+/// The pause before a read is repeated after an I/O error.
+const READ_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// A handle to stored content. It stays valid after the content is released or its segment is compacted.
 #[derive(Clone)]
@@ -36,7 +39,9 @@ impl Payload {
         }
     }
 
-    /// The content. May block for the disk. A failed read or a wrong checksum also tells the log of the damage.
+    /// The content. May block for the disk. The log learns of a failure, and tries to repair the payload.
+    ///
+    /// Only an error of the kind [`io::ErrorKind::InvalidData`] means that the content is damaged.
     pub fn read(&self) -> io::Result<Blob> {
         match &self.0 {
             Place::Memory(blob) => Ok(blob.clone()),
@@ -45,14 +50,32 @@ impl Payload {
         }
     }
 
-    /// The content after [`Self::read`] has failed. Waits up to 10 s for one attempt to fetch it from another node.
+    /// The content after [`Self::read`] has failed, within 10 s. For damaged content it waits for one attempt to fetch
+    /// another node's copy. After an I/O error it also reads again until the time is over.
     pub async fn repaired(&self) -> io::Result<Blob> {
-        let copy = match &self.0 {
-            Place::Memory(blob) => return Ok(blob.clone()),
-            Place::File(record) => record.faults().unreadable.ask_for(record.id()),
-            Place::Missing(id, faults) => faults.unreadable.ask_for(*id),
+        let mut failure = io::Error::new(io::ErrorKind::TimedOut, "a stored message could not be read in time");
+        let attempts = async {
+            loop {
+                match self.read_again().await {
+                    Err(error) if !is_damage(&error) => failure = error,
+                    result => return result,
+                }
+                sleep(READ_AGAIN_AFTER).await;
+            }
         };
-        timeout(REPAIR_WAIT, copy).await.ok().and_then(Result::ok).ok_or_else(unrepaired)
+        timeout(REPAIR_WAIT, attempts).await.unwrap_or(Err(failure))
+    }
+
+    /// Reads once more, and then waits for one attempt to repair the payload.
+    async fn read_again(&self) -> io::Result<Blob> {
+        let payload = self.clone();
+        let read = blocking(move || payload.read()).await;
+        let copy = match &self.0 {
+            Place::File(record) if read.is_err() => record.faults().unreadable.ask_for(record.id()),
+            Place::Missing(id, faults) => faults.unreadable.ask_for(*id),
+            Place::File(_) | Place::Memory(_) => return read,
+        };
+        copy.await.or(read)
     }
 
     pub(super) fn in_memory(blob: Blob) -> Self {

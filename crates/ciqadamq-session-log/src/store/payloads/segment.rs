@@ -46,7 +46,7 @@ pub(super) struct Record(Arc<SealedFile>, Slot);
 pub(crate) enum Opening {
     /// Reads only the table of contents of a segment that has one. [`Segment::scrub`] follows later.
     Quick,
-    /// The same, but skips a segment that cannot be read at all, because other nodes have its payloads.
+    /// The same, but skips a segment that is missing, because other nodes have its payloads.
     Replicated,
     /// Verifies every payload. Like `Quick` it refuses a missing file, whose cause the operator may be able to undo.
     Verified,
@@ -124,13 +124,13 @@ impl Segment {
         }
     }
 
-    /// Reads the whole file, and reports the payloads that are damaged.
+    /// Reads the whole file, and reports the payloads that cannot be read.
     ///
-    /// A failed read is only an error unless `has_copies`, because a passing fault must not cost the only copy.
+    /// A file that cannot be read at all is only an error unless `has_copies`, because an operator may bring it back.
     pub(crate) fn scrub(&self, has_copies: bool) -> io::Result<()> {
         *self.verified_at.lock() = Some(Instant::now());
         let read: io::Result<Vec<u8>> = self.file.open().and_then(|file| file.read_all());
-        let bytes = read.or_else(|error| if has_copies && is_damage(&error) { Ok(Vec::new()) } else { Err(error) })?;
+        let bytes = read.or_else(|error| if has_copies { Ok(Vec::new()) } else { Err(error) })?;
         for slot in self.index.live() {
             let record = bytes.get(slot.offset as usize..).and_then(|rest| rest.get(..slot.len as usize));
             if record.and_then(|record| records::content(record, slot.id)).is_none() {
