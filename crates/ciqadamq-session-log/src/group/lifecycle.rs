@@ -231,8 +231,11 @@ impl Group {
     pub(super) async fn repeat(self: &Arc<Self>, work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static) {
         while !self.is_closed.load(SeqCst) {
             let (group, work) = (self.clone(), work.clone());
-            let Err(error) = blocking(move || work(&group)).await else { return };
-            self.store().faults.set(Cause::Raft, Some(Fault::from(&error)));
+            let result = blocking(move || work(&group)).await;
+            self.store().faults.record(Cause::Raft, &result);
+            if result.is_ok() {
+                return;
+            }
             sleep(RETRY_EVERY).await;
         }
     }

@@ -41,6 +41,8 @@ pub(crate) enum Cause {
 #[derive(Default)]
 pub(crate) struct Faults {
     any: AtomicBool,
+    /// Background work that is still running fails from now on, which is no fault of the disk.
+    pub(super) is_closed: AtomicBool,
     all: Mutex<BTreeMap<Cause, Fault>>,
     /// The first damage that was found in the log or the checkpoint.
     damage: OnceLock<String>,
@@ -94,6 +96,9 @@ impl Faults {
     }
 
     pub(crate) fn set(&self, cause: Cause, fault: Option<Fault>) {
+        if self.is_closed.load(Ordering::Acquire) {
+            return;
+        }
         let mut all = self.all.lock();
         match fault {
             Some(fault) => all.insert(cause, fault),

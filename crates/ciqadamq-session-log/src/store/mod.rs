@@ -308,6 +308,7 @@ impl Store {
     /// Syncs the log and unlocks the directory.
     pub(crate) fn close(&self) -> io::Result<()> {
         let flushed = self.flush();
+        self.faults.is_closed.store(true, Ordering::Release);
         if let Some(disk) = &self.disk {
             disk.close();
         }

@@ -12,6 +12,7 @@ mod histories;
 mod members;
 mod node;
 mod read_errors;
+mod recovery;
 mod repair;
 mod replication;
 mod single;

@@ -1,0 +1,67 @@
+//! A fault of the disk ends when its cause does, without a restart.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use ciqadamq_session_log::Availability::Excluded;
+use ciqadamq_session_log::Durability::Fsync;
+use tempfile::TempDir;
+
+use crate::cluster::Cluster;
+use crate::node::*;
+
+#[test]
+fn a_node_is_ready_again_after_an_install_and_the_reload_of_its_replica_have_failed() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [leader, _, late] = cluster.roles();
+    // The replica is then large enough to be unloaded for an install.
+    cluster[leader].put(&"x".repeat(60_000), b"early");
+    cluster.store(&["stored"]);
+    cluster.kill(late);
+    cluster.purge_log(leader);
+
+    cluster.world.lock().partitioned.insert(late);
+    cluster.start(late);
+    let (is_failing, failed_reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (log, has_begun) = (Arc::downgrade(&cluster[late].log), is_failing.clone());
+    let out_of_files = || Err(io::Error::other("too many open files in system"));
+    cluster[late].hook.set(move |_, path| {
+        let is_unloaded = || log.upgrade().is_some_and(|log| log.state().applied() == 0);
+        has_begun.fetch_or(path.ends_with("checkpoint.new") && is_unloaded(), SeqCst);
+        if has_begun.load(SeqCst) { out_of_files() } else { Ok(()) }
+    });
+    let counter = failed_reads.clone();
+    cluster[late].hook.set_reads(move |path| {
+        if !is_failing.load(SeqCst) {
+            return Ok(());
+        }
+        counter.fetch_add(path.ends_with("checkpoint").into(), SeqCst);
+        out_of_files()
+    });
+    cluster.world.lock().partitioned.clear();
+    eventually(|| failed_reads.load(SeqCst) > 0);
+    cluster[late].hook.clear();
+    cluster.check();
+    assert_eq!(cluster[late].log.fault(), None);
+}
+
+#[test]
+fn work_that_a_stop_interrupts_is_no_fault() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::single(config(0, dir.path()));
+    let (release, is_held) = node.hook.hold("0000000000000001.log");
+    node.propose("large", &[1; 1 << 20], u32::MAX);
+    is_held.recv_timeout(PATIENCE).unwrap();
+    let log = node.log.clone();
+    let closing = node.runtime.spawn(async move { log.close().await });
+    // Nothing shows when the stop has begun to wait for the rotation, or when the rotation has failed.
+    eventually(|| node.log.availability() == Excluded);
+    std::thread::sleep(Duration::from_millis(300));
+    drop((release, is_held));
+    node.run(closing).unwrap();
+    std::thread::sleep(Duration::from_millis(100));
+    assert_eq!(node.log.fault(), None);
+}
