@@ -124,6 +124,11 @@ pub trait DiskHook: fmt::Debug + Send + Sync {
     fn before_read(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
+
+    /// The free space of the store with this directory. With `None` the file system is asked.
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// The parts of a cluster node that the log uses.

@@ -19,6 +19,7 @@ use crate::digests::{Digest, Digests};
 use crate::lease::Lease;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
+use crate::store::payloads::Occasion;
 use crate::store::{Payloads, Store, payloads};
 use crate::terms::Terms;
 use crate::types::{Applied, Entry, GROUP, weight};
@@ -243,7 +244,7 @@ impl Replica {
             let terms = self.terms.lock().clone();
             let view = self.payloads.write().begin();
             drop(position);
-            let stored = payloads::write_out(&self.payloads, disk, view)?;
+            let stored = payloads::write_out(&self.payloads, disk, view, Occasion::Checkpoint)?;
             store.save_terms(terms)?;
             let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &stored.numbers())?;
             self.state_bytes.store(state_bytes, Relaxed);
@@ -261,7 +262,7 @@ impl Replica {
     pub(crate) fn flush_payloads(&self, store: &Store) -> io::Result<()> {
         let Some(disk) = &store.disk else { return Ok(()) };
         let view = self.payloads.write().begin();
-        payloads::write_out(&self.payloads, disk, view).map(drop)
+        payloads::write_out(&self.payloads, disk, view, Occasion::Flush).map(drop)
     }
 
     pub(crate) async fn reach(&self, index: u64) {

@@ -21,6 +21,8 @@ const MEMORY_LOG_BYTES: u64 = 4 << 20;
 /// The log may always grow this far while a checkpoint or a follower is behind.
 pub(super) const BACKLOG_BYTES_MIN: u64 = 64 << 20;
 const COMPACTION_RETRY: Duration = Duration::from_secs(2);
+/// The pause after a checkpoint that could write no repaired payload.
+const REPAIR_RETRY: Duration = Duration::from_secs(10);
 
 impl Group {
     pub(super) async fn maintain_log(self: Arc<Self>) {
@@ -56,6 +58,7 @@ impl Group {
     pub(super) async fn take_checkpoints(self: Arc<Self>) {
         let (mut sampled, mut sample, mut held) = (Instant::now(), 0, None);
         let mut compaction_due = Instant::now();
+        let mut repair_due = Instant::now();
         loop {
             sleep(if self.fault().is_some() { CHECK_EVERY } else { TICK }).await;
             let _checkpointing = self.checkpointing.lock().await;
@@ -65,13 +68,19 @@ impl Group {
             // The last checkpoint of a burst leaves little garbage, but can leave large log files.
             let gain: u64 = if is_idle { garbage.max(self.reclaimable_log_bytes(&store).await) } else { garbage };
             let is_worthwhile = gain >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
-            let is_needed = self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint);
+            // A checkpoint writes the repaired payloads of one segment.
+            let repaired_bytes = self.replica.payloads.read().repaired_bytes();
+            let continues_repair = repaired_bytes > 0 && store.disk.is_some() && Instant::now() >= repair_due;
+            let is_needed =
+                self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint) || continues_repair;
             // The log must not use up the reserve, and a purge must free its space soon.
             let is_urgent: bool = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
             if garbage >= self.threshold(&store) || ((is_idle || is_urgent) && is_worthwhile) || is_needed {
                 let allocation: Allocation =
                     if is_idle || is_urgent { Allocation::Smallest } else { Allocation::ByDemand };
                 store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone(), allocation).await);
+                let is_stuck = repaired_bytes > 0 && self.replica.payloads.read().repaired_bytes() == repaired_bytes;
+                repair_due = Instant::now() + if is_stuck { REPAIR_RETRY } else { Duration::ZERO };
             } else if self.needs_flush(&store) {
                 let (replica, flushed) = (self.replica.clone(), store.clone());
                 store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);

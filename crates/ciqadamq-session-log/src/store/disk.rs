@@ -218,7 +218,8 @@ impl Disk {
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let borrowed = || fs::metadata(self.path.join(COMPACTING)).map_or(0, |file| file.len());
         let before = borrowed();
-        Some(fs2::available_space(&self.path).ok()? + before.max(borrowed()))
+        let injected = self.hook.as_ref().and_then(|hook| hook.free_bytes(&self.path));
+        Some(injected.or_else(|| fs2::available_space(&self.path).ok())? + before.max(borrowed()))
     }
 
     /// Whether the node has set the previous store aside, and no operator has discarded a store since.

@@ -17,7 +17,7 @@ use ciqadamq_session_state::{Blob, PayloadId, State};
 
 pub(super) use self::compaction::COMPACTING;
 pub(crate) use self::compaction::{Space, compact};
-pub(crate) use self::files::write_out;
+pub(crate) use self::files::{Occasion, write_out};
 pub(super) use self::files::{copy, open, sweep};
 use self::fresh::Fresh;
 pub use self::handle::Payload;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 use crate::directory::Directory;
-use crate::node::{Node, config, eventually, files};
+use crate::node::{Hook, Node, config, eventually, files};
 
 /// The variant numbers of calls between members, and of the steps of a snapshot. They are part of the format.
 const APPEND: u32 = 0;
@@ -46,6 +46,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<NodeId, Node>,
     pub world: Arc<Mutex<World>>,
     pub options: LogOptions,
+    /// Changes the settings of the nodes that start.
+    pub configure: fn(&mut LogConfig),
     durability: Durability,
     root: TempDir,
 }
@@ -57,6 +59,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             world,
             options: LogOptions::default(),
+            configure: |_| (),
             durability,
             root: TempDir::new().unwrap(),
         }
@@ -64,7 +67,12 @@ impl Cluster {
 
     /// A running cluster in which every node has the message `first`.
     pub fn new(size: u64, durability: Durability) -> Self {
-        let mut cluster = Self::stopped(size, durability);
+        Self::configured(size, durability, |_| ())
+    }
+
+    /// The same with other settings.
+    pub fn configured(size: u64, durability: Durability, configure: fn(&mut LogConfig)) -> Self {
+        let mut cluster = Self { configure, ..Self::stopped(size, durability) };
         (1..=size).for_each(|id| cluster.start(id));
         cluster[1].put("first", b"first content");
         cluster.check();
@@ -76,6 +84,10 @@ impl Cluster {
     }
 
     pub fn start(&mut self, id: NodeId) {
+        self.start_on(id, Arc::default());
+    }
+
+    pub fn start_on(&mut self, id: NodeId, hook: Arc<Hook>) {
         let world = self.world.clone();
         let directory = Arc::new(Directory(Box::new(move || {
             let world = world.lock();
@@ -85,8 +97,9 @@ impl Cluster {
         let services = Arc::new(InternalServices::new());
         let peers = Arc::new(View(id, self.world.clone()));
         let deps = ClusterDeps { peers, services: services.clone(), users: directory.clone(), directory };
-        let config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
-        let node = Node::start_with(config, self.options.clone(), Some(deps));
+        let mut config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
+        (self.configure)(&mut config);
+        let node = Node::start_on(hook, config, self.options.clone(), Some(deps));
         self.world.lock().services.insert(id, (services, node.runtime.handle().clone()));
         self.nodes.insert(id, node);
     }

@@ -44,6 +44,12 @@ pub fn size(dir: &Path) -> u64 {
     files(dir).iter().flat_map(|file| file.metadata()).map(|file| file.len()).sum()
 }
 
+/// The same for a whole store.
+pub fn store_size(path: &Path) -> u64 {
+    let dirs = ["", "log", "payloads", "incoming"].into_iter().flat_map(|dir| fs::read_dir(path.join(dir)));
+    dirs.flatten().flat_map(|file| file?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
+}
+
 /// Flips a bit of `text` wherever a file of the directory has it.
 pub fn corrupt(dir: &Path, text: &[u8]) {
     use io::{Seek, Write};
@@ -74,6 +80,8 @@ type Before = Arc<dyn Fn(&str, &Path) -> io::Result<()> + Send + Sync>;
 pub struct Hook {
     changes: RwLock<Option<Before>>,
     reads: RwLock<Option<Before>>,
+    /// The size of the disk, which has nothing but the store.
+    pub capacity: Mutex<Option<u64>>,
 }
 
 impl Hook {
@@ -164,6 +172,10 @@ impl DiskHook for Hook {
         let before = self.reads.read().clone();
         before.map_or(Ok(()), |before| before("read", path))
     }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.capacity.lock().map(|capacity| capacity.saturating_sub(store_size(path)))
+    }
 }
 
 impl fmt::Debug for Hook {
@@ -241,7 +253,11 @@ impl Node {
     }
 
     pub fn start_with(config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
-        let (health, hook) = (Arc::new(Health::new()), Arc::new(Hook::default()));
+        Self::start_on(Arc::default(), config, options, cluster)
+    }
+
+    pub fn start_on(hook: Arc<Hook>, config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
+        let health = Arc::new(Health::new());
         let config = LogConfig { is_clustered: cluster.is_some(), disk_hook: Some(hook.clone()), ..config };
         let log = SessionLog::open_with(config, options, health.clone()).unwrap();
         let node = state::Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1 });

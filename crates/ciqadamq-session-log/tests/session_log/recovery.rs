@@ -65,3 +65,41 @@ fn work_that_a_stop_interrupts_is_no_fault() {
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(node.log.fault(), None);
 }
+
+#[test]
+fn a_repair_of_many_files_needs_the_space_of_one() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let topics = ["message one", "message two", "message three", "message four"];
+    for (number, topic) in topics.into_iter().enumerate() {
+        cluster[1].put(topic, topic.as_bytes());
+        cluster[1].put(&format!("large/{number}"), &[1; 1 << 20]);
+        eventually(|| cluster[1].payload(&format!("large/{number}")).unwrap().cached().is_none());
+    }
+    cluster.store(&["last"]);
+    cluster.kill(1);
+    let payloads = cluster.payload_dir(1);
+    topics.iter().for_each(|topic| corrupt(&payloads, topic.as_bytes()));
+
+    let capacity = size(&payloads) + (3 << 19);
+    let (hook, was_full) = (Arc::new(Hook::default()), Arc::new(AtomicBool::new(false)));
+    let is_full = was_full.clone();
+    hook.set(move |operation, path| {
+        if operation == "sync" && path.starts_with(&payloads) && size(&payloads) > capacity {
+            is_full.store(true, SeqCst);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    });
+    // All damage is then known when the first copy arrives.
+    cluster.world.lock().partitioned.insert(1);
+    cluster.start_on(1, hook);
+    topics.iter().for_each(|topic| assert!(!cluster[1].can_read(topic, topic.as_bytes())));
+    eventually(|| cluster[1].damage_counts()[0] == 4);
+    cluster.world.lock().partitioned.clear();
+    for topic in topics {
+        let is_in_file = || cluster[1].payload(topic).unwrap().cached().is_none();
+        eventually(|| cluster[1].can_read(topic, topic.as_bytes()) && is_in_file());
+    }
+    assert!(!was_full.load(SeqCst));
+    cluster.check();
+}

@@ -17,7 +17,7 @@ use crate::store::disk::{Disk, PAYLOADS};
 /// The file that a step is writing.
 pub(in crate::store) const COMPACTING: &str = "payloads/segment.new";
 /// A step leaves this much space to the log.
-const HEADROOM_BYTES: u64 = 1 << 20;
+pub(super) const HEADROOM_BYTES: u64 = 1 << 20;
 /// The most bytes that a step copies for each byte that it frees while the disk is nearly full. Otherwise it is one.
 const COST_MAX_WHEN_SHORT: u64 = 16;
 

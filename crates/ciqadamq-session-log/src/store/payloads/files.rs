@@ -6,6 +6,8 @@ use std::sync::Arc;
 use ciqadamq_session_state::{PayloadId, State};
 use parking_lot::RwLock;
 
+use super::compaction::HEADROOM_BYTES;
+use super::fresh::Fresh;
 use super::segment::{self, Opening, Segment};
 use super::{Payload, Payloads, merge};
 use crate::error::is_damage;
@@ -29,23 +31,40 @@ pub(in crate::store) fn open(
     Ok(payloads)
 }
 
+/// Why payloads are written out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    Flush,
+    /// It deletes the files that are replaced, so a segment can be written again with its repaired payloads.
+    Checkpoint,
+}
+
+/// What has become of the payloads that were to be written.
+#[derive(Default)]
+struct Outcome {
+    /// The repaired payloads that are in segments now.
+    repaired: Vec<PayloadId>,
+    damaged: Vec<PayloadId>,
+}
+
 /// Moves the payloads that `view` has in memory to segments. `view` is the result of [`Payloads::begin`].
 ///
 /// Returns the segments that a checkpoint of `view` must list. A restart ignores the new ones until then. They are in
 /// use even if that checkpoint fails, so that a retry does not write them again.
-pub(crate) fn write_out(shared: &RwLock<Payloads>, disk: &Arc<Disk>, view: Payloads) -> io::Result<Payloads> {
+pub(crate) fn write_out(
+    shared: &RwLock<Payloads>,
+    disk: &Arc<Disk>,
+    view: Payloads,
+    occasion: Occasion,
+) -> io::Result<Payloads> {
     let last_fresh = view.fresh.last_id();
-    let repaired: Vec<_> = view.repaired.ids().collect();
-    let mut unreadable = Vec::new();
-    let written = disk.list(PAYLOADS).and_then(|before| {
-        write_segments(disk, view, &mut unreadable)
-            .or_else(|error| disk.sweep(PAYLOADS, before.into_iter()).and(Err(error)))
-    });
+    let mut outcome = Outcome::default();
+    let written = without_remains(disk, || write_segments(disk, view, occasion, &mut outcome));
     let mut segments = written.inspect_err(|_| shared.write().abort())?;
 
     let mut payloads = shared.write();
-    unreadable.into_iter().for_each(|id| payloads.mark_missing(id, &disk.faults));
-    for id in repaired {
+    outcome.damaged.into_iter().for_each(|id| payloads.mark_missing(id, &disk.faults));
+    for id in outcome.repaired {
         payloads.repaired.remove(id);
     }
     let newer = payloads.fresh.copy_from(PayloadId(last_fresh.map_or(0, |id| id.0 + 1)));
@@ -84,20 +103,56 @@ pub(super) fn readable(
     })
 }
 
+/// Removes the files that `write` has created if it fails.
+fn without_remains<T>(disk: &Disk, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let before = disk.list(PAYLOADS)?;
+    write().or_else(|error| disk.sweep(PAYLOADS, before.into_iter()).and(Err(error)))
+}
+
 /// Returns all segments. One in whose range a payload was repaired is written again, which keeps the ranges disjoint.
-fn write_segments(disk: &Arc<Disk>, view: Payloads, unreadable: &mut Vec<PayloadId>) -> io::Result<Vec<Segment>> {
+///
+/// It takes its space twice until the checkpoint is stored, so the other repaired payloads wait for later checkpoints.
+fn write_segments(
+    disk: &Arc<Disk>,
+    view: Payloads,
+    occasion: Occasion,
+    outcome: &mut Outcome,
+) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::with_capacity(view.segments.len() + 1);
-    let mut repaired = view.repaired.into_payloads().peekable();
+    let mut repaired = view.repaired.into_entries().peekable();
+    let mut may_rewrite = occasion == Occasion::Checkpoint;
     for segment in view.segments {
         let last_id = segment.last_id();
-        let copies: Vec<_> = std::iter::from_fn(|| repaired.next_if(|(id, _)| Some(*id) <= last_id)).collect();
-        if copies.is_empty() {
-            segments.push(segment);
-        } else {
-            let whole = merge(readable(segment.into_live(), unreadable), copies.into_iter());
-            segments.extend(Segment::write_all(disk, PAYLOADS, whole)?);
+        let copies: Fresh = std::iter::from_fn(|| repaired.next_if(|(id, _)| Some(*id) <= last_id)).collect();
+        if may_rewrite && copies.last_id().is_some() {
+            match rewrite(disk, &segment, &copies, &mut outcome.damaged) {
+                Ok(rewritten) => {
+                    segments.extend(rewritten);
+                    outcome.repaired.extend(copies.ids());
+                    may_rewrite = false;
+                    continue;
+                }
+                Err(error) => tracing::warn!(%error, "repaired messages could not be written, and stay in memory"),
+            }
         }
+        segments.push(segment);
     }
-    segments.extend(Segment::write_all(disk, PAYLOADS, repaired.chain(view.fresh.into_payloads()))?);
+    let newest: Fresh = repaired.collect();
+    outcome.repaired.extend(newest.ids());
+    segments.extend(Segment::write_all(disk, PAYLOADS, newest.into_payloads().chain(view.fresh.into_payloads()))?);
     Ok(segments)
+}
+
+/// Writes the live payloads of a segment to new ones, together with `copies`.
+fn rewrite(
+    disk: &Arc<Disk>,
+    segment: &Segment,
+    copies: &Fresh,
+    damaged: &mut Vec<PayloadId>,
+) -> io::Result<Vec<Segment>> {
+    if disk.free_bytes().is_some_and(|free| free < segment.live_bytes() + copies.bytes() + HEADROOM_BYTES) {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    let whole = merge(readable(segment.clone().into_live(), damaged), copies.clone().into_payloads());
+    without_remains(disk, || Segment::write_all(disk, PAYLOADS, whole))
 }

@@ -155,8 +155,13 @@ impl Segment {
         self.bytes.saturating_sub(HEADER_BYTES as u64)
     }
 
+    /// The size of the records of live payloads.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.index.live_bytes()
+    }
+
     pub(super) fn is_in_use(&self) -> bool {
-        self.index.live_bytes() > 0
+        self.live_bytes() > 0
     }
 
     pub(super) fn last_id(&self) -> Option<PayloadId> {
