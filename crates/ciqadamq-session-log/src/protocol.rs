@@ -52,6 +52,8 @@ pub(crate) enum MemberCall {
     Canary,
     /// Asks for copies of payloads. Since version 2.4.0.
     Fetch(Fetch),
+    /// Asks for the [`Size`] of the replica. Since version 2.5.0.
+    Size,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -119,6 +121,16 @@ pub(crate) enum Reply {
     Report(Summary, Report),
     Fetched(Vec<Fetched>),
     Load(Summary, Option<Report>, Load),
+    Size(Size),
+}
+
+/// What a copy of a replica would be.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Size {
+    /// The space that its files need.
+    pub(crate) bytes: u64,
+    /// It lacks no payload.
+    pub(crate) is_complete: bool,
 }
 
 impl Request for Call {

@@ -14,7 +14,7 @@ use super::Group;
 use super::lifecycle::{Discard, member};
 use crate::Durability;
 use crate::status::Status;
-use crate::types::Lineage;
+use crate::types::{Lineage, LogId};
 
 /// The REST API's response to a call for an unknown service.
 const NO_SERVICE: &str = "no such service";
@@ -85,11 +85,18 @@ impl Group {
             self.discard(Discard::Damaged(damage)).await;
             return Ok(true);
         }
-        let may_leave = !self.store().faults.is_renounced.load(SeqCst) && survey.has_copies(&members);
+        let may_leave = !self.store().faults.is_renounced.load(SeqCst) && survey.has_copies(&members, own.applied);
         if may_leave {
             self.renounce().await.map_err(|error| error.to_string())?;
         }
         Ok(may_leave)
+    }
+
+    /// The committed members, if they have a leader and enough of them have applied as much as this node's log has.
+    pub(super) async fn members_with_all_entries(&self, wanted: &BTreeSet<NodeId>) -> Option<Membership> {
+        let survey = self.survey(wanted).await;
+        let members = survey.committed_members(survey.own.lineage?)?;
+        survey.has_copies(&members, survey.own.last.map(|last| LogId::from(last).index)).then_some(members)
     }
 
     /// Continues the group from the longest surviving log, if its voters can never form a quorum again.
@@ -157,8 +164,8 @@ impl Survey<'_> {
         leaders.find(|leading| leading.is_established).map(|leading| Membership::from(leading.members.clone()))
     }
 
-    /// Whether enough other voters have all that this node has applied, so that the group can do without it.
-    fn has_copies(&self, members: &Membership) -> bool {
+    /// Whether enough other voters have applied this index, so that the group can do without this node.
+    fn has_copies(&self, members: &Membership, index: Option<u64>) -> bool {
         let own = &self.own;
         let is_copy = |status: &&Status| {
             let is_member =
@@ -168,7 +175,7 @@ impl Survey<'_> {
             status.node != own.node
                 && is_member
                 && status.is_active
-                && status.applied >= own.applied
+                && status.applied >= index
                 && !status.may_have_forgotten
                 && !may_leave_first
         };

@@ -18,6 +18,7 @@ use super::machine::Machine;
 use super::network::Network;
 use super::{DAMAGE, Group, TICK, opening, report_damage};
 use crate::Fault;
+use crate::store::checkpoint::Image;
 use crate::store::{CORRUPT, Cause, DIVERGED, Divergence, Store, set_aside};
 use crate::types::{Entry, Lineage, LogId, Raft};
 
@@ -35,7 +36,7 @@ pub(super) enum Discard {
     Diverged(Divergence),
     /// It belongs to another group.
     Foreign,
-    /// The group has removed it and has newer data.
+    /// The group has newer data, and has removed the store or can do without it.
     Outdated,
 }
 
@@ -222,6 +223,8 @@ impl Group {
                 if let Err(error) = std::fs::remove_dir_all(&path) {
                     tracing::warn!(?path, %error, "an outdated session store could not be deleted");
                 }
+                // This closes the deleted payload files, whose space the new store may need.
+                self.replica.install(Image::default());
             }
         }
         Ok(())

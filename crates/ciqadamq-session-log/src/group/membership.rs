@@ -46,7 +46,7 @@ impl Group {
         if !wanted.contains(&self.config.node) {
             return Err("waiting for this node to be a member of the user directory".into());
         }
-        if self.replace_if_damaged(&wanted).await? {
+        if self.replace_if_damaged(&wanted).await? || self.replace_if_outgrown(&wanted).await {
             return Ok(true);
         }
         let Some(metrics) = self.metrics() else { return Ok(false) };

@@ -18,6 +18,7 @@ mod network;
 mod pacing;
 mod probes;
 mod proposer;
+mod reclaim;
 mod repair;
 mod reserve;
 mod retention;
@@ -113,6 +114,7 @@ pub(crate) struct Group {
     /// Limits the log lines about payloads that cannot be read.
     read_errors: LogBudget,
     reserves: reserve::Reserves,
+    shrinking: reclaim::Shrinking,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
     pub(crate) is_expiry_enabled: AtomicBool,
@@ -172,6 +174,7 @@ impl Group {
             needs_checkpoint: AtomicBool::new(false),
             read_errors: LogBudget::default(),
             reserves: reserve::Reserves::default(),
+            shrinking: reclaim::Shrinking::default(),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

@@ -72,6 +72,11 @@ impl Payloads {
         merge(self.into_present(), missing.into_iter())
     }
 
+    /// The size of all live payloads.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.segments.iter().map(Segment::live_bytes).sum::<u64>() + self.fresh.bytes() + self.repaired.bytes()
+    }
+
     /// The size of the new content that is in no segment.
     pub(crate) fn bytes_in_memory(&self) -> u64 {
         self.fresh.bytes()

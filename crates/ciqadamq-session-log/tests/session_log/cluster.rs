@@ -20,6 +20,7 @@ const APPEND: u32 = 0;
 const PROPOSE: u32 = 2;
 const SNAPSHOT: u32 = 4;
 pub const FETCH: u32 = 8;
+pub const SIZE: u32 = 9;
 pub const FINISH: u32 = 2;
 pub const RESUME: u32 = 4;
 pub const ORIGIN: u32 = 6;

@@ -10,7 +10,7 @@ use ciqadamq_session_log::Availability::Excluded;
 use ciqadamq_session_log::Durability::Fsync;
 use tempfile::TempDir;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SIZE, member_call};
 use crate::node::*;
 
 #[test]
@@ -102,4 +102,33 @@ fn a_repair_of_many_files_needs_the_space_of_one() {
     }
     assert!(!was_full.load(SeqCst));
     cluster.check();
+}
+
+#[test]
+fn a_purge_frees_the_one_disk_that_has_filled_also_after_a_restart() {
+    const RESERVE_BYTES: u64 = 1 << 20;
+    let mut cluster = Cluster::configured(3, Fsync, |config| {
+        config.reserve_bytes = RESERVE_BYTES;
+        config.idle_after = Duration::from_millis(200);
+    });
+    (0..10).for_each(|number| assert!(cluster[1].put(&format!("queue/{number}"), &[1; 300_000])));
+    cluster.store(&["kept"]);
+    cluster.kill(3);
+    let hook = Arc::new(Hook::default());
+    *hook.capacity.lock() = Some(3_000_000 + RESERVE_BYTES / 2);
+    let questions = Arc::new(AtomicUsize::new(0));
+    let counter = questions.clone();
+    cluster.world.lock().filter = Some(Box::new(move |body, _| {
+        counter.fetch_add(matches!(member_call(body), Some((SIZE, _))).into(), SeqCst);
+        Ok(())
+    }));
+    cluster.start_on(3, hook);
+    cluster[1].put("missed", b"missed");
+    eventually(|| questions.load(SeqCst) >= 2);
+    assert!(cluster[3].reports("sessions", "is full") && cluster[3].has("queue/0", &[1; 300_000]));
+
+    (0..10).for_each(|number| assert!(cluster[1].put(&format!("queue/{number}"), b"purged")));
+    cluster.check();
+    assert!(["kept", "missed"].iter().all(|topic| cluster[3].has(topic, topic.as_bytes())));
+    assert_eq!(files(&cluster.dir(3)).len(), 1, "the old store still takes space");
 }

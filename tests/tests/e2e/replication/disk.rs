@@ -72,6 +72,37 @@ fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
     backend(&cluster[2]).publish_burst([message]);
 }
 
+/// The later messages fit the disk only in place of the purged ones.
+#[test]
+fn a_purge_frees_the_node_with_the_smaller_disk() {
+    const MESSAGE_BYTES: usize = 500_000;
+    const LATER: u8 = 20;
+    let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
+    let _disk = SmallDisk::mount_with(&cluster[3], "sessions", "size=96m");
+    cluster.ids().for_each(|node| cluster[node].spawn());
+    cluster.wait_ready();
+    let root = cluster[1].superuser("root");
+    let session = |name| root.connect(Version::V5, name).persistent(600);
+    for name in ["purged", "kept"] {
+        let (mut device, _) = cluster[1].connect_when_available(&session(name));
+        device.subscribe(&[name]);
+        device.disconnect();
+        cluster[1].rest.wait_offline(name);
+    }
+    let (mut backend, _) = cluster[1].connect_when_available(&root.connect(Version::V5, "").keep_alive(600));
+    (0..80).for_each(|_| backend.publish_burst([Publish::new("purged", vec![0; MESSAGE_BYTES], 1)]));
+    (0..LATER).for_each(|number| backend.publish_burst([Publish::new("kept", vec![number; MESSAGE_BYTES], 1)]));
+    cluster.wait_why(3, "less than 64 MiB is free");
+
+    assert_eq!(cluster[1].rest.delete("/api/v1/sessions/purged/messages").json()["purged"], 80);
+    eventually_within(12 * WAIT, "the node has space and has caught up", || {
+        let disk_bytes = cluster[3].rest.metric("ciqadamq_session_store_disk_bytes", &[]);
+        (disk_bytes < 20e6 && cluster[3].is_ready()).then_some(())
+    });
+    let (mut device, _) = cluster[3].connect_when_available(&session("kept"));
+    (0..LATER).for_each(|number| assert!(device.message().payload == vec![number; MESSAGE_BYTES]));
+}
+
 #[test]
 fn damaged_log_is_set_aside_and_the_node_rejoins() {
     survives(
