@@ -9,7 +9,7 @@ use ciqadamq_core::{LogBudget, NodeId};
 use ciqadamq_session_state::{
     Blob, Estimator, Limits, Millis, OfflineNotices, PreparedEntry, Process, Snapshot, State,
 };
-use openraft::{EntryPayload, StoredMembership};
+use openraft::{EntryPayload, LogIdOptionExt as _, StoredMembership};
 use parking_lot::{Mutex, RwLock};
 use prometheus::IntCounter;
 use tokio::sync::{Notify, watch};
@@ -21,7 +21,7 @@ use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
 use crate::store::payloads::Occasion;
 use crate::store::{Payloads, Store, payloads};
-use crate::terms::Terms;
+use crate::terms::{Terms, TermsAt, shared_until};
 use crate::types::{Applied, Entry, GROUP, weight};
 
 /// The approximate space that an ended session frees in the next checkpoint.
@@ -130,6 +130,21 @@ impl Replica {
         }
         self.announce(position);
         Ok(())
+    }
+
+    /// Applies the entries of the log that a replica with these terms has applied too. The raft must be stopped.
+    pub(crate) fn apply_shared_entries(&self, store: &Store, other: TermsAt<'_>) -> io::Result<()> {
+        let mut position = self.position.lock();
+        let first = position.last_log_id.next_index();
+        let mut terms = self.terms.lock().clone();
+        let mut last = position.last_log_id;
+        store.read_entries(first..other.1 + 1, |entries| {
+            entries.iter().for_each(|entry| terms.note(last.replace(entry.log_id), entry));
+            Ok(())
+        })?;
+        let shared = last.and_then(|last| shared_until((&terms, last.index), other));
+        let end = shared.map_or(first, |index| index + 1);
+        store.read_entries(first..end, |entries| self.apply(&mut position, store, entries))
     }
 
     /// Keeps an entry for [`Self::apply`] for as long as the caller holds it.

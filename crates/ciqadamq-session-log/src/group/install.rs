@@ -174,6 +174,11 @@ impl Group {
     async fn install(self: &Arc<Self>, store: Arc<Store>, applied: Applied, snapshot: Incoming) -> io::Result<()> {
         let _checkpointing = self.checkpointing.lock().await;
         let stopped = self.stop_raft().await;
+        if let Some(last) = applied.last_log_id.filter(|_| snapshot.origin.lacks_payloads) {
+            // The log may have the last copy of a payload, and the install purges it.
+            let (replica, store, terms) = (self.replica.clone(), store.clone(), snapshot.origin.terms.clone());
+            blocking(move || replica.apply_shared_entries(&store, (&terms, last.index))).await?;
+        }
         if let Some(last) = applied.last_log_id.filter(|last| Some(*last) > self.replica.lease.applied()) {
             let theirs = (&snapshot.origin.terms, last.index);
             self.refuse_other_history(&store, last.leader_id.node_id, theirs)?;

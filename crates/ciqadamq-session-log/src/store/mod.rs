@@ -13,6 +13,7 @@ mod spool;
 mod wal;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::checkpoint::Image;
 use self::disk::Faults;
 pub(crate) use self::disk::{CORRUPT, Cause, DISCARDED, DIVERGED, Disk, Divergence, INCOMING, set_aside};
-use self::entries::Entries;
+use self::entries::{Entries, Slot};
 use self::frames::Frame;
 pub use self::payloads::Payload;
 pub(crate) use self::payloads::{Opening, Payloads, SEGMENT_BYTES};
@@ -40,6 +41,7 @@ use crate::{Durability, Fault, LogConfig};
 
 /// Proposals wait while this much of the log is not synced.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 4 << 20;
 /// A sync that takes this long is a fault.
 const STALL: Duration = Duration::from_secs(15);
 
@@ -195,6 +197,21 @@ impl Store {
         self.with_wal(|wal| wal.write(&mut wal.writer.lock(), [Frame::Vote(vote)]).map(drop))?;
         *self.vote.lock() = vote;
         if self.config.is_clustered { self.with_wal(Wal::sync) } else { Ok(()) }
+    }
+
+    /// Passes the entries of a range to `each`, a few megabytes at a time.
+    pub(crate) fn read_entries(
+        &self,
+        mut range: Range<u64>,
+        mut each: impl FnMut(Vec<Entry>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            let slots = self.entries.lock().slots(range.clone(), READ_BYTES);
+            let entries = slots.into_iter().map(Slot::read).collect::<io::Result<Vec<_>>>()?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            range.start = last.log_id.index + 1;
+            each(entries)?;
+        }
     }
 
     /// Removes the entries from this index on.

@@ -75,3 +75,25 @@ fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_n
     assert!(cluster[3].reports("session-divergence", "diverged"));
     cluster.check();
 }
+
+#[test]
+fn the_last_copy_of_a_message_is_taken_from_the_log_that_a_snapshot_replaces() {
+    let mut cluster = Cluster::new(3, Fsync);
+    cluster[3].put("message", b"only in the log");
+    cluster.kill(3);
+    assert_eq!(size(&cluster.payload_dir(3)), 0);
+    cluster.store(&["later"]);
+    restart_with_damage(&mut cluster, [1, 2], b"only in the log");
+    (1..=2).for_each(|id| cluster.purge_log(id));
+    block_repairs(&cluster, false);
+
+    cluster.start(3);
+    eventually(|| cluster[3].driver.0.lock().installs > 0);
+    cluster.kill(3);
+    cluster.start(3);
+    cluster.world.lock().filter = None;
+    for node in cluster.nodes.values() {
+        eventually(|| node.can_read("message", b"only in the log"));
+    }
+    cluster.check();
+}
