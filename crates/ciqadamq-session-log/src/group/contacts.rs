@@ -33,6 +33,8 @@ pub(super) struct Contacts {
     pub(super) watchdog: Watchdog,
     /// Each node's digest at an index that this node has not reached.
     pub(super) digests_ahead: BTreeMap<NodeId, (Incarnation, Digest)>,
+    /// The last index that each node has reported as applied. Unlike its response, this outlasts the node.
+    pub(super) last_applied: BTreeMap<NodeId, (Incarnation, u64)>,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,
     /// The processes whose `NodeDown` is being written. They get no lease.
@@ -48,9 +50,16 @@ impl Contacts {
             can_serve: false,
             watchdog: Watchdog::default(),
             digests_ahead: BTreeMap::new(),
+            last_applied: BTreeMap::new(),
             requests: BTreeMap::new(),
             marking_down: Vec::new(),
         }
+    }
+
+    pub(super) fn note_applied(&mut self) {
+        let statuses = self.leadership.responses().map(|response| &response.status);
+        self.last_applied
+            .extend(statuses.filter_map(|status| Some((status.node, (status.incarnation, status.applied?)))));
     }
 
     /// The latest time at which `leader` was certainly not replaced: a quorum reported no higher vote after it.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ciqadamq_consensus::runtime::blocking;
 use tokio::time::{Instant, sleep};
 
+use super::retention::Retention;
 use super::{Group, TICK};
 use crate::error::is_damage;
 use crate::store::payloads::{Space, compact};
@@ -56,7 +57,8 @@ impl Group {
     }
 
     pub(super) async fn take_checkpoints(self: Arc<Self>) {
-        let (mut sampled, mut sample, mut held) = (Instant::now(), 0, None);
+        let (mut sampled, mut sample) = (Instant::now(), 0);
+        let mut retention = Retention::default();
         let mut compaction_due = Instant::now();
         let mut repair_due = Instant::now();
         loop {
@@ -66,7 +68,8 @@ impl Group {
             let is_idle = is_due(&mut sampled, self.config.idle_after)
                 && garbage.abs_diff(std::mem::replace(&mut sample, garbage)) < IDLE_BYTES;
             // The last checkpoint of a burst leaves little garbage, but can leave large log files.
-            let gain: u64 = if is_idle { garbage.max(self.reclaimable_log_bytes(&store).await) } else { garbage };
+            let may_shrink_log = is_idle && !retention.is_for_member;
+            let gain = if may_shrink_log { garbage.max(self.reclaimable_log_bytes(&store).await) } else { garbage };
             let is_worthwhile = gain >= IDLE_BYTES.max(self.replica.state_bytes.load(Relaxed) / 4);
             // A checkpoint writes the repaired payloads of one segment.
             let repaired_bytes = self.replica.payloads.read().repaired_bytes();
@@ -76,16 +79,17 @@ impl Group {
             // The log must not use up the reserve, and a purge must free its space soon.
             let is_urgent: bool = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
             if garbage >= self.threshold(&store) || ((is_idle || is_urgent) && is_worthwhile) || is_needed {
-                let allocation: Allocation =
-                    if is_idle || is_urgent { Allocation::Smallest } else { Allocation::ByDemand };
-                store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone(), allocation).await);
+                let allocation = if is_idle || is_urgent { Allocation::Smallest } else { Allocation::ByDemand };
+                // A new log file serves to delete the present one. While that is kept, it would only be one more open file.
+                let rotation = (is_urgent || !retention.is_for_member).then_some(allocation);
+                store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone(), rotation).await);
                 let is_stuck = repaired_bytes > 0 && self.replica.payloads.read().repaired_bytes() == repaired_bytes;
                 repair_due = Instant::now() + if is_stuck { REPAIR_RETRY } else { Duration::ZERO };
             } else if self.needs_flush(&store) {
                 let (replica, flushed) = (self.replica.clone(), store.clone());
                 store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);
             }
-            self.purge(&store, &mut held).await;
+            self.purge(&store, &mut retention).await;
             if Instant::now() >= compaction_due
                 && let Err(error) = self.compact(&store).await
             {
@@ -132,15 +136,17 @@ impl Group {
         compacted
     }
 
-    async fn checkpoint(&self, store: Arc<Store>, allocation: Allocation) -> std::io::Result<()> {
-        let rotating = store.clone();
-        blocking(move || {
-            rotating.rotate(allocation);
-            Ok(())
-        })
-        .await?;
-        // The sealed file can be removed only if the checkpoint covers its last entries, which are being committed.
-        sleep(TICK / 4).await;
+    async fn checkpoint(&self, store: Arc<Store>, rotation: Option<Allocation>) -> std::io::Result<()> {
+        if let Some(allocation) = rotation {
+            let rotating = store.clone();
+            blocking(move || {
+                rotating.rotate(allocation);
+                Ok(())
+            })
+            .await?;
+            // The sealed file can be removed only if the checkpoint covers its last entries, which are being committed.
+            sleep(TICK / 4).await;
+        }
         let replica = self.replica.clone();
         blocking(move || replica.checkpoint(&store)).await
     }

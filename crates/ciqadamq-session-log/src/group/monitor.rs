@@ -99,6 +99,7 @@ impl Monitor {
         let leader = contacts.leadership.leader(&own.status).map(|leader| leader.node);
         group.keep_time(contacts, &self.directory, leader);
         group.compare_replicas(contacts, own);
+        contacts.note_applied();
         group.reserves.review(own.status.node, &self.directory, contacts);
         self.follow_leader(group, own, observed, contacts);
         self.watch_commits(group, own, contacts);

@@ -38,9 +38,19 @@ impl Transfers {
     }
 }
 
+/// Why the log still has entries that the checkpoint covers.
+#[derive(Default)]
+pub(super) struct Retention {
+    /// The index that a follower purges next, and since when.
+    held: Option<(u64, Instant)>,
+    /// The leader keeps them for a member.
+    pub(super) is_for_member: bool,
+}
+
 impl Group {
-    /// Drops the entries that the checkpoint covers. `held` is the index that a follower purges next, and since when.
-    pub(super) async fn purge(&self, store: &Store, held: &mut Option<(u64, Instant)>) {
+    /// Drops the entries that the checkpoint covers.
+    pub(super) async fn purge(&self, store: &Store, Retention { held, is_for_member }: &mut Retention) {
+        *is_for_member = false;
         let purged = store.entries.lock().purged;
         let Some(covered) = store.checkpoint.lock().last_log_id.filter(|id| Some(*id) > purged) else { return };
         let _control = self.control.lock().await;
@@ -51,7 +61,9 @@ impl Group {
         }
         let index = if metrics.replication.is_some() {
             *held = None;
-            self.replicated_index(store, &metrics)
+            let index = self.replicated_index(store, &metrics);
+            *is_for_member = index < Some(covered.index);
+            index
         } else {
             held.get_or_insert((covered.index, Instant::now()));
             held.take_if(|(_, since)| since.elapsed() > FOLLOWER_PURGE_DELAY).map(|(index, _)| index)
@@ -74,9 +86,14 @@ impl Group {
         let has_space = log_bytes <= store.free_bytes().saturating_sub(self.config.reserve_bytes);
 
         let contacts = self.contacts.lock();
+        // A new leader has sent nothing to a member that was down at its election, as the previous leader often is.
+        let reported = |node: NodeId| {
+            let (incarnation, index) = *contacts.last_applied.get(&node)?;
+            (metrics.membership_config.membership().get_node(&node)?.incarnation == incarnation).then_some(index)
+        };
         let needed_after = |node: NodeId| {
             let transfer = self.transfers.get(node);
-            let index = transfer.unwrap_or_else(|| matched_index(metrics, node));
+            let index = transfer.unwrap_or_else(|| matched_index(metrics, node).or_else(|| reported(node)));
             let is_present =
                 transfer.is_some() || contacts.leadership.recent(node).is_some_and(|status| status.is_active);
             let is_within_limit =

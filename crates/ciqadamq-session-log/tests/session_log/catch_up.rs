@@ -43,6 +43,46 @@ fn the_log_is_kept_for_a_short_absence() {
 }
 
 #[test]
+fn the_log_is_kept_for_a_leader_that_has_crashed() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [crashed, ..] = cluster.roles::<3>();
+    cluster[crashed].put("stored", &[1; STORED_BYTES]);
+    cluster.store(&["last message"]);
+    // The followers have then heard what the leader has applied.
+    let calls = cluster.world.lock().calls;
+    eventually(|| cluster.world.lock().calls > calls + 30);
+    cluster.kill(crashed);
+    cluster.nodes.values().for_each(|node| assert!(node.put("elected", b"1")));
+    let [leader, _] = cluster.roles();
+    (0..2).for_each(|_| cluster[leader].checkpoint());
+    let (received, installs) = catch_up(&mut cluster, crashed);
+    assert_eq!(installs, 0, "{received} bytes");
+}
+
+#[test]
+fn the_log_that_is_kept_for_an_absent_node_has_few_files() {
+    let mut cluster = Cluster::configured(3, Fsync, |config| {
+        config.checkpoint_bytes = 1 << 20;
+        config.idle_after = Duration::from_millis(100);
+    });
+    let [leader, _, late] = cluster.roles();
+    cluster[leader].put("stored", &[1; 3 * STORED_BYTES]);
+    cluster.check();
+    cluster.kill(late);
+    for _ in 0..12 {
+        let checkpoints = cluster[leader].log.status().checkpoints;
+        cluster[leader].put("flow", &[2; 140_000]);
+        eventually(|| cluster[leader].log.status().checkpoints > checkpoints);
+    }
+    let log_files = files(&cluster.dir(leader).join("raft/log"));
+    assert!(log_files.len() <= 7, "{log_files:?}");
+    cluster.start(late);
+    cluster.check();
+    assert_eq!(cluster[late].driver.0.lock().installs, 0);
+    eventually(|| size(&cluster.dir(leader).join("raft/log")) < 1 << 20);
+}
+
+#[test]
 fn a_snapshot_brings_only_the_payloads_that_the_node_lacks() {
     let (mut cluster, leader, late) = with_absent_node();
     cluster.purge_log(leader);

@@ -129,6 +129,8 @@ impl Cluster {
 
     /// Writes until this node has purged its present log, so that an absent node needs a snapshot.
     pub fn purge_log(&self, id: NodeId) {
+        // The present files then have an entry that the absent node lacks.
+        self[id].put("before the purge", b"1");
         let log_files = files(&self.dir(id).join("raft/log"));
         eventually(|| {
             self[id].checkpoint();
