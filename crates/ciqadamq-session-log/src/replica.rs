@@ -260,6 +260,7 @@ impl Replica {
             let view = self.payloads.write().begin();
             drop(position);
             let stored = payloads::write_out(&self.payloads, disk, view, Occasion::Checkpoint)?;
+            store.secure_vote()?;
             store.save_terms(terms)?;
             let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &stored.numbers())?;
             self.state_bytes.store(state_bytes, Relaxed);

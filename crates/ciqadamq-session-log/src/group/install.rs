@@ -235,6 +235,7 @@ impl Group {
             if store.entries.lock().id_at(last.index).is_some_and(|id| id != last) {
                 store.cut(last.index)?;
             }
+            store.secure_vote()?;
             // A crash must not leave the terms of one history with the checkpoint of another.
             store.save_terms(Terms::default())?;
             store.disk.as_ref().map_or(Ok(()), |disk| checkpoint::install(disk, &image, &state))?;

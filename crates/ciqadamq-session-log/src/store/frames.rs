@@ -47,6 +47,11 @@ impl Listed {
     pub(super) fn name(&self) -> String {
         format!("{LOG}/{:016x}.log", self.number)
     }
+
+    /// Whether a checkpoint that ends at this index makes the file unnecessary. `meta` has the votes of a sealed file.
+    pub(super) fn is_covered(&self, covered: Option<u64>) -> bool {
+        self.sealed.is_some_and(|(_, highest)| Some(highest) <= covered)
+    }
 }
 
 pub(super) struct LogFile {
@@ -112,8 +117,13 @@ impl LogFile {
         Ok(Arc::new(Self { file, listed }))
     }
 
-    /// Reads all frames, and changes nothing.
-    pub(super) fn replay(disk: &Arc<Disk>, listed: Listed, mut each: impl FnMut(Frame, Location)) -> io::Result<Tail> {
+    /// Reads all frames, and changes nothing. It skips damage that a checkpoint at the index `covered` makes harmless.
+    pub(super) fn replay(
+        disk: &Arc<Disk>,
+        listed: Listed,
+        covered: Option<u64>,
+        mut each: impl FnMut(Frame, Location),
+    ) -> io::Result<Tail> {
         let this = Arc::new(Self { file: disk.open(listed.name())?, listed });
         check_header(&this.file, TAG)?;
         let bytes = this.file.read_all()?;
@@ -121,18 +131,55 @@ impl LogFile {
             return Err(this.file.damaged(bytes.len() as u64, "the file is too short"));
         }
         let (mut end, mut synced) = (HEADER_BYTES, HEADER_BYTES);
-        while let Some((frame, len, was_synced)) = this.decode(&bytes[end..], end as u64) {
-            each(frame, Location { file: this.clone(), offset: end as u64, len });
-            (end, synced) = (end + len, was_synced.min(end));
+        let mut previous = None;
+        loop {
+            while let Some((frame, len, was_synced)) = this.decode(&bytes[end..], end as u64) {
+                previous = match &frame {
+                    Frame::Entry(entry) => Some(index_of(entry)),
+                    Frame::Truncate(_) => None,
+                    Frame::Vote(_) | Frame::Mark => previous,
+                };
+                each(frame, Location { file: this.clone(), offset: end as u64, len });
+                (end, synced) = (end + len, was_synced.min(end));
+            }
+            let Some(next) = covered.and_then(|covered| this.skip_covered(&bytes, end, previous.take(), covered))
+            else {
+                break;
+            };
+            let file = &this.file.name;
+            tracing::warn!(
+                file,
+                offset = end,
+                "the session log is damaged where it is no longer needed; check the disk"
+            );
+            (end, synced) = (next, next);
         }
-        let zeros = bytes[end..].rchunks(ZEROS.len()).take_while(|page| **page == ZEROS[..page.len()]);
-        let written = bytes.len() - zeros.map(<[u8]>::len).sum::<usize>();
+        let written = written_until(&bytes, end);
         // A power cut can keep any of the unsynced pages, so a later frame alone does not prove damage.
         let mut later = (end..written).step_by(ALIGN).filter_map(|at| this.head(&bytes[at..], at as u64));
         if listed.sealed.is_some_and(|(len, _)| len != end as u64) || later.any(|(_, synced)| synced > end) {
             return Err(this.file.damaged(end as u64, "a synced frame is invalid"));
         }
         Ok(Tail { file: this, unsynced: bytes[synced..end].to_vec(), end: end as u64, written: written as u64 })
+    }
+
+    /// The end of the invalid frames at `start`, if they precede the checkpoint. That has their entries, and `meta` got
+    /// their votes with it. `previous` is the index of the entry before them.
+    fn skip_covered(&self, bytes: &[u8], start: usize, previous: Option<u64>, covered: u64) -> Option<usize> {
+        let offsets = (start..written_until(bytes, start)).step_by(ALIGN);
+        let mut later = offsets.filter_map(|at| Some((at, self.decode(&bytes[at..], at as u64)?.0))).peekable();
+        let next = later.peek().map(|(at, _)| *at);
+        let next_index = later.find_map(|(_, frame)| match frame {
+            Frame::Entry(entry) => Some(index_of(&entry)),
+            _ => None,
+        });
+        if next_index.is_some_and(|index| index <= covered) {
+            return next;
+        }
+        // Otherwise only the checkpoint's last entry can be recognised, by its intact head.
+        let (body_len, _) = self.head(&bytes[start..], start as u64)?;
+        let end = start + (HEAD_BYTES + body_len).next_multiple_of(ALIGN);
+        (previous? + 1 == covered && end <= bytes.len()).then_some(end)
     }
 
     /// Appends a frame to `unsynced`, which holds the file's bytes from the offset `synced` on.
@@ -170,6 +217,16 @@ impl LogFile {
             && u32_at(bytes, 20) == checksum(&self.listed.salt.to_le_bytes(), &bytes[..20]);
         is_valid.then(|| (u32_at(bytes, 4) as usize, u64_at(bytes, 12) as usize))
     }
+}
+
+fn index_of(entry: &wire::Entry<Data>) -> u64 {
+    Entry::from(entry.clone()).log_id.index
+}
+
+/// The offset, not below `start`, from which there are only zeros. It may be up to a page too high.
+fn written_until(bytes: &[u8], start: usize) -> usize {
+    let zeros = bytes[start..].rchunks(ZEROS.len()).take_while(|page| **page == ZEROS[..page.len()]);
+    bytes.len() - zeros.map(<[u8]>::len).sum::<usize>()
 }
 
 /// Writes zeros. The caller syncs the last two steps, which are all of a small file.

@@ -103,7 +103,10 @@ impl Store {
 
     fn load(&mut self) -> io::Result<Image> {
         let (disk, entries) = (Disk::lock(&self.config, self.faults.clone())?, self.entries.get_mut());
-        let replayed = Replayed::read(&disk, Meta::load(&disk)?, |frame, location| {
+        let meta = Meta::load(&disk)?;
+        let image = checkpoint::load(&disk, self.opening)?;
+        let covered = image.applied.last_log_id;
+        let replayed = Replayed::read(&disk, meta, covered.index(), |frame, location| {
             match frame {
                 Frame::Entry(entry) => entries.push(entry.into(), Some(location)),
                 Frame::Truncate(from) => entries.truncate(from),
@@ -112,8 +115,6 @@ impl Store {
             entries.evict();
             entries.last().index().unwrap_or(0)
         })?;
-        let image = checkpoint::load(&disk, self.opening)?;
-        let covered = image.applied.last_log_id;
         check_continuity(replayed.meta.purged, entries, covered)?;
         let (wal, meta) = Wal::open(disk.clone(), replayed, self.config.is_clustered)?;
         if meta.identity.may_have_forgotten && self.config.is_clustered {
@@ -139,6 +140,11 @@ impl Store {
         *self.checkpoint.lock() = image.applied.clone();
         image.applied.last_log_id.inspect(|covered| self.entries.lock().purge(*covered));
         Ok(image)
+    }
+
+    /// Call it before a checkpoint is stored. A start then does not need the log that the checkpoint covers.
+    pub(crate) fn secure_vote(&self) -> io::Result<()> {
+        self.with_wal(Wal::save_vote)
     }
 
     /// Stores the terms for the next checkpoint, if they have changed. A single node has no use for them.

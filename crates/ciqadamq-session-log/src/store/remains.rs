@@ -59,8 +59,8 @@ impl Remains {
 
         let covered = image.applied.last_log_id;
         let mut entries = Entries::default();
-        for listed in meta.iter().flat_map(|meta| &meta.files) {
-            let replayed = LogFile::replay(&disk, *listed, |frame, location| {
+        for listed in meta.iter().flat_map(|meta| &meta.files).filter(|file| !file.is_covered(covered.index())) {
+            let replayed = LogFile::replay(&disk, *listed, covered.index(), |frame, location| {
                 match frame {
                     Frame::Entry(entry) => entries.push(entry.into(), Some(location)),
                     Frame::Truncate(from) => entries.truncate(from),
@@ -68,8 +68,7 @@ impl Remains {
                 }
                 entries.evict();
             });
-            let is_needed = listed.sealed.is_none_or(|(_, highest)| Some(highest) > covered.index());
-            if !note(replayed.map(drop))? && is_needed {
+            if !note(replayed.map(drop))? {
                 break;
             }
         }

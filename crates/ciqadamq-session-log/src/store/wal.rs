@@ -64,7 +64,7 @@ impl Identity {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Meta {
     pub(super) identity: Identity,
-    /// The highest vote in the sealed files.
+    /// The highest vote in the sealed files and before the checkpoint.
     pub(super) vote: Vote,
     /// The checkpoint must reach this index.
     pub(super) purged: Option<u64>,
@@ -99,17 +99,22 @@ pub(super) struct Replayed {
 }
 
 impl Replayed {
-    /// `each` gets the frames, and returns the index of the last entry.
+    /// `each` gets the frames, and returns the index of the last entry. The files that end by the index `covered` are not read.
     pub(super) fn read(
         disk: &Arc<Disk>,
         meta: Option<Meta>,
+        covered: Option<u64>,
         mut each: impl FnMut(Frame, Location) -> u64,
     ) -> io::Result<Self> {
         let new = || Meta { identity: Identity::random(), vote: Vote::default(), purged: None, files: Vec::new() };
         let mut meta = meta.unwrap_or_else(new);
         let (mut tail, mut highest_index) = (None, 0);
         for listed in &meta.files {
-            tail = Some(LogFile::replay(disk, *listed, |frame, location| match frame {
+            if let Some((_, highest)) = listed.sealed.filter(|_| listed.is_covered(covered)) {
+                highest_index = highest.max(highest_index);
+                continue;
+            }
+            tail = Some(LogFile::replay(disk, *listed, covered, |frame, location| match frame {
                 Frame::Vote(vote) => meta.vote = meta.vote.max(vote),
                 frame => highest_index = each(frame, location).max(highest_index),
             })?);
@@ -268,8 +273,7 @@ impl Wal {
     /// Removes the files that have no entry after `index`, which a durable checkpoint must cover.
     pub(super) fn trim(&self, index: u64) -> io::Result<()> {
         let mut meta = self.meta.lock();
-        let is_covered = |file: &&Listed| file.sealed.is_some_and(|(_, highest)| highest <= index);
-        let covered = meta.files.iter().take_while(is_covered).count();
+        let covered = meta.files.iter().take_while(|file| file.is_covered(Some(index))).count();
         if covered == 0 && meta.purged >= Some(index) {
             return Ok(());
         }
@@ -277,6 +281,17 @@ impl Wal {
         meta.purged = meta.purged.max(Some(index));
         self.save(&meta)?;
         self.disk.sweep(LOG, meta.files.iter().map(Listed::name))
+    }
+
+    /// Copies the vote to `meta`, so that a start can do without the frames up to here.
+    pub(super) fn save_vote(&self) -> io::Result<()> {
+        let mut meta = self.meta.lock();
+        let vote = self.writer.lock().vote;
+        if vote > meta.vote {
+            self.save(&Meta { vote, ..meta.clone() })?;
+            meta.vote = vote;
+        }
+        Ok(())
     }
 
     pub(super) fn save_identity(&self, identity: Identity) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! A node that was absent gets what it has missed, once.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart as _, NodeId, PeerError};
@@ -150,4 +151,50 @@ fn an_install_that_outlasts_its_call_is_reported_and_not_repeated() {
     drop((release, is_held));
     cluster.check();
     assert_eq!(cluster[late].driver.0.lock().installs, 1);
+}
+
+#[test]
+fn damage_in_the_kept_log_costs_the_leader_neither_its_store_nor_the_quorum() {
+    let mut cluster = Cluster::configured(3, Fsync, |config| {
+        config.checkpoint_bytes = 1 << 20;
+        config.idle_after = Duration::from_millis(100);
+    });
+    let [leader, _, late] = cluster.roles();
+    cluster[leader].put("stored", &[1; STORED_BYTES]);
+    eventually(|| size(&cluster.dir(leader).join("raft/log")) == 128 << 10);
+    cluster.kill(late);
+    // The first two rounds each fill a log file.
+    for text in ["in a sealed file", "second round", "in the current file", "fourth round", "the last entry"] {
+        let topic = text.to_uppercase();
+        cluster[leader].put(&topic, &padded(text));
+        eventually(|| contains(&cluster.dir(leader).join("raft/checkpoint"), &topic));
+    }
+    cluster[leader].put("c", b"after the checkpoint");
+    cluster.kill(leader);
+    let log = cluster.dir(leader).join("raft/log");
+    assert!(contains(files(&log).last().unwrap(), "in the current file"));
+    ["in a sealed file", "in the current file", "the last entry"]
+        .iter()
+        .for_each(|text| corrupt(&log, text.as_bytes()));
+
+    cluster.start(leader);
+    cluster.check();
+    let node = &cluster[leader];
+    assert!(
+        node.has("IN A SEALED FILE", &padded("in a sealed file"))
+            && node.has("THE LAST ENTRY", &padded("the last entry"))
+    );
+    assert!(node.has("c", b"after the checkpoint"));
+    assert_eq!(files(&cluster.dir(leader)).len(), 1, "the store was set aside");
+    cluster.start(late);
+    cluster.check();
+}
+
+/// Content that is worth an idle checkpoint.
+fn padded(start: &str) -> Vec<u8> {
+    [start.as_bytes(), &[0xaa; 132_000]].concat()
+}
+
+fn contains(file: &Path, text: &str) -> bool {
+    fs::read(file).unwrap().windows(text.len()).any(|window| window == text.as_bytes())
 }
