@@ -1,4 +1,4 @@
-//! The wall clock, the disk speed and the name lookups of one broker, changed while it runs. Its monotonic clock stays true.
+//! The wall clock, the disk and the name lookups of one broker, changed while it runs. Its monotonic clock stays true.
 //!
 //! The broker preloads `host/shim.c`, which needs `cc` and Linux. The two share the fields of a small file.
 
@@ -28,7 +28,27 @@ enum Field {
     DelayedSyncs,
     UnresolvedNode,
     DelayedLookups,
+    DiskError,
+    FailedCalls,
     Starts,
+}
+
+/// An error of the session store's files. The numbers are those of `enum disk_error` in `host/shim.c`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskError {
+    /// Reads fail with EIO.
+    Reads = 1,
+    /// Reads, writes and syncs fail with EIO.
+    Io = 2,
+    /// Writes and the creation of files fail with ENOSPC.
+    NoSpace = 3,
+    /// Opening a file or a directory fails with ENFILE.
+    NoFiles = 4,
+}
+
+impl DiskError {
+    /// Every kind.
+    pub const ALL: [Self; 4] = [Self::Reads, Self::Io, Self::NoSpace, Self::NoFiles];
 }
 
 impl Host {
@@ -82,6 +102,17 @@ impl Host {
     /// How many lookups have asked for that node.
     pub fn delayed_lookups(&self) -> i32 {
         self.read(Field::DelayedLookups)
+    }
+
+    /// Makes the calls for the files of the session store fail, or with `None` succeed again.
+    #[track_caller]
+    pub fn set_disk_error(&self, error: Option<DiskError>) {
+        self.write(Field::DiskError, error.map_or(0, |error| error as i32));
+    }
+
+    /// How many calls have met such an error.
+    pub fn failed_calls(&self) -> i32 {
+        self.read(Field::FailedCalls)
     }
 
     /// How often the binary has started, including as a command and by replacing its own process.

@@ -11,7 +11,7 @@
 //! | [`Rest`] | the REST API, and raw HTTP for what no proper client sends |
 //! | [`Detour`] | a way to a port that can be closed without a word |
 //! | [`slow_link`] | a way to a port with a limited rate |
-//! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and syncs, its files |
+//! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
@@ -53,7 +53,7 @@ pub use cluster::{Cluster, Partition, Role};
 pub use detour::Detour;
 pub use haproxy::{Front, Haproxy, SOURCE as HAPROXY_SOURCE};
 #[cfg(unix)]
-pub use host::Host;
+pub use host::{DiskError, Host};
 pub use http::{HttpError, Response, exchange, request};
 pub use mqtt::{Client, Connect, Link, Message, Outcome, Version};
 pub use options::{BrokerOptions, Toml};

@@ -1,11 +1,17 @@
-/* Preloaded into a broker by host.rs. Shifts its wall clock and delays its syncs and lookups, as a shared file says. */
+/* Preloaded into a broker by host.rs. Shifts its wall clock, delays its syncs and lookups, and fails its file calls, as a shared file says. */
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <netdb.h>
+#include <stdarg.h>
 #include <stdatomic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -18,8 +24,13 @@ static struct {
     atomic_int delayed_syncs;
     atomic_int unresolved_node;
     atomic_int delayed_lookups;
+    atomic_int disk_error;
+    atomic_int failed_calls;
     atomic_int starts;
 } unmapped, *control = &unmapped;
+
+/* The same numbers as `DiskError` in host.rs. */
+enum disk_error { NO_ERROR, READS, IO, NO_SPACE, NO_FILES };
 
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
@@ -64,14 +75,61 @@ static void delay_sync(void) {
     }
 }
 
+/* Whether a call for this path fails now. It then sets errno. */
+static bool path_fails(enum disk_error kind, int error, const char *path) {
+    if (control->disk_error != (int)kind || !strstr(path, "sessions/raft")) {
+        return false;
+    }
+    control->failed_calls++;
+    errno = error;
+    return true;
+}
+
+static bool file_fails(enum disk_error kind, int error, int file) {
+    if (control->disk_error != (int)kind) {
+        return false;
+    }
+    char link[32];
+    char path[PATH_MAX] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    return readlink(link, path, sizeof path - 1) > 0 && path_fails(kind, error, path);
+}
+
+int open64(const char *path, int flags, ...) {
+    va_list rest;
+    va_start(rest, flags);
+    bool has_mode = (flags & O_CREAT) || (flags & O_TMPFILE) == O_TMPFILE;
+    mode_t mode = has_mode ? va_arg(rest, mode_t) : 0;
+    va_end(rest);
+    if (path_fails(NO_FILES, ENFILE, path) || ((flags & O_CREAT) && path_fails(NO_SPACE, ENOSPC, path))) {
+        return -1;
+    }
+    return syscall(SYS_openat, AT_FDCWD, path, flags | O_LARGEFILE, mode);
+}
+
+DIR *opendir(const char *path) {
+    DIR *(*real)(const char *) = dlsym(RTLD_NEXT, "opendir");
+    return path_fails(NO_FILES, ENFILE, path) ? NULL : real(path);
+}
+
+ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    bool fails = file_fails(READS, EIO, file) || file_fails(IO, EIO, file);
+    return fails ? -1 : syscall(SYS_pread64, file, bytes, count, offset);
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    bool fails = file_fails(IO, EIO, file) || file_fails(NO_SPACE, ENOSPC, file);
+    return fails ? -1 : syscall(SYS_pwrite64, file, bytes, count, offset);
+}
+
 int fsync(int file) {
     delay_sync();
-    return syscall(SYS_fsync, file);
+    return file_fails(IO, EIO, file) ? -1 : syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
     delay_sync();
-    return syscall(SYS_fdatasync, file);
+    return file_fails(IO, EIO, file) ? -1 : syscall(SYS_fdatasync, file);
 }
 
 /* sled syncs its log with this call. */

@@ -48,8 +48,8 @@ fn exchange(session: &mut Session, mut message: Publish, packet_id: u16) -> Opti
                 0 => return Some(()),
                 // Packet Identifier not found: an earlier PUBREL took effect.
                 0x92 if releases > 1 => return Some(()),
-                // The node has no quorum.
-                0x80 => session.close(),
+                // The node has no quorum, or its disk is failing or full.
+                0x80 | 0x97 => session.close(),
                 _ => panic!("{session}: packet type {kind} has code {code:#04x} for {message:?}"),
             },
             Event::Closed | Event::Packet(Packet::Disconnect { .. }) => session.close(),

@@ -9,6 +9,7 @@ mod leadership;
 mod lost_users;
 mod measurement;
 mod mixed_versions;
+mod read_errors;
 mod site;
 mod stale_node;
 mod store;

@@ -1,12 +1,14 @@
-//! A cluster under load while its nodes die, stop and come back.
+//! A cluster under load while its nodes die, stop, meet disk errors and come back.
 //!
 //! Kept apart: the [`workload`] does things and writes down what was acknowledged, the [`faults`] know nothing of it, and
-//! the [`ledger`] says afterwards what must not be. [`Traffic`] checks persistent sessions, with no allowance for faults.
+//! the [`ledger`] says afterwards what must not be. [`Traffic`] checks persistent sessions, with no allowance for faults,
+//! and the [`backlog`] does so for messages that wait in files.
 //!
 //! `CIQADAMQ_FAULTS_SEED` chooses the order of things (printed; a run with the same seed does the same, as far as threads and
 //! timing let it), `CIQADAMQ_FAULTS_SECS` how long. `cargo xtask faults --minutes N --seed S` sets both.
 #![allow(clippy::unwrap_used)]
 
+mod backlog;
 mod faults;
 mod ledger;
 mod workload;
@@ -14,8 +16,9 @@ mod workload;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{Cluster, Random, Traffic, env_number};
+use ciqadamq_tests::{Cluster, Host, Random, Traffic, env_number};
 
+use backlog::Backlog;
 use ledger::Ledger;
 use workload::Workload;
 
@@ -31,16 +34,21 @@ fn nothing_that_was_acknowledged_is_lost_whatever_node_fails() {
     let secs = env_number("CIQADAMQ_FAULTS_SECS").unwrap_or(SHORT_SECS);
     println!("seed {seed}, {secs} s");
     let mut random = Random::new(seed);
-    let mut cluster = Cluster::start(3, |_| Traffic::options());
+    let hosts = [(); 3].map(|()| Host::build());
+    let options = Traffic::options().set("mqtt.checkpoint_bytes", backlog::CHECKPOINT_BYTES);
+    let mut cluster = Cluster::start(3, |node| hosts[usize::from(node) - 1].run(options.clone()));
     let ledger = Arc::new(Ledger::default());
     let workload = Workload::start(&cluster, &ledger, &mut random);
     let traffic = Traffic::start(cluster.nodes(), &mut random);
+    let backlog = Backlog::start(&cluster, &mut random);
+    faults::each_disk_error(&mut cluster, &hosts, &ledger, &mut random);
     let end = Instant::now() + Duration::from_secs(secs);
     while Instant::now() < end {
-        faults::one(&mut cluster, &ledger, &mut random);
+        faults::one(&mut cluster, &hosts, &ledger, &mut random);
         traffic.wait_progress();
     }
     traffic.finish();
+    backlog.finish(&cluster);
     let done = workload.stop();
     println!("{done}");
     ledger.check(&cluster);
