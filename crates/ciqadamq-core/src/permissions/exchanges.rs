@@ -1,6 +1,6 @@
 //! A RabbitMQ user's rights to exchanges, bindings and dead-lettering.
 
-use super::{Permissions, ResourceAccess, Ruling};
+use super::{NO_PERMISSIONS, Permissions, ResourceAccess, Ruling};
 use crate::pattern::ANYTHING;
 use crate::{
     Binding, Destination, ExchangeName, ExchangeRequest, QueueRequest, Subject, TopicPermissions, swap_mqtt_exchange,
@@ -13,6 +13,23 @@ impl Permissions {
     /// Whether the user is known to have the configure permission on every queue and exchange.
     pub fn may_configure_all(&self) -> bool {
         self.profile.resources.as_ref().is_some_and(|own| UNLIMITED.contains(&&*own.configure))
+    }
+
+    /// Judges reading all messages of all queues and exchanges whose names match a policy's pattern.
+    ///
+    /// A user needs that to send those messages elsewhere. Its own read regex is the only pattern that is known to fit
+    /// a limited permission.
+    pub fn read_everything_in(&self, pattern: &str) -> Ruling<'_> {
+        let Some(resources) = &self.profile.resources else { return NO_PERMISSIONS };
+        let is_unlimited = |regex: &str| UNLIMITED.contains(&regex);
+        if let Some(row) = self.profile.topics.iter().find(|row| !is_unlimited(&row.read)) {
+            return Ruling { allowed: false, rule: "all_topics_read", regex: Some(&row.read) };
+        }
+        if self.row(&ExchangeName::Mqtt).is_none() && !self.profile.unrestricted {
+            return Ruling { allowed: false, rule: "no_topic_permissions", regex: None };
+        }
+        let allowed = is_unlimited(&resources.read) || !pattern.is_empty() && *resources.read == *pattern;
+        Ruling { allowed, rule: "all_queues_read", regex: Some(&resources.read) }
     }
 
     /// Judges a publish to an exchange.

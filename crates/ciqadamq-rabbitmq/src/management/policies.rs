@@ -60,16 +60,21 @@ impl Call {
         Reply::stored(!self.app.change_policy(self.order(), id, Some(reading.policy)).await?)
     }
 
+    /// A policy that sends messages elsewhere needs the right to read them, and to write to their target.
+    ///
     /// Dead letters enter the MQTT exchange with the rights of their queue's creator, so steering them needs every topic.
     fn check_targets(&self, policy: &QueuePolicy) -> Result<(), Reply> {
         let may_write =
             |target: &ExchangeName| self.require(target.resource(), |own| Some(own.write_every_key(target)));
+        let may_read = || self.require(&policy.pattern, |own| Some(own.read_everything_in(&policy.pattern)));
         for (key, value) in &policy.definition {
             if let PolicyValue::Exchange(target) = value {
                 may_write(target)?;
+                may_read()?;
             }
             if matches!(&**key, "dead-letter-exchange" | "dead-letter-routing-key") {
                 may_write(&ExchangeName::Mqtt)?;
+                may_read()?;
             }
         }
         Ok(())

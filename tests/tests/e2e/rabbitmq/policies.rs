@@ -86,3 +86,24 @@ fn a_policy_needs_its_tag_and_the_right_to_its_target() {
         |line: &str| ["policy_changed", "operator", "set", "maker", "peer"].iter().all(|part| line.contains(part));
     eventually("the change is audited", || broker.log().lines().any(is_audited).then_some(()));
 }
+
+#[test]
+fn a_policymaker_steers_only_messages_that_it_may_read() {
+    let (_broker, api) = start();
+    api.create("maker", "^own");
+    api.ok("PUT", "users/maker", &json!({"password": PASSWORD, "tags": "policymaker"}));
+    for (read, topic_read, pattern, status) in [
+        (".*", "^own", "^jobs", 401),
+        ("^own", ".*", "^jobs", 401),
+        ("^own", ".*", "^own", 201),
+        (".*", ".*", "^jobs", 201),
+    ] {
+        api.ok("PUT", "permissions/%2F/maker", &json!({"configure": ".*", "write": ".*", "read": read}));
+        api.set_topics("maker", ".*", topic_read);
+        for key in ["dead-letter-exchange", "dead-letter-routing-key", "alternate-exchange"] {
+            let body = json!({"pattern": pattern, "definition": {key: "own"}}).to_string();
+            let path = format!("/api/policies/%2F/{key}-{}", pattern.trim_start_matches('^'));
+            assert_eq!(api.send(Some(("maker", PASSWORD)), "PUT", &path, &body).status, status, "{read} {body}");
+        }
+    }
+}
