@@ -234,6 +234,9 @@ impl Access {
         queue: &str,
         request: &mut QueueRequest,
     ) -> Result<String, QueueError> {
+        if request.declaration().is_some() {
+            self.forget_ended_queues();
+        }
         let bindings: usize = self.own.values().map(BTreeSet::len).sum();
         let has_room = self.own.len() < OWN_QUEUES_MAX;
         let binding = request.binding();
@@ -273,10 +276,18 @@ impl Access {
                 None => {}
             },
         }
-        // With a private name it can neither block another user's queue, nor reach one that replaces its own.
-        let is_private = queue.starts_with(&self.name_prefix);
-        Ok(if is_private { queue.into() } else { format!("{}-{queue}", self.name_prefix) })
+        Ok(private_name(&self.name_prefix, queue))
     }
+
+    /// A queue also ends without a request: with its last consumer, by expiry, or by an administrator.
+    fn forget_ended_queues(&mut self) {
+        self.own.retain(|name, _| self.queues.queue(&private_name(&self.name_prefix, name)).is_some());
+    }
+}
+
+/// With a private name, a native user can neither block another user's queue, nor reach one that replaces its own.
+fn private_name(prefix: &str, queue: &str) -> String {
+    if queue.starts_with(prefix) { queue.into() } else { format!("{prefix}-{queue}") }
 }
 
 /// Whether the ACL has not seen the key of a message that enters the MQTT exchange.

@@ -203,3 +203,17 @@ fn a_refused_request_is_audited_with_its_documented_fields() {
         assert!(event.get(&field).is_some(), "{field} is missing from {event}");
     }
 }
+
+#[test]
+fn reply_queues_that_have_ended_do_not_count_against_a_native_user() {
+    let node = Native::start(BrokerOptions::new());
+    let user = &mut node.log_in(&node.broker.user("u1")).unwrap();
+    let reply_queue = Queue { is_auto_delete: true, ..Queue::exclusive("") };
+    for _ in 0..40 {
+        let queue = user.declare_bound(&reply_queue, &["chat.u1.reply"]);
+        let consumer = user.consume(&queue).unwrap();
+        user.cancel(&consumer).unwrap();
+    }
+    (0..16).for_each(|_| drop(user.declare(&reply_queue).unwrap()));
+    closes_channel(user, 403, |user| user.declare(&reply_queue));
+}
