@@ -2,25 +2,29 @@
 //!
 //! Any node can take over, because only the first resolution of each has an effect.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::message_annex;
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
-use ciqadamq_session_state::{Blob, Operation, Referral, Resolution, ShareId};
+use ciqadamq_session_state::{Blob, Creator, Operation, Referral, Resolution, ShareId, State};
 use rmqtt::types::Publish;
 use tokio::time::sleep;
 use tracing::debug;
 
 use crate::broker::{Broker, Restored};
 use crate::delivery::message::{Message, validate};
-use crate::replica::Commit;
 use crate::replica::content::{self, Stored};
 use crate::replica::failure::Failure;
 
 const TICK: Duration = Duration::from_millis(50);
 /// Dead letters that share a commit.
-const BATCH: usize = 64;
+const BATCH: usize = 256;
+/// The part of those for one creator, however many queues it has.
+const CREATOR_SHARE: usize = 64;
+/// The queues that are visited under one lock.
+const VISITS_MAX: usize = 2048;
 
 type Reader = dyn AnnexReader<Publish>;
 
@@ -31,9 +35,10 @@ pub(crate) async fn resolve_referrals(restored: Restored, reader: Box<Reader>) {
         sleep(TICK).await;
         let Ok(broker) = restored.get() else { continue };
         loop {
-            let batch: Vec<(Referral, Stored)> = next_batch(broker, last);
-            let Some((first, _)) = batch.first() else { break };
-            last = first.ticket.queue;
+            let batch = next_batch(broker, &mut last);
+            if batch.is_empty() {
+                break;
+            }
             if let Err(reason) = propose(broker, &*reader, batch).await {
                 debug!(%reason, "dead letters will be routed later");
                 break;
@@ -42,7 +47,7 @@ pub(crate) async fn resolve_referrals(restored: Restored, reader: Box<Reader>) {
     }
 }
 
-fn next_batch(broker: &Broker, last: ShareId) -> Vec<(Referral, Stored)> {
+fn next_batch(broker: &Broker, last: &mut ShareId) -> Vec<(Referral, Stored)> {
     let log = &broker.replica().log;
     if !log.leads() || log.fault().is_some() {
         return Vec::new();
@@ -51,16 +56,54 @@ fn next_batch(broker: &Broker, last: ShareId) -> Vec<(Referral, Stored)> {
         let stored = Stored::new(log, referral.letter.clone());
         (referral, stored)
     };
-    broker.replica().read(|state| state.referrals(last).take(BATCH).map(with_content).collect())
+    broker.replica().read(|state| select(state, last).into_iter().map(with_content).collect())
 }
 
+/// Takes letters from the queues that follow `last`, and moves `last` on so that each queue comes first in turn.
+fn select(state: &State, last: &mut ShareId) -> Vec<Referral> {
+    let mut batch = Vec::new();
+    let mut taken = HashMap::<Option<Box<str>>, usize>::new();
+    let mut first_queue = None;
+    for _ in 0..VISITS_MAX {
+        let mut referrals = state.referrals(*last).peekable();
+        let Some(next) = referrals.peek() else { break };
+        *last = next.ticket.queue;
+        if first_queue == Some(*last) {
+            break;
+        }
+        first_queue.get_or_insert(*last);
+        let creator = if let Creator::User(name) = &next.creator { Some(name.clone()) } else { None };
+        let taken = taken.entry(creator).or_default();
+        let before = batch.len();
+        batch.extend(referrals.take((CREATOR_SHARE - *taken).min(BATCH - before)));
+        *taken += batch.len() - before;
+        if batch.len() == BATCH {
+            break;
+        }
+    }
+    batch
+}
+
+/// A letter that cannot be resolved holds up only its own queue. It fails if no letter was resolved.
 async fn propose(broker: &Broker, reader: &Reader, batch: Vec<(Referral, Stored)>) -> Result<(), Failure> {
     broker.owners().catch_up_with_users().await?;
-    let mut commits: Vec<Commit> = Vec::with_capacity(batch.len());
+    let mut commits = Vec::with_capacity(batch.len());
+    let mut failed = None;
     for (referral, stored) in batch {
-        let resolution: Resolution = resolve(broker, reader, &referral, &stored).await?;
-        let operation = Operation::Resolve(referral.ticket, Box::new(resolution));
-        commits.push(broker.replica().propose_operation(operation, None).await?);
+        let queue = referral.ticket.queue;
+        if failed.as_ref().is_some_and(|(failed_queue, _)| *failed_queue == queue) {
+            continue;
+        }
+        match resolve(broker, reader, &referral, &stored).await {
+            Ok(resolution) => {
+                let operation = Operation::Resolve(referral.ticket, Box::new(resolution));
+                commits.push(broker.replica().propose_operation(operation, None).await?);
+            }
+            Err(failure) => failed = Some((queue, failure)),
+        }
+    }
+    if let Some((_, failure)) = failed.filter(|_| commits.is_empty()) {
+        return Err(failure);
     }
     for commit in commits {
         commit.done().await?;
