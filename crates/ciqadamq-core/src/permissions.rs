@@ -1,5 +1,6 @@
 //! ACL decisions for users with a [`Profile`], made as RabbitMQ's MQTT plugin makes them.
 
+mod backends;
 mod exchanges;
 
 use std::fmt;
