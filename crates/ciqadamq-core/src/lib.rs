@@ -52,6 +52,7 @@ mod host;
 mod inspection;
 mod internal;
 mod kept;
+mod line_budget;
 mod login_service;
 mod meter;
 mod operations;
@@ -60,6 +61,7 @@ mod owners;
 mod pattern;
 mod permissions;
 mod principal;
+mod problems;
 mod profile;
 mod queues;
 mod retained;
@@ -114,6 +116,7 @@ pub use internal::{
     INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers, Reachability,
     ServiceError,
 };
+pub use line_budget::LineBudgets;
 pub use login_service::{AuthBackends, LoginService, ServiceAction, ServiceRefusal, ServiceRights};
 pub use meter::{Meter, Rate};
 pub use operations::{
@@ -125,13 +128,15 @@ pub use owners::RemoteOwners;
 pub use pattern::Pattern;
 pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
+pub use problems::{Problem, Problems};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
 pub use queues::{
     AMQP_PROTOCOL, AnnexReader, AppliedPolicies, Assignment, ConsumerRank, DeadLettering, Death, DeathReason,
     POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication, PublishOutcome,
-    QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueDeclaration, QueueError, QueueLogin,
-    QueueLoginRefusal, QueueOptions, QueuePolicies, QueuePolicy, QueueProgress, QueueReply, QueueRequest,
-    QueueSettings, QueueStatus, QueueTraffic, Queues, RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
+    QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueConsumer, QueueDeclaration,
+    QueueDetails, QueueError, QueueLogin, QueueLoginRefusal, QueueOptions, QueuePolicies, QueuePolicy, QueueProgress,
+    QueueReply, QueueRequest, QueueSettings, QueueStatus, QueueTraffic, Queues, RABBITMQ_VERSION, Routing, Settlement,
+    StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

@@ -109,6 +109,26 @@ pub trait Operations: Send + Sync {
         Err(unsupported("shared groups"))
     }
 
+    /// The members and the losses of that group. `None` if there is no such group.
+    async fn group_details(&self, _name: &str, _filter: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
+        Err(unsupported("shared groups"))
+    }
+
+    /// The same for a named queue.
+    async fn named_queue_details(&self, _name: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
+        Err(unsupported("the details of queues"))
+    }
+
+    /// Messages that wait in a named queue. `None` if there is no such queue.
+    async fn read_named_queue(&self, _name: &str, _query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
+        Err(unsupported("the messages of queues"))
+    }
+
+    /// The queues that are not served, the limits that are nearly reached, and the recent refusals of all nodes.
+    async fn problems(&self) -> Result<crate::Problems, OperationError> {
+        Ok(crate::Problems::default())
+    }
+
     /// The use of the store, with up to `limit` of the largest queues, the oldest queues and the largest accounts.
     async fn store_status(&self, _limit: usize) -> Result<crate::StoreStatus, OperationError> {
         Err(unsupported("its store"))

@@ -5,6 +5,7 @@
 
 mod connection;
 mod dead_letters;
+mod details;
 mod options;
 mod policies;
 mod settings;
@@ -18,6 +19,7 @@ pub use self::connection::{
     QueueLoginRefusal, QueueProgress, Routing, Settlement, StoredMessage,
 };
 pub use self::dead_letters::{AnnexReader, DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
+pub use self::details::{QueueConsumer, QueueDetails};
 pub use self::options::QueueOptions;
 pub use self::policies::{
     AppliedPolicies, POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, QueuePolicies, QueuePolicy,
@@ -195,6 +197,8 @@ pub struct QueueStatus {
     pub held: u64,
     /// Counted from cluster version 5 on.
     pub traffic: QueueTraffic,
+    /// The arguments in force, with its policies and the broker's defaults. Only [`Queues`] fills this in.
+    pub effective: Option<QueueDeclaration>,
 }
 
 /// The messages that have passed a queue. The order of the fields is part of the session log's format.

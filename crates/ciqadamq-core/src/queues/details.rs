@@ -1,0 +1,31 @@
+//! What an operator wants to know about one named queue or group, beyond its counts.
+
+use crate::NodeId;
+
+/// Who uses a queue or a group, and what it does with its messages.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct QueueDetails {
+    /// Whether it holds the backend's input.
+    pub is_backend: bool,
+    /// The user name of a queue's creator. `None` for a group, for an import, and if it is not known.
+    pub creator: Option<String>,
+    /// Whether that user was untrusted when it declared the queue, or has been disabled or deleted since.
+    pub lacks_trusted_creator: bool,
+    /// A queue's consumers or a group's members, by connection. The list has a limit.
+    pub consumers: Vec<QueueConsumer>,
+    /// Each way in which it can lose a message, as a sentence. Empty if it drops none.
+    pub losses: Vec<String>,
+}
+
+/// A connection that consumes from a queue, or a member of a group.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct QueueConsumer {
+    /// The Client Identifier of its session.
+    pub client_id: String,
+    /// Its user name.
+    pub username: String,
+    /// The node of its connection. `None` for an offline member.
+    pub node: Option<NodeId>,
+}

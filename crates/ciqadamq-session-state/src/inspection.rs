@@ -1,0 +1,137 @@
+//! Read-only queries about groups and named queues, for gauges and the operator's pages. None visits all sessions.
+
+use ciqadamq_core::QueueDeclaration;
+
+use crate::accounts::Resource;
+use crate::session::Share;
+use crate::{Creator, Delivery, Millis, QueueHolder, Session, ShareId, State, Usage};
+
+/// A group or a named queue.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct SharedQueue<'a> {
+    /// Identifies it until it ends.
+    pub id: ShareId,
+    /// Its kind and name.
+    pub holder: QueueHolder<'a>,
+    /// The messages that wait for a consumer.
+    pub load: Usage,
+    /// The one that leaves next.
+    pub first: Option<&'a Delivery>,
+    /// A queue's consumers, or a group's connected members.
+    pub consumers: usize,
+    /// Whether it holds the backend's input.
+    pub is_backend: bool,
+    /// Whether its first message will expire and become a dead letter. A queue that delays messages needs no consumer.
+    pub is_delaying: bool,
+    /// The used part of the length at which it refuses messages, from 0 to 1. 0 without `reject-publish`.
+    pub length_ratio: f64,
+}
+
+/// What one user has waiting for the backend.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct SenderLoad<'a> {
+    /// The user.
+    pub userid: &'a str,
+    /// The queue that this counts in. `None` if the quota is summed over all queues.
+    pub queue: Option<ShareId>,
+    /// Its messages.
+    pub load: Usage,
+    /// The used part of [`State::input_quota`].
+    pub ratio: f64,
+}
+
+impl State {
+    /// The backend's groups and named queues, including the empty ones. It visits all groups and queues.
+    pub fn backend_queues(&self) -> impl Iterator<Item = SharedQueue<'_>> {
+        let of_backend = self.data.shares.iter().filter(|(_, share)| share.kind().is_backend);
+        of_backend.map(|(id, share)| describe(*id, share))
+    }
+
+    /// A group or a named queue that has not ended.
+    pub fn shared_queue(&self, id: ShareId) -> Option<SharedQueue<'_>> {
+        Some(describe(id, self.data.shares.get(&id)?))
+    }
+
+    /// The identifier of a named queue.
+    pub fn queue_id(&self, name: &str) -> Option<ShareId> {
+        self.index.queues.get(name).copied()
+    }
+
+    /// The arguments that are in force for a named queue, with its policies and the default delivery limit.
+    pub fn effective_declaration(&self, id: ShareId) -> Option<QueueDeclaration> {
+        let queue = self.data.queue(id)?;
+        let mut settings = queue.settings.clone();
+        settings.delivery_limit = queue.delivery_limit(self.data.account_policy.quorum_delivery_limit);
+        Some(QueueDeclaration::new(settings, queue.dead_lettering.clone()).with_options(queue.extension.options))
+    }
+
+    /// Whose rights apply to the dead letters of a named queue.
+    pub fn queue_creator(&self, id: ShareId) -> Option<&Creator> {
+        Some(&self.data.queue(id)?.extension.creator)
+    }
+
+    /// The user name of the login that has declared a named queue, and whether that login was trusted.
+    pub fn queue_declarer(&self, name: &str) -> Option<(&str, bool)> {
+        let creation = self.data.creations.get(&Resource::Queue(name.into()))?;
+        Some((&creation.username, creation.payer.is_none()))
+    }
+
+    /// The sessions that consume from a named queue, or the members of a group. The connected ones come first.
+    pub fn consumers_of(&self, id: ShareId) -> impl Iterator<Item = &Session> {
+        let ids = self.data.shares.get(&id).into_iter().flat_map(|share| {
+            let offline = share.members.keys().filter(|member| !share.online.contains(member));
+            share.online.iter().chain(offline)
+        });
+        ids.filter_map(|id| self.session_by_id(*id))
+    }
+
+    /// The messages that wait in a group or a named queue, in the order in which they leave.
+    pub fn backlog_of(&self, id: ShareId) -> Option<impl ExactSizeIterator<Item = Delivery> + use<'_>> {
+        Some(self.data.shares.get(&id)?.backlog.items().iter())
+    }
+
+    /// The users who have used at least this part of their quota. It visits the users who have messages waiting.
+    pub fn senders_above(&self, ratio_min: f64) -> impl Iterator<Item = SenderLoad<'_>> {
+        let quota = self.input_quota();
+        let part = |used: u64, limit: u64| if limit == 0 { 0.0 } else { used as f64 / limit as f64 };
+        self.data.input.loads().filter_map(move |(user, load)| {
+            let ratio = part(load.messages, quota.messages).max(part(load.bytes, quota.bytes));
+            if ratio < ratio_min {
+                return None;
+            }
+            Some(SenderLoad { userid: self.data.input.userid_of(user)?, queue: None, load, ratio })
+        })
+    }
+
+    /// The connected readers of these streams. A session counts once for each of its streams.
+    pub fn online_reader_count(&self, filters: &[Box<str>]) -> usize {
+        filters.iter().filter_map(|filter| self.index.readers.get(filter)).map(|readers| readers.online.len()).sum()
+    }
+}
+
+fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
+    let queue = share.queue.as_deref();
+    let first = share.backlog.items().front();
+    let has_dead_lettering = queue.is_some_and(|queue| queue.dead_lettering.is_some());
+    SharedQueue {
+        id,
+        holder: if queue.is_some() { QueueHolder::Queue(&share.key.filter) } else { QueueHolder::Group(&share.key) },
+        load: share.backlog.load(),
+        first,
+        consumers: queue.map_or(share.online.len(), |queue| queue.consumers() as usize),
+        is_backend: share.kind().is_backend,
+        is_delaying: has_dead_lettering && first.is_some_and(|first| first.expires_at < Millis::MAX),
+        length_ratio: length_ratio(share),
+    }
+}
+
+fn length_ratio(share: &Share) -> f64 {
+    let Some(queue) = share.queue.as_deref().filter(|queue| queue.settings.rejects_publish) else { return 0.0 };
+    let held = &queue.extension.held.letters;
+    let messages = (share.backlog.items().len() + held.items().len()) as u64;
+    let bytes = share.backlog.body_bytes() + held.body_bytes();
+    let part = |used: u64, limit: Option<u64>| limit.map_or(0.0, |limit| used as f64 / limit.max(1) as f64);
+    part(messages, queue.settings.messages_max).max(part(bytes, queue.settings.bytes_max)).min(1.0)
+}
