@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 use anyhow::Context as _;
 use ciqadamq_cli::LogFormat;
 use ciqadamq_config::LogFilter;
-use ciqadamq_core::LogBudget;
+use ciqadamq_core::LineBudgets;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -130,7 +130,7 @@ fn directives(operator: &str) -> String {
 #[derive(Default)]
 struct Fit {
     // warnings and errors of the engine: a client can have one written for each of its packets
-    engine: LogBudget,
+    engine: LineBudgets,
 }
 
 impl<S: Subscriber> Filter<S> for Fit {
@@ -145,7 +145,7 @@ impl<S: Subscriber> Filter<S> for Fit {
             return false;
         }
         let is_bounded = clients_cause(&record.target) && *event.metadata().level() <= Level::WARN;
-        !is_bounded || self.engine.spend().is_some()
+        !is_bounded || self.engine.spend_for(&record.target).is_some()
     }
 }
 

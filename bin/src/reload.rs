@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
-use ciqadamq_config::{Config, changed_keys, load, settings};
+use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
 use prometheus::{IntGauge, Registry};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -35,18 +35,24 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     let config =
         spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
+    let with_quotas = quotas::reloaded(started, &config)?;
     logging::set_filter(&config.log)?;
     let mut changed = changed_keys(started, &config);
     let fanout_prefixes = settings::policy(&config).fanout_prefixes;
     let certificates = running.certificates.clone();
     let tls = spawn_blocking(move || certificates.reload(&config)).await?;
-    running.log.change_policies(|policies| policies.policy.fanout_prefixes = fanout_prefixes);
+    running.log.change_policies(|policies| {
+        policies.policy.fanout_prefixes = fanout_prefixes;
+        policies.accounts = settings::account_policy(&with_quotas);
+        policies.delivery.delayed_per_user = with_quotas.limits.delayed_per_user;
+    });
+    running.connections.set_trusted_users(settings::account_options(&with_quotas).trusted_users);
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;
     }
     let is_reloaded =
         |key| key == "log" || key != "acl.enabled" && str::starts_with(key, "acl.") || tls.keys.contains(&key);
-    changed.retain(|key| !is_reloaded(*key));
+    changed.retain(|key| !is_reloaded(*key) && !quotas::KEYS.contains(key));
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Exchanges, LogBudget, QueueConnector, QueueError, Queues, Rate, UserDirectory};
+use ciqadamq_core::{Exchanges, LineBudgets, QueueConnector, QueueError, Queues, Rate, UserDirectory};
 use ciqadamq_gate::Handler;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
@@ -60,7 +60,7 @@ pub(crate) struct Server {
     pub(crate) config: AmqpConfig,
     pub(crate) deps: AmqpDeps,
     pub(crate) metrics: Metrics,
-    pub(crate) log: LogBudget,
+    pub(crate) log: LineBudgets,
 }
 
 impl Server {
@@ -77,7 +77,7 @@ pub async fn register(
     registry: &Registry,
 ) -> rmqtt::Result<Handler> {
     let metrics = Metrics::register(registry, deps.queues.clone())?;
-    let server = Arc::new(Server { config, deps, metrics, log: LogBudget::default() });
+    let server = Arc::new(Server { config, deps, metrics, log: LineBudgets::default() });
     let factory = || -> DynPluginResult { Box::pin(async { Ok(Box::new(AmqpPlugin) as DynPlugin) }) };
     scx.plugins.register(NAME, true, false, factory).await?;
     // Draining the sessions ends these tasks, as does the time limit of the handshake.

@@ -68,6 +68,12 @@ pub enum Command {
         #[arg(long)]
         print: bool,
     },
+    /// List the cluster's current problems with their remedies; exits with 1 if there are any
+    #[command(after_help = EXIT_CODES)]
+    Status {
+        #[command(flatten)]
+        api: ApiArgs,
+    },
     /// Manage users on a running node
     #[command(after_help = EXIT_CODES)]
     Users {

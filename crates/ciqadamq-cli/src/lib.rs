@@ -61,6 +61,7 @@ impl Tool {
         match command {
             Command::Serve => unreachable!("`parse` returns this command as `Request::Serve`"),
             Command::CheckConfig { print } => check_config::run(&global, print),
+            Command::Status { api } => remote::status(&global, &api),
             Command::Users { api, command } => remote::users(&global, &api, &command),
             Command::Acl { api, command } => remote::acl(&global, &api, &command),
             Command::Import { api, command } => remote::import(&global, &api, &command),

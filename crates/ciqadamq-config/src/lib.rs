@@ -9,6 +9,7 @@
 pub mod capacity;
 pub mod official;
 pub mod plugins;
+pub mod quotas;
 pub mod settings;
 mod system_limits;
 mod values;

@@ -24,7 +24,7 @@ use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
 use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
-use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, Policy};
+use ciqadamq_session_state::{AccountPolicy, DeliveryPolicy, Policy, SubscriptionKey};
 use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
@@ -72,13 +72,25 @@ pub fn account_policy(config: &Config) -> AccountPolicy {
     policy
 }
 
-/// A site that has raised or removed the limits of sessions and subscriptions needs accounts to match.
+/// Room for all subscriptions that the operator allows, at the cost of a long filter.
 fn default_account_bytes(config: &Config) -> u64 {
     const BYTES_MIN: u64 = 32 << 20;
-    /// Few sessions have more than a tenth of the subscriptions that they may have.
-    const BYTES_PER_ALLOWED_SUBSCRIPTION: u64 = 32;
-    let allowed = config.limits.sessions_per_user as u64 * config.limits.subscriptions_per_session as u64;
-    if allowed == 0 || !has_acl(config) { 0 } else { BYTES_MIN.max(allowed * BYTES_PER_ALLOWED_SUBSCRIPTION) }
+    /// Few sessions have more than a tenth of the subscriptions that the default allows.
+    const BYTES_PER_DEFAULT_SUBSCRIPTION: u64 = 32;
+    const LEVELS: usize = 8;
+    const LEVEL_BYTES: usize = 16;
+    let per_session = config.limits.subscriptions_per_session;
+    let allowed = (config.limits.sessions_per_user as u64).saturating_mul(per_session as u64);
+    if allowed == 0 || !has_acl(config) {
+        return 0;
+    }
+    let cost = if per_session == Config::default().limits.subscriptions_per_session {
+        BYTES_PER_DEFAULT_SUBSCRIPTION
+    } else {
+        let filter = vec!["x".repeat(LEVEL_BYTES); LEVELS].join("/");
+        SubscriptionKey { filter: filter.into(), share: None }.memory_bytes()
+    };
+    BYTES_MIN.max(allowed.saturating_mul(cost))
 }
 
 /// Whether the topic ACL runs. It also applies the limits of subscriptions and the publish rate.
@@ -92,6 +104,7 @@ pub fn account_options(config: &Config) -> AccountOptions {
     let mut options = AccountOptions::default();
     options.trusted_users = config.limits.trusted_users.iter().cloned().collect();
     options.has_acl = has_acl(config);
+    options.trusts_amqp_logins = config.rabbitmq.trust_amqp_logins;
     options.messages_per_sec = if options.has_acl { config.limits.publish_messages_per_sec } else { 0 };
     options
 }

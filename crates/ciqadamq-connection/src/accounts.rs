@@ -4,17 +4,18 @@
 mod trust;
 mod work;
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ciqadamq_core::Principal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 pub use self::trust::AccountOptions;
-use self::work::DebtShards;
+pub(crate) use self::trust::Trust;
+use self::work::{DebtShards, Payments};
 
 /// Stands for a userid on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -23,6 +24,8 @@ pub(crate) struct UserKey(u64);
 #[derive(Default)]
 pub(crate) struct Accounts {
     options: OnceLock<AccountOptions>,
+    /// The current value of [`AccountOptions::trusted_users`].
+    trusted_users: RwLock<BTreeSet<String>>,
     hasher: RandomState,
     /// The subscriptions of clean sessions, and those that are not committed yet. None is 0.
     unlogged_bytes: Mutex<HashMap<UserKey, u64>>,
@@ -34,6 +37,7 @@ pub(crate) struct Account {
     accounts: Arc<Accounts>,
     user: UserKey,
     own_bytes: AtomicU64,
+    payments: Payments,
 }
 
 impl Accounts {
@@ -44,12 +48,15 @@ impl Accounts {
 
     /// Only the first call counts.
     pub(crate) fn set_options(&self, options: AccountOptions) {
-        self.options.get_or_init(|| options);
+        self.options.get_or_init(|| {
+            self.set_trusted_users(options.trusted_users.clone());
+            options
+        });
     }
 
     pub(crate) fn open(self: &Arc<Self>, principal: &Principal) -> Account {
         let user = UserKey(self.hasher.hash_one(principal.userid.as_str()));
-        Account { accounts: self.clone(), user, own_bytes: AtomicU64::new(0) }
+        Account { accounts: self.clone(), user, own_bytes: AtomicU64::new(0), payments: Payments::default() }
     }
 }
 
@@ -86,5 +93,6 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         self.remove_unlogged(u64::MAX);
+        self.cancel_turn();
     }
 }

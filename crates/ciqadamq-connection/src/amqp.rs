@@ -5,6 +5,7 @@
 
 mod assignments;
 mod dead_letters;
+mod declarations;
 mod event_keys;
 mod lifecycle;
 mod publish;
@@ -31,9 +32,10 @@ pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
 use crate::access::{event_topics, reload};
 use crate::broker::Broker;
+use crate::delivery::message::Message;
 use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
-use crate::publish::Pipeline;
+use crate::publish::{Envelope, Pipeline};
 use crate::replica::Flush;
 use crate::replica::content::Stored;
 use crate::sessions::close::Close;
@@ -52,6 +54,8 @@ struct QueueClient {
     /// The queues whose deletion it must be told of.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,
+    /// A message that waits for its user's turn until `throttled_until`.
+    held: Option<(Arc<Message>, Box<Envelope>)>,
     /// When the credential expires, if that ends the connection.
     expires_at: Option<Instant>,
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
@@ -106,8 +110,12 @@ impl QueueConnection<Publish> for QueueClient {
         // A restart ends every consumer, so only other changes must be on disk.
         let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
         let flush = Flush::now_if(named_queues::is_change(&request));
-        let commit = replica.submit(flush, |node| node.request_queue(self.session.connection, queue, request.clone()));
-        let reply = match named_queues::complete(replica, queue, &request, commit.await.map_err(unavailable)?).await {
+        let commit = if self.shows_backend(queue, &request) {
+            self.declare_as_backend(queue, &request).await
+        } else {
+            replica.submit(flush, |node| node.request_queue(self.session.connection, queue, request.clone())).await
+        };
+        let reply = match named_queues::complete(replica, queue, &request, commit.map_err(unavailable)?).await {
             // The log has one refusal for both causes.
             Err(QueueError::Locked) if request.declaration().is_some() && self.may_use(queue) => {
                 return Err(QueueError::ExclusiveDiffers);
@@ -117,6 +125,9 @@ impl QueueConnection<Publish> for QueueClient {
         let is_bind = matches!(request, QueueRequest::Bind(_) | QueueRequest::BindTo(_));
         if let Some(binding) = request.binding().filter(|_| is_bind) {
             reload::recheck_binding(&self.broker, &self.session, queue, binding).await.map_err(unavailable)?;
+        }
+        if named_queues::is_change(&request) {
+            replica.read(|state| self.broker.metrics().discards.watch_account(state, &self.session, 0));
         }
         if joins {
             self.queues.insert(ShareId(reply.id));
@@ -204,6 +215,12 @@ impl QueueConnection<Publish> for QueueClient {
 
     async fn progress(&mut self) -> Result<QueueProgress, QueueError> {
         self.throttled_until.take_if(|until| *until <= Instant::now());
+        if self.throttled_until.is_none()
+            && let Some((message, envelope)) = self.held.take()
+        {
+            self.check_publisher().await?;
+            self.submit(message, envelope).await;
+        }
         let mut progress = QueueProgress::default();
         self.complete_publications(&mut progress.outcomes).await?;
         self.check_open()?;

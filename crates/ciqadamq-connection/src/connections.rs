@@ -1,5 +1,6 @@
 //! The plugin's life: started, given its cluster and store, restored, serving, drained.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ use crate::engine::dollar_levels::{self, EscapingRouter};
 use crate::engine::session_hooks::Reports;
 use crate::engine::stream_hooks;
 use crate::env::Env;
+use crate::monitor;
 use crate::mqtt;
 use crate::publish::retention::{RetainedBy, Retention};
 use crate::replica::Replica;
@@ -118,6 +120,13 @@ impl Connections {
     /// Says which users are trusted, and what the work of the others may be. Only the first call counts.
     pub fn set_account_options(&self, options: crate::AccountOptions) {
         self.env.accounts().set_options(options);
+    }
+
+    /// Replaces [`crate::AccountOptions::trusted_users`], and closes the connections whose trust changes by that.
+    pub fn set_trusted_users(&self, names: BTreeSet<String>) {
+        let accounts = self.env.accounts();
+        accounts.set_trusted_users(names);
+        self.sessions.table().all().for_each(|session| accounts.close_if_trust_changed(&session));
     }
 
     /// Lets this node, while it leads, route the dead letters whose content matters. Call it once, on every node.
@@ -389,6 +398,7 @@ impl Connections {
         tasks.spawn(broker.owners().clone().follow_users());
         tasks.spawn(self.events.clone().sweep());
         tasks.spawn(self.surveys.timeline().clone().record());
+        tasks.spawn(monitor::watch_backlogs(self.env.clone(), self.sessions.replica().clone()));
         tasks.spawn(maintenance.clone().beat());
         tasks.spawn(maintenance.clone().pace_losses());
         tasks.spawn(maintenance.clone().sweep_mailboxes());

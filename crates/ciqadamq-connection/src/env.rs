@@ -1,11 +1,12 @@
 //! What every part works with: rmqtt's context, the settings, and the places that events are reported to.
 
+use std::mem::discriminant;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ciqadamq_core::{AUDIT, FilterCache, LogBudget, Principal, excerpt};
+use ciqadamq_core::{AUDIT, FilterCache, LineBudgets, Principal, excerpt};
 use ciqadamq_protocol::Violation;
 use futures::FutureExt as _;
 use parking_lot::RwLock;
@@ -36,9 +37,7 @@ pub(crate) struct Env {
     metrics: Arc<Metrics>,
     accounts: Arc<Accounts>,
     recorder: Recorder,
-    log_budget: LogBudget,
-    /// Anybody can cause these lines, so they must not use up those of the other events.
-    connect_log_budget: LogBudget,
+    log_budget: LineBudgets,
     is_v311_lenient: AtomicBool,
     options: RwLock<ConnectionOptions>,
     unused_hooks: OnceLock<UnusedHooks>,
@@ -49,7 +48,7 @@ pub(crate) struct Env {
 }
 
 impl_send_sync! {
-    Env: scx, config, metrics, accounts, recorder, log_budget, connect_log_budget, is_v311_lenient, options,
+    Env: scx, config, metrics, accounts, recorder, log_budget, is_v311_lenient, options,
     unused_hooks, publish_check, filter_cache, node_names
 }
 
@@ -62,8 +61,7 @@ impl Env {
             metrics,
             accounts: Arc::default(),
             recorder,
-            log_budget: LogBudget::default(),
-            connect_log_budget: LogBudget::default(),
+            log_budget: LineBudgets::default(),
             is_v311_lenient: AtomicBool::new(false),
             options: RwLock::default(),
             unused_hooks: OnceLock::new(),
@@ -102,12 +100,8 @@ impl Env {
         &self.recorder
     }
 
-    pub(crate) fn log_budget(&self) -> &LogBudget {
+    pub(crate) fn log_budget(&self) -> &LineBudgets {
         &self.log_budget
-    }
-
-    pub(crate) fn connect_log_budget(&self) -> &LogBudget {
-        &self.connect_log_budget
     }
 
     pub(crate) fn is_v311_lenient(&self) -> bool {
@@ -172,7 +166,8 @@ impl Env {
     }
 
     pub(crate) fn report_unstored(&self, message: &Message, failure: &Failure) {
-        if let Some(suppressed) = self.log_budget.spend() {
+        let kind = (discriminant(failure), failure.advice());
+        if let Some(suppressed) = self.log_budget.spend_about(kind, &*message.from.client_id) {
             let (client_id, topic) = (&*message.from.client_id, excerpt(&message.publish.topic));
             warn!(client_id, topic, reason = %failure, check = failure.advice(), suppressed, "message could not be stored");
         }

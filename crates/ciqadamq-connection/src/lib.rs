@@ -28,6 +28,7 @@ mod engine;
 mod env;
 mod login;
 mod metrics;
+mod monitor;
 mod mqtt;
 mod operations;
 mod plugin;

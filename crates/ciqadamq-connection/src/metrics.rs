@@ -1,9 +1,12 @@
 //! Counters. The `auth` and `delivery` prefixes are released names.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use ciqadamq_session_state::Limits;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
+use crate::monitor::backlogs::Backlogs;
+use crate::monitor::gauges::Gauges;
 use crate::replica::discards::Discards;
 
 pub(crate) struct Metrics {
@@ -25,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) connect_refused: IntCounterVec,
     pub(crate) memory_bytes: IntGauge,
     pub(crate) disk_free_bytes: IntGauge,
+    pub(crate) backlogs: Arc<Backlogs>,
     // The store's plugin registers the rest.
     pub(crate) stored: IntCounter,
     pub(crate) refused: IntCounter,
@@ -36,7 +40,7 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
+    pub(crate) fn new(registry: &Registry, limits: Limits) -> prometheus::Result<Self> {
         let counter = |name: &str, help: &str| -> prometheus::Result<IntCounter> {
             let counter = IntCounter::new(format!("ciqadamq_{name}_total"), help)?;
             registry.register(Box::new(counter.clone()))?;
@@ -56,6 +60,9 @@ impl Metrics {
         let connect_refused = IntCounterVec::new(Opts::new("ciqadamq_connect_refused_total", help), &["reason"])?;
         connect_refused.with_label_values(&["invalid_packet"]);
         registry.register(Box::new(connect_refused.clone()))?;
+        let backlogs = Arc::<Backlogs>::default();
+        let discards = Discards::new(limits)?;
+        registry.register(Box::new(Gauges::new(backlogs.clone(), discards.incidents.clone())?))?;
         Ok(Self {
             received: counter("messages_received", "Messages from clients, Wills and plugins that passed the ACL")?,
             delivered: counter("messages_delivered", "Messages handed to subscribers' sessions, one for each")?,
@@ -85,7 +92,8 @@ impl Metrics {
                 "Messages that expired in a queue",
             )?,
             retained_cleared: IntCounter::new("ciqadamq_retain_cleared_total", "Retained messages of deleted users")?,
-            discards: Discards::new()?,
+            backlogs,
+            discards,
             dropped: OnceLock::new(),
         })
     }

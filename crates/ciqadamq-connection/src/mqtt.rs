@@ -6,6 +6,7 @@
 mod batching;
 mod ending;
 mod handshake;
+mod held;
 mod inbound;
 mod outbound;
 mod pacer;
@@ -33,6 +34,7 @@ use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
+use self::held::Held;
 use self::outbound::Logged;
 use self::pacer::Pacer;
 use self::responses::Response;
@@ -76,6 +78,8 @@ struct Client {
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
     timer: Option<Pin<Box<Sleep>>>,
     throttled_until: Option<Instant>,
+    /// `None` unless a PUBLISH waits for its turn.
+    held: Option<Box<Held>>,
     takeover_deadline: Option<Instant>,
     /// When the credential expires, if that ends the connection.
     expires_at: Option<Instant>,
@@ -164,15 +168,18 @@ impl Client {
         self.throttled_until.take_if(|until| *until <= Instant::now());
         let may_read = self.may_read();
         if may_read && !self.has_input {
-            self.has_input = self.socket.poll_read(cx).map_err(|reason| Close::lost(*reason))?.is_ready();
+            match self.socket.poll_read(cx) {
+                Poll::Ready(Err(reason)) => self.end_input(Close::lost(*reason))?,
+                read => self.has_input = read.is_ready(),
+            }
         }
         if let Some(close) = takeover {
             let deadline = *self.takeover_deadline.get_or_insert_with(|| Instant::now() + TAKEOVER_READ);
-            if !self.has_input && !self.socket.has_unread_input() || deadline <= Instant::now() {
+            if !self.has_input && self.held.is_none() && !self.socket.has_unread_input() || deadline <= Instant::now() {
                 return Poll::Ready(Err(close));
             }
         }
-        let has_work = self.pipeline.poll_front(cx).is_ready() || may_read && self.has_input;
+        let has_work = self.pipeline.poll_front(cx).is_ready() || may_read && self.has_input || self.has_due_packet();
         let has_fired = if has_waited && has_work { false } else { self.poll_timer(cx)? };
         if has_fired || has_work || has_messages {
             return Poll::Ready(Ok(has_messages));
@@ -206,6 +213,7 @@ impl Client {
             keep_alive.into_iter().chain(silence).min().map(|at| self.socket.instant(at)),
             stall,
             self.throttled_until,
+            self.held.as_ref().and_then(|held| held.turn).filter(|_| self.may_handle()),
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
@@ -233,7 +241,8 @@ impl Client {
         }
         if has_passed(keep_alive) {
             // The client is not silent if the broker is behind with its packets.
-            if !self.has_input || self.is_output_full() {
+            let is_behind = self.has_input || self.held.as_ref().is_some_and(|held| !held.has_room());
+            if !is_behind || self.is_output_full() {
                 return Err(Close::new(code::KEEP_ALIVE_TIMEOUT, Reason::ConnectKeepaliveTimeout));
             }
             self.socket.restart_keep_alive();
@@ -242,6 +251,14 @@ impl Client {
     }
 
     fn may_read(&self) -> bool {
+        self.may_handle() && self.held.as_ref().is_none_or(|held| held.has_room())
+    }
+
+    fn has_due_packet(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.is_due()) && self.may_handle()
+    }
+
+    fn may_handle(&self) -> bool {
         self.throttled_until.is_none() && !self.pipeline.is_full() && !self.is_output_full()
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod listing;
 pub(crate) mod named_queues;
 mod policies;
 mod publish;
+mod queue_details;
 mod queues;
 mod retained;
 mod store;
@@ -16,14 +17,16 @@ pub(crate) mod timeline;
 use async_trait::async_trait;
 use ciqadamq_core::{
     ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
-    OperationError, Operations, Page, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery,
-    SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
+    OperationError, Operations, Page, Problems, QueueDetails, QueuePage, QueueQuery, RetainedInfo, Sample,
+    SessionDetails, SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch,
+    UserPresence,
 };
 use ciqadamq_session_log::Availability;
 
 pub(crate) use self::queues::{purge_direct, read_direct};
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
+use crate::monitor::problems;
 use crate::operations::listing::{Search, VISITS_MAX};
 use crate::recorder;
 use crate::replica::failure::Failure;
@@ -91,11 +94,27 @@ impl Operations for Connections {
         filter: &str,
         query: QueueQuery,
     ) -> Result<Option<QueuePage>, OperationError> {
-        groups::read(self, &groups::key(name, filter), query).await
+        queues::read_backlog(self, |state| state.share(&groups::key(name, filter)), query).await
     }
 
     async fn purge_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {
         groups::purge(self, groups::key(name, filter)).await
+    }
+
+    async fn group_details(&self, name: &str, filter: &str) -> Result<Option<QueueDetails>, OperationError> {
+        queue_details::of_group(self, &groups::key(name, filter)).await
+    }
+
+    async fn named_queue_details(&self, name: &str) -> Result<Option<QueueDetails>, OperationError> {
+        queue_details::of_queue(self, name)
+    }
+
+    async fn read_named_queue(&self, name: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
+        queues::read_backlog(self, |state| state.queue_id(name), query).await
+    }
+
+    async fn problems(&self) -> Result<Problems, OperationError> {
+        problems::list(self).await
     }
 
     async fn store_status(&self, limit: usize) -> Result<StoreStatus, OperationError> {

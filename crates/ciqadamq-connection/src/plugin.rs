@@ -27,7 +27,7 @@ pub async fn register(
     deps: ConnectionDeps,
     registry: &Registry,
 ) -> Result<Arc<Connections>> {
-    let metrics = Arc::new(Metrics::new(registry)?);
+    let metrics = Arc::new(Metrics::new(registry, deps.log.config().limits)?);
     let env = Arc::new(Env::new(scx.clone(), config, metrics));
     let connections = Connections::start(env.clone(), deps).await?;
     let adapter = connections.adapter();

@@ -83,8 +83,8 @@ struct Inner {
     waiters: VecDeque<(u64, oneshot::Sender<Result<Committed, Failure>>)>,
     /// QoS 0 messages on their way to offline sessions: the sequence number, and the last id when they were routed.
     unawaited: VecDeque<(u64, u64)>,
-    /// The proposals of the current entry that a limit of their user has refused, by sequence number.
-    user_limits: HashMap<u64, state::DiscardCause>,
+    /// The proposals of the current entry that a limit of a user or a queue has refused, by sequence number.
+    limits_reached: HashMap<u64, state::DiscardCause>,
     /// The last proposal that a single node must sync.
     sync_until: u64,
 }
@@ -120,14 +120,14 @@ impl Flush {
 
 impl Replica {
     pub(crate) fn new(log: Arc<SessionLog>, metrics: Arc<Metrics>, fires_offline_message: bool) -> Self {
-        let (mailboxes, logins, waiters, unawaited, user_limits) = Default::default();
+        let (mailboxes, logins, waiters, unawaited, limits_reached) = Default::default();
         let inner = Inner {
             node: Node::new(log.process(), NODE),
             mailboxes,
             logins,
             waiters,
             unawaited,
-            user_limits,
+            limits_reached,
             sync_until: 0,
         };
         let (reports, published, will_due, progress, deferred, applied, last_id) = Default::default();

@@ -116,7 +116,13 @@ impl App {
         let mut merged = Merged::default();
         match (self.queue(&entry.name), entry.declaration()?) {
             (Some(queue), _) if queue.settings.is_exclusive => return Err(QueueError::Locked),
-            (Some(queue), Some(wanted)) => merged.differs_in = queue.declaration().difference(&wanted).map(Into::into),
+            (Some(queue), Some(wanted)) => {
+                merged.differs_in = queue.declaration().difference(&wanted).map(Into::into);
+                if merged.differs_in.is_none() && self.lacks_trusted_creator(&entry.name).await? {
+                    // Only a declaration in the log can give the queue a new creator.
+                    self.change_queue(order, &entry.name, wanted.into_request()).await?;
+                }
+            }
             (Some(_), None) => {}
             (None, Some(wanted)) => {
                 self.change_queue(order, &entry.name, wanted.into_request()).await?;
@@ -132,6 +138,12 @@ impl App {
         }
         merged.new_bindings = missing.len();
         Ok(merged)
+    }
+
+    async fn lacks_trusted_creator(&self, name: &str) -> Result<bool, QueueError> {
+        let operations = self.deps.sessions.operations().ok_or_else(unsupported)?;
+        let details = operations.named_queue_details(name).await;
+        Ok(details.is_ok_and(|details| details.is_some_and(|details| details.lacks_trusted_creator)))
     }
 
     pub(crate) async fn change_queue(

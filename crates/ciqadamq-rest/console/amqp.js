@@ -5,6 +5,7 @@ import { badge, box, bytes, card, code, duration, facts, go, heading, hint, link
 import { bindingColumns, exchangeLink } from "./exchanges.js";
 import { confirmed } from "./forms.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
+import { AMQP_QUEUE, consumerList, loadQueue, lossList, queue as messageList } from "./queue.js";
 
 /** @type {Page} */
 export const amqpQueues = (params, signal) => [
@@ -31,13 +32,14 @@ export const amqpQueues = (params, signal) => [
 ];
 
 /** @type {Page} */
-export const amqpQueue = ({ name = "" }, signal) => [
+export const amqpQueue = ({ name = "", after }, signal) => [
   heading(name),
   live(
     signal,
-    () => call("GET queues/{}", { name }),
-    ({ queue, binding_keys, other_bindings }) => [
+    () => Promise.all([call("GET queues/{}", { name }), loadQueue(name, after, AMQP_QUEUE)]),
+    ([{ queue, details, binding_keys, other_bindings }, page]) => [
       summary(queue),
+      details && box("columns", consumerList("Consumers", details), lossList(details)),
       box(
         "columns",
         card(
@@ -49,8 +51,9 @@ export const amqpQueue = ({ name = "" }, signal) => [
           other_bindings.length > 0 &&
             table(other_bindings, "", { Exchange: ({ source }) => exchangeLink(source), ...bindingColumns }),
         ),
-        settings(queue),
+        settings(queue, details),
       ),
+      messageList(name, after, page, AMQP_QUEUE),
     ],
   ),
 ];
@@ -75,18 +78,10 @@ const summary = (queue) =>
   );
 
 /** @param {AmqpQueue} queue */
-function actions({ name, ready }) {
-  const purge = () => call("DELETE queues/{}/messages", { name });
+function actions({ name }) {
   const remove = () => call("DELETE queues/{}", { name }).then(() => go("queues"));
   return box(
     "actions",
-    ready > 0 &&
-      confirmed(
-        "Purge queue",
-        `Discard the ready messages of ${name}?`,
-        "No consumer will get them. Unacknowledged messages and the bindings stay.",
-        purge,
-      ),
     confirmed(
       "Delete queue",
       `Delete ${name}?`,
@@ -96,8 +91,17 @@ function actions({ name, ready }) {
   );
 }
 
-/** @param {AmqpQueue} queue */
-function settings(queue) {
+/** @param {QueueUse} use */
+function creator({ creator, lacks_trusted_creator }) {
+  if (creator === null) return "an import, or not known";
+  return lacks_trusted_creator ? `${creator} (untrusted, disabled or deleted)` : creator;
+}
+
+/**
+ * @param {AmqpQueue} queue
+ * @param {QueueUse | null} details
+ */
+function settings(queue, details) {
   /** @type {(value: number | null, show: (value: number) => string) => string} */
   const limit = (value, show) => (value === null ? "none" : show(value));
   const millis = (/** @type {number} */ value) => (value < 2000 ? `${value} ms` : duration(value / 1000));
@@ -108,6 +112,9 @@ function settings(queue) {
       Type: `${queue.kind}, ${queue.durable ? "durable" : "transient"}`,
       ...(queue.auto_delete && { "Auto-delete": "with its last consumer" }),
       ...(queue.exclusive && { Exclusive: "ends with its connection" }),
+      ...(details && { Creator: creator(details) }),
+      Policy: queue.policy ?? "none",
+      ...(queue.operator_policy !== null && { "Operator policy": queue.operator_policy }),
       "Message TTL": limit(queue.message_ttl_millis, millis),
       "Length limit": limit(queue.messages_max, number),
       "Size limit": limit(queue.bytes_max, bytes),

@@ -25,12 +25,12 @@ export function nodeTable(nodes) {
       API: (node) => node.url?.replace(/^https?:\/\//, "") ?? node.api_addr,
       Version: (node) => node.version,
       Uptime: (node) => node.uptime_secs !== undefined && duration(node.uptime_secs),
-      Problems: (node) =>
+      Conditions: (node) =>
         node.error ??
         (Object.values(node.conditions ?? {})
           .filter((state) => state !== "met")
           .join("; ") ||
-          "none"),
+          "all met"),
     }),
   );
 }

@@ -1,9 +1,9 @@
 // The groups of shared subscriptions, and the backlog of one.
 
 import { call } from "./api.js";
-import { badge, card, code, heading, hint, link, number, table } from "./dom.js";
+import { badge, box, card, code, heading, hint, link, number, table } from "./dom.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
-import { GROUP, loadQueue, queue } from "./queue.js";
+import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
 
 /** @type {Page} */
 export const groups = (params, signal) => [
@@ -32,7 +32,7 @@ export const group = ({ group = "", after }, signal) => [
   heading(group),
   live(
     signal,
-    () => loadQueue(group, after, GROUP),
-    (page) => [queue(group, after, page, GROUP)],
+    () => Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]),
+    ([use, page]) => [box("columns", consumerList("Members", use), lossList(use)), queue(group, after, page, GROUP)],
   ),
 ];

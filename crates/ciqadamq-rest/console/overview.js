@@ -6,6 +6,7 @@ import { nodeTable } from "./cluster.js";
 import { box, bytes, facts, h, heading, missingNodes, number } from "./dom.js";
 import { follow, totals } from "./history.js";
 import { live } from "./live.js";
+import { problems } from "./problems.js";
 
 /** @typedef {ReturnType<typeof totals>} Totals */
 
@@ -15,6 +16,11 @@ export function overview(_params, signal) {
   const load = () => Promise.all([call("GET stats"), call("GET cluster"), loadHistory()]);
   return [
     heading("Overview"),
+    live(
+      signal,
+      () => call("GET problems"),
+      (list) => [problems(list)],
+    ),
     live(signal, load, ([stats, { nodes }, history]) => {
       const samples = totals(history);
       return [

@@ -1,7 +1,23 @@
-// The messages that wait for one session or group.
+// The messages that wait in one session, group or AMQP queue, and who takes them.
 
 import { call, canWrite } from "./api.js";
-import { box, button, bytes, card, code, facts, failure, fill, h, hint, number, table, time } from "./dom.js";
+import {
+  badge,
+  box,
+  button,
+  bytes,
+  card,
+  code,
+  facts,
+  failure,
+  fill,
+  h,
+  hint,
+  link,
+  number,
+  table,
+  time,
+} from "./dom.js";
 import { confirmed } from "./forms.js";
 import { pager } from "./live.js";
 
@@ -23,9 +39,38 @@ export const GROUP = {
   afterPurge: "No member will get them. The messages that members have taken stay.",
 };
 
+/** @type {QueueOwner} */
+export const AMQP_QUEUE = {
+  route: "queues/{}/messages",
+  page: "queues/show",
+  parameter: "name",
+  afterPurge: "No consumer will get them. Unacknowledged messages and the bindings stay.",
+};
+
+/**
+ * @param {string} title
+ * @param {QueueUse} use
+ */
+export const consumerList = (title, { consumers }) =>
+  card(
+    title,
+    table(consumers, "None.", {
+      "Client id": ({ clientid }) => link(clientid, "sessions/show", { clientid }),
+      User: ({ username }) => username,
+      State: ({ node }) => (node === null ? badge("offline", "bad") : badge(`on node ${node}`, "good")),
+    }),
+  );
+
+/** @param {QueueUse} use */
+export const lossList = ({ losses }) =>
+  card(
+    "Can it drop messages?",
+    ...(losses.length ? losses : ["No. At a limit it refuses new messages."]).map((loss) => h("p", {}, loss)),
+  );
+
 /**
  * Returns a failure as text, because the rest of the session's page is useful without the queue.
- * @param {string} name The client id, or the group.
+ * @param {string} name The client id, the group or the queue.
  * @param {string} [after]
  */
 export const loadQueue = (name, after, owner = SESSION) =>
@@ -62,7 +107,7 @@ export function queue(name, after, page, owner = SESSION) {
 /**
  * Each read is audited, so payloads are loaded only on request.
  * @param {QueueOwner} owner
- * @param {string} name The client id, or the group.
+ * @param {string} name The client id, the group or the queue.
  * @param {number} position
  */
 async function showPayload(owner, name, position) {

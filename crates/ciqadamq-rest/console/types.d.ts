@@ -74,10 +74,32 @@ interface Queue {
 }
 
 interface QueueOwner {
-  route: "sessions/{}/messages" | "groups/{}/messages";
+  route: "sessions/{}/messages" | "groups/{}/messages" | "queues/{}/messages";
   page: string;
   parameter: string;
   afterPurge: string;
+}
+
+interface QueueUse {
+  backend: boolean;
+  creator: string | null;
+  lacks_trusted_creator: boolean;
+  consumers: { clientid: string; username: string; node: number | null }[];
+  losses: string[];
+}
+
+interface Problem {
+  kind: string;
+  holder: string;
+  name: string;
+  cause: string;
+  remedy: string;
+}
+
+interface Problems {
+  problems: Problem[];
+  omitted: number;
+  unreachable_nodes: number[];
 }
 
 interface StoredQueue {
@@ -151,6 +173,8 @@ interface AmqpQueue {
   delivery_limit: number | null;
   dead_letter_exchange: string | null;
   dead_letter_key: string | null;
+  policy: string | null;
+  operator_policy: string | null;
 }
 
 interface AmqpExchange {
@@ -262,13 +286,21 @@ interface Responses {
   "GET sessions/{}/messages": Queue;
   "DELETE sessions/{}/messages": { purged: number };
   "GET groups": { groups: Group[]; next?: string };
+  "GET groups/{}": QueueUse;
   "GET groups/{}/messages": Queue;
   "DELETE groups/{}/messages": { purged: number };
+  "GET problems": Problems;
   "GET store": Store;
   "GET delayed": { delayed: DelayedMessage[]; next?: string };
   "DELETE delayed/{}": undefined;
   "GET queues": { queues: AmqpQueue[]; next?: string };
-  "GET queues/{}": { queue: AmqpQueue; binding_keys: string[]; other_bindings: AmqpBinding[] };
+  "GET queues/{}": {
+    queue: AmqpQueue;
+    details: QueueUse | null;
+    binding_keys: string[];
+    other_bindings: AmqpBinding[];
+  };
+  "GET queues/{}/messages": Queue;
   "GET exchanges": { exchanges: AmqpExchange[]; next?: string };
   "GET exchanges/{}": { exchange: AmqpExchange; outgoing: AmqpBinding[]; incoming: AmqpBinding[] };
   "DELETE exchanges/{}": undefined;

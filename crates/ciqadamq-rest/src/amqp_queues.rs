@@ -1,6 +1,8 @@
 //! `/api/v1/queues`: the named queues of AMQP clients.
 
-use ciqadamq_core::{AUDIT, Destination, Page, QueueError, QueueRequest, QueueStatus, Queues, excerpt};
+use ciqadamq_core::{
+    AUDIT, Destination, Page, QueueDeclaration, QueueError, QueueRequest, QueueStatus, Queues, excerpt,
+};
 use salvo::Depot;
 use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
@@ -10,11 +12,13 @@ use crate::amqp_exchanges::{self, BindingView};
 use crate::app::Call;
 use crate::error::ApiError;
 use crate::query::Query;
-use crate::queues::Purged;
+use crate::queue_details::UseView;
+use crate::queues::{MessageList, Purged, read_query};
 use crate::reply::{Answer, Reply};
 
 pub(crate) const LIMIT_DEFAULT: usize = 100;
 
+/// A queue with the limits that are in force, from its arguments and its policies.
 #[derive(Serialize, ToSchema)]
 #[salvo(schema(name = Queue))]
 struct QueueView {
@@ -53,6 +57,10 @@ struct QueueView {
     dead_letter_exchange: Option<String>,
     /// `x-dead-letter-routing-key`
     dead_letter_key: Option<String>,
+    /// the name of the policy that applies to it
+    policy: Option<String>,
+    /// the same for an operator policy
+    operator_policy: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -70,6 +78,8 @@ struct QueueList {
 #[salvo(schema(name = QueueDetails))]
 struct QueueDetails {
     queue: QueueView,
+    /// null while the node is starting
+    details: Option<UseView>,
     /// the keys of its bindings to the MQTT exchange that have no arguments
     binding_keys: Vec<String>,
     other_bindings: Vec<BindingView>,
@@ -107,7 +117,35 @@ pub(crate) async fn read_queue(depot: &mut Depot) -> Answer {
     let all = queues.exchanges().map(|exchanges| exchanges.bindings_to(&destination)).unwrap_or_default();
     let others = all.iter().filter(|binding| !binding.is_plain());
     let other_bindings = others.map(|binding| BindingView::new(&destination, binding)).collect();
-    Reply::json(&QueueDetails { queue: queue.into(), binding_keys: queues.bindings(&call.parameter), other_bindings })
+    let binding_keys = queues.bindings(&call.parameter);
+    // The counts and the bindings are useful without the details.
+    let details = call.operations()?.named_queue_details(&call.parameter).await.ok().flatten().map(Into::into);
+    Reply::json(&QueueDetails { queue: queue.into(), details, binding_keys, other_bindings })
+}
+
+/// List the messages that wait in an AMQP queue
+///
+/// Unacknowledged messages are not listed. Pages go by position, so they shift when the queue changes.
+#[endpoint(
+    operation_id = "list_queue_messages", tags("queues"),
+    parameters(
+        ("name" = String, Path, description = "percent-encoded, `/` as `%2F`"),
+        ("payloads" = Option<bool>, Query, description = "include the payloads; needs the management token, and is audited"),
+        ("after" = Option<u32>, Query, description = "the number of messages to skip"),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "page size; default 100"),
+    ),
+    responses((status_code = 200, description = "one page", body = MessageList))
+)]
+pub(crate) async fn list_queue_messages(req: &mut Request, depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let wanted = read_query(call, req)?;
+    let page = call.operations()?.read_named_queue(&call.parameter, wanted).await?.ok_or(QueueError::NotFound)?;
+    if wanted.with_payloads {
+        let queue = excerpt(&call.parameter);
+        let count = page.messages.len();
+        tracing::info!(target: AUDIT, event = "payloads_read", queue, count, by = call.by, peer = call.peer(), "queued payloads read");
+    }
+    Reply::json(&MessageList::new(page, wanted))
 }
 
 /// Discard the messages that wait in an AMQP queue
@@ -171,7 +209,8 @@ impl From<QueueError> for ApiError {
 
 impl From<QueueStatus> for QueueView {
     fn from(queue: QueueStatus) -> Self {
-        let settings = queue.settings;
+        let declared = queue.declaration();
+        let QueueDeclaration { settings, dead_lettering, .. } = queue.effective.unwrap_or(declared);
         Self {
             name: queue.name,
             ready: queue.ready,
@@ -189,8 +228,10 @@ impl From<QueueStatus> for QueueView {
             rejects_publish: settings.rejects_publish,
             expires_millis: settings.expires_millis,
             delivery_limit: settings.delivery_limit,
-            dead_letter_exchange: queue.dead_lettering.as_ref().map(|target| target.exchange.resource().into()),
-            dead_letter_key: queue.dead_lettering.and_then(|target| target.key).map(Into::into),
+            dead_letter_exchange: dead_lettering.as_ref().map(|target| target.exchange.resource().into()),
+            dead_letter_key: dead_lettering.and_then(|target| target.key).map(Into::into),
+            policy: queue.policies.policy.map(Into::into),
+            operator_policy: queue.policies.operator_policy.map(Into::into),
         }
     }
 }

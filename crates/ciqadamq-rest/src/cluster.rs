@@ -22,7 +22,7 @@ pub(crate) struct ClusterView {
     /// id of the node that answers
     node: u64,
     /// all nodes that this one knows, by id
-    nodes: Vec<ClusterNode>,
+    pub(crate) nodes: Vec<ClusterNode>,
 }
 
 /// One node: whether it answers, and what it says of itself.
@@ -30,17 +30,17 @@ pub(crate) struct ClusterView {
 #[salvo(schema(name = ClusterNode))]
 pub(crate) struct ClusterNode {
     /// its id
-    id: u64,
+    pub(crate) id: u64,
     /// its API as this node reaches it; null for this node
     url: Option<String>,
     /// whether it answered just now
     reachable: bool,
     /// why nothing is known of it; null when it said how it is
-    error: Option<String>,
+    pub(crate) error: Option<String>,
     /// what it says of itself; left out where `error` says why
     #[serde(flatten)]
     #[salvo(schema(value_type = NodeState))]
-    state: Option<NodeState>,
+    pub(crate) state: Option<NodeState>,
 }
 
 /// The cluster as seen from here
@@ -52,13 +52,17 @@ pub(crate) struct ClusterNode {
     responses((status_code = 200, description = "nodes", body = ClusterView))
 )]
 pub(crate) async fn show_cluster(depot: &mut Depot) -> Answer {
-    let app = &Call::of(depot)?.app;
+    Reply::json(&view(Call::of(depot)?).await)
+}
+
+pub(crate) async fn view(call: &Call) -> ClusterView {
+    let app = &call.app;
     let peers = &*app.deps.peers;
     let others = join_all(peers.others().into_iter().map(|node| ask(peers, node)));
     let (Said { id: node, state }, mut nodes) = join(app.this.say(), others).await;
     nodes.push(ClusterNode { id: node, url: None, reachable: true, error: None, state: Some(state) });
     nodes.sort_by_key(|node| node.id);
-    Reply::json(&ClusterView { node, nodes })
+    ClusterView { node, nodes }
 }
 
 async fn ask(peers: &dyn Peers, node: NodeId) -> ClusterNode {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::app::Call;
 use crate::error::ApiError;
 use crate::query::Query;
+use crate::queue_details::UseView;
 use crate::queues::{MessageList, Purged, audited_change, read_query};
 use crate::reply::{Answer, Reply};
 
@@ -66,6 +67,19 @@ pub(crate) async fn list_groups(req: &mut Request, depot: &mut Depot) -> Answer 
         backlog,
     };
     Reply::json(&GroupList { groups: items.into_iter().map(view).collect(), next })
+}
+
+/// Show a group's members, and how it can lose messages
+#[endpoint(
+    operation_id = "read_group", tags("sessions"),
+    parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),
+    responses((status_code = 200, description = "the group", body = UseView))
+)]
+pub(crate) async fn read_group(depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let (name, filter) = split_group(&call.parameter)?;
+    let details = call.operations()?.group_details(name, filter).await?.ok_or_else(no_such_group)?;
+    Reply::json(&UseView::from(details))
 }
 
 /// List the messages that wait in a group

@@ -18,10 +18,13 @@ const ALLOWED: &[(Method, &str)] = &[
     (Method::GET, "/api/v1/users/{username}/failed-logins"),
     (Method::GET, "/api/v1/sessions"),
     (Method::GET, "/api/v1/sessions/{clientid}"),
-    // The handlers of these two refuse `payloads=true`.
+    // The handlers of these three refuse `payloads=true`.
     (Method::GET, "/api/v1/sessions/{clientid}/messages"),
     (Method::GET, "/api/v1/groups/{group}/messages"),
+    (Method::GET, "/api/v1/queues/{name}/messages"),
     (Method::GET, "/api/v1/groups"),
+    (Method::GET, "/api/v1/groups/{group}"),
+    (Method::GET, "/api/v1/problems"),
     (Method::GET, "/api/v1/store"),
     (Method::GET, "/api/v1/delayed"),
     (Method::GET, "/api/v1/queues"),

@@ -12,8 +12,8 @@ use salvo::{Handler, Router, async_trait};
 
 use crate::{
     acl, amqp_exchanges, amqp_queues, cluster, console, delayed, diagnosis, docs, failed_logins, groups, history,
-    import, internal, members, node, presence, publish, queues, read_only, retained, services, sessions, stats, store,
-    trace, users,
+    import, internal, members, node, presence, problems, publish, queues, read_only, retained, services, sessions,
+    stats, store, trace, users,
 };
 
 /// Who may call a route.
@@ -74,12 +74,14 @@ pub(crate) const ROUTES: &[Route] = &[
         query: &["payloads", "after", "limit"],
     },
     Route { path: "/api/v1/groups", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
+    Route { path: "/api/v1/groups/{group}", methods: &["GET"], guard: Guard::Management, query: &[] },
     Route {
         path: "/api/v1/groups/{group}/messages",
         methods: &["GET", "DELETE"],
         guard: Guard::Management,
         query: &["payloads", "after", "limit"],
     },
+    Route { path: "/api/v1/problems", methods: &["GET"], guard: Guard::Management, query: &[] },
     Route { path: "/api/v1/store", methods: &["GET"], guard: Guard::Management, query: &["limit", "userid"] },
     Route {
         path: "/api/v1/delayed",
@@ -90,7 +92,12 @@ pub(crate) const ROUTES: &[Route] = &[
     Route { path: "/api/v1/delayed/{id}", methods: &["DELETE"], guard: Guard::Management, query: &[] },
     Route { path: "/api/v1/queues", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
     Route { path: "/api/v1/queues/{name}", methods: &["GET", "DELETE"], guard: Guard::Management, query: &[] },
-    Route { path: "/api/v1/queues/{name}/messages", methods: &["DELETE"], guard: Guard::Management, query: &[] },
+    Route {
+        path: "/api/v1/queues/{name}/messages",
+        methods: &["GET", "DELETE"],
+        guard: Guard::Management,
+        query: &["payloads", "after", "limit"],
+    },
     Route { path: "/api/v1/exchanges", methods: &["GET"], guard: Guard::Management, query: &["after", "limit"] },
     Route { path: "/api/v1/exchanges/{name}", methods: &["GET", "DELETE"], guard: Guard::Management, query: &[] },
     Route {
@@ -198,18 +205,24 @@ pub(crate) fn router() -> Router {
                         .delete(queues::purge_messages),
                 )
                 .push(Router::with_path("groups").push(get(groups::list_groups)))
+                .push(Router::with_path("groups/{group}").push(get(groups::read_group)))
                 .push(
                     Router::with_path("groups/{group}/messages")
                         .push(get(groups::list_group_messages))
                         .delete(groups::purge_group_messages),
                 )
+                .push(Router::with_path("problems").push(get(problems::list_problems)))
                 .push(Router::with_path("store").push(get(store::show_store)))
                 .push(Router::with_path("delayed").push(get(delayed::list_delayed)))
                 .push(Router::with_path("delayed/{id}").delete(delayed::cancel_delayed))
                 .push(Router::with_path("queues").push(get(amqp_queues::list_queues)).push(
                     Router::with_path("{name}").push(get(amqp_queues::read_queue)).delete(amqp_queues::delete_queue),
                 ))
-                .push(Router::with_path("queues/{name}/messages").delete(amqp_queues::purge_queue))
+                .push(
+                    Router::with_path("queues/{name}/messages")
+                        .push(get(amqp_queues::list_queue_messages))
+                        .delete(amqp_queues::purge_queue),
+                )
                 .push(
                     Router::with_path("exchanges").push(get(amqp_exchanges::list_exchanges)).push(
                         Router::with_path("{name}")

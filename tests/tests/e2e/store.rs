@@ -4,11 +4,16 @@ mod accounts;
 mod delayed;
 mod groups;
 mod losses;
+mod problems;
 mod queues;
 mod rights;
+mod trust;
+mod work;
 
-use ciqadamq_tests::{Broker, Client, Version};
+use ciqadamq_tests::{Broker, Client, Version, eventually};
 use serde_json::Value;
+
+const QUOTA_EXCEEDED: u8 = 0x97;
 
 /// A superuser with a clean session.
 #[track_caller]
@@ -29,4 +34,16 @@ fn numbers(count: usize) -> Vec<String> {
 #[track_caller]
 fn store(broker: &Broker) -> Value {
     broker.rest.get("/api/v1/store").json()
+}
+
+#[track_caller]
+fn wait_for_line(broker: &Broker, parts: &[&str]) {
+    let has_line = || broker.log().lines().any(|line| parts.iter().all(|part| line.contains(part)));
+    eventually(&format!("a log line has {parts:?}"), || has_line().then_some(()));
+}
+
+/// What `GET /api/v1/queues/{name}` says about the use of a queue.
+#[track_caller]
+pub fn queue_details(broker: &Broker, name: &str) -> Value {
+    broker.rest.get(&format!("/api/v1/queues/{name}")).json()["details"].take()
 }

@@ -7,12 +7,13 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::api::{Api, encode};
+use super::queues::{group_path, message_table};
 use super::sessions::{cell, items, messages, read_pages};
 use super::table::align;
 use super::{Done, Failure};
 
 const COLUMNS: [&str; 6] = ["name", "ready", "ready_bytes", "unacknowledged", "consumers", "bindings"];
-const SETTINGS: [&str; 12] = [
+const SETTINGS: [&str; 14] = [
     "kind",
     "durable",
     "exclusive",
@@ -25,7 +26,11 @@ const SETTINGS: [&str; 12] = [
     "delivery_limit",
     "dead_letter_exchange",
     "dead_letter_key",
+    "policy",
+    "operator_policy",
 ];
+/// The waiting messages that `show` lists.
+const FIRST_MESSAGES: usize = 5;
 
 #[derive(Debug, Subcommand)]
 pub enum QueuesCommand {
@@ -38,10 +43,13 @@ pub enum QueuesCommand {
         #[arg(long, value_name = "N")]
         limit: Option<NonZeroUsize>,
     },
-    /// Show a queue's counts, settings and bindings
+    /// Show a queue's counts, limits in force, consumers, bindings and first messages
     Show {
-        /// Queue name
+        /// Queue name, or with --group the group's NAME/FILTER
         name: String,
+        /// Show a shared group
+        #[arg(long)]
+        group: bool,
     },
     /// Discard the messages that wait in a queue; unacknowledged messages and bindings stay
     Purge {
@@ -62,9 +70,15 @@ pub async fn run(api: &Api, command: &QueuesCommand, as_json: bool) -> Result<Do
             let body = read_pages(api, "/api/v1/queues", &[], "queues", after.clone(), *limit).await?;
             (list_text(&body), body)
         }
-        QueuesCommand::Show { name } => {
-            let body = api.call(Method::GET, &queue_path(name)?, None).await?;
-            (queue_text(&body), body)
+        QueuesCommand::Show { name, group } => {
+            let path = if *group { group_path(name)? } else { queue_path(name)? };
+            let mut body = api.call(Method::GET, &path, None).await?;
+            let mut page = api.call(Method::GET, &format!("{path}/messages?limit={FIRST_MESSAGES}"), None).await?;
+            let facts = if *group { group_text(name, &body, &page) } else { queue_text(&body) };
+            body["first_messages"] = page["messages"].take();
+            let first = items(&body["first_messages"]);
+            let lines = if first.is_empty() { Vec::new() } else { message_table(first, false) };
+            (format!("{facts}\n\n{}", lines.join("\n")).trim_end().to_owned(), body)
         }
         QueuesCommand::Purge { name } => {
             let body = api.call(Method::DELETE, &format!("{}/messages", queue_path(name)?), None).await?;
@@ -102,5 +116,27 @@ fn queue_text(body: &Value) -> String {
         let text = format!("{} {} {}", cell(&binding["source"]), cell(&binding["key"]), binding["arguments"]);
         ["binding".to_owned(), text]
     });
-    align(facts.chain(keys).chain(others)).join("\n")
+    let details = &body["details"];
+    let doubt = if details["lacks_trusted_creator"] == true { " (untrusted, disabled or deleted)" } else { "" };
+    let creator = ["creator".to_owned(), format!("{}{doubt}", cell(&details["creator"]))];
+    align(facts.chain([creator]).chain(use_rows(details, "consumer")).chain(keys).chain(others)).join("\n")
+}
+
+fn group_text(name: &str, details: &Value, page: &Value) -> String {
+    let facts = [["name".to_owned(), cell(&name.into())], ["backlog".to_owned(), cell(&page["total"])]];
+    align(facts.into_iter().chain(use_rows(details, "member"))).join("\n")
+}
+
+/// The rows that queues and groups have in common. `role` is the word for a consumer.
+fn use_rows(details: &Value, role: &str) -> Vec<[String; 2]> {
+    let mut rows = vec![["backend".to_owned(), cell(&details["backend"])]];
+    if details["losses"].as_array().is_some_and(Vec::is_empty) {
+        rows.push(["can_drop".to_owned(), "no".to_owned()]);
+    }
+    rows.extend(items(&details["losses"]).iter().map(|loss| ["can_drop".to_owned(), cell(loss)]));
+    rows.extend(items(&details["consumers"]).iter().map(|consumer| {
+        let place = consumer["node"].as_u64().map_or_else(|| "offline".into(), |node| format!("on node {node}"));
+        [role.to_owned(), format!("{} of {}, {place}", cell(&consumer["clientid"]), cell(&consumer["username"]))]
+    }));
+    rows
 }

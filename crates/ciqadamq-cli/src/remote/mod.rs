@@ -11,6 +11,7 @@ mod input;
 mod output;
 mod password;
 mod presence;
+mod problems;
 mod progress;
 mod publish;
 mod queues;
@@ -81,6 +82,11 @@ pub fn acl(global: &Global, args: &ApiArgs, command: &AclCommand) -> ExitCode {
 /// `ciqadamq sessions ...`
 pub fn sessions(global: &Global, args: &ApiArgs, command: &SessionsCommand) -> ExitCode {
     run(global, args, async |api| sessions::run(&api, command, args.json).await)
+}
+
+/// `ciqadamq status`
+pub fn status(global: &Global, args: &ApiArgs) -> ExitCode {
+    run(global, args, async |api| problems::run(&api, args.json).await)
 }
 
 /// `ciqadamq store status`

@@ -38,8 +38,14 @@ pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Valu
     if items(&body["messages"]).is_empty() {
         return Ok(("no messages".into(), body));
     }
-    let head = ["PUBLISHED", "EXPIRES", "QOS", "BYTES", "TOPIC", if args.payloads { "PAYLOAD" } else { "" }];
-    let rows = items(&body["messages"]).iter().map(|message| {
+    let mut lines = message_table(items(&body["messages"]), args.payloads);
+    lines.extend(body.get("next").map(|next| format!("more messages follow; use --after {}", cell(next))));
+    Ok((lines.join("\n"), body))
+}
+
+pub(super) fn message_table(messages: &[Value], with_payloads: bool) -> Vec<String> {
+    let head = ["PUBLISHED", "EXPIRES", "QOS", "BYTES", "TOPIC", if with_payloads { "PAYLOAD" } else { "" }];
+    let rows = messages.iter().map(|message| {
         let payload = match message["encoding"].as_str() {
             None => String::new(),
             Some("utf8") => cell(&message["payload"]),
@@ -51,9 +57,7 @@ pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Valu
         }
         [time(&message["published_at"]), time(&message["expires_at"]), qos, bytes, topic, payload]
     });
-    let mut lines = align([head.map(String::from)].into_iter().chain(rows));
-    lines.extend(body.get("next").map(|next| format!("more messages follow; use --after {}", cell(next))));
-    Ok((lines.join("\n"), body))
+    align([head.map(String::from)].into_iter().chain(rows))
 }
 
 pub(super) async fn purge(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {
@@ -74,11 +78,12 @@ pub(super) async fn groups(api: &Api) -> Result<(String, Value), Failure> {
 }
 
 fn messages_path(name: &str, is_group: bool) -> Result<String, Failure> {
-    if !is_group {
-        return Ok(format!("{}/messages", session_path(name)?));
-    }
+    Ok(format!("{}/messages", if is_group { group_path(name)? } else { session_path(name)? }))
+}
+
+pub(super) fn group_path(name: &str) -> Result<String, Failure> {
     if !name.contains('/') {
         return Err(Failure::Usage("name a group as NAME/FILTER; `ciqadamq sessions groups` lists them".into()));
     }
-    Ok(format!("/api/v1/groups/{}/messages", encode(name)))
+    Ok(format!("/api/v1/groups/{}", encode(name)))
 }

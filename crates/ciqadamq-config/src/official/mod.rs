@@ -23,6 +23,7 @@ use crate::values::Config;
 
 pub use check::{check, warnings};
 pub use external::external_userid;
+pub(crate) use external::trust_problem;
 pub use settings::prepare;
 
 const ACL: &str = "rmqtt-acl";

@@ -134,8 +134,8 @@ pub(super) fn unnamed_backend(config: &Config) -> Option<String> {
     let has_amqp = config.rabbitmq.amqp_listeners().next().is_some();
     (has_amqp && config.limits.trusted_users.is_empty()).then(|| {
         format!(
-            "limits.trusted_users is empty, so an AMQP backend that logs in through `{plugin}` has a device's limits, \
-             and its queues can drop messages; add its user name"
+            "limits.trusted_users is empty, so an AMQP backend that logs in through `{plugin}` has a device's quotas; \
+             add its user name"
         )
     })
 }

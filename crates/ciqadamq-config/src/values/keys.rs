@@ -276,6 +276,7 @@ keys! {
     rabbitmq.default_queue_type = Choice(&[("classic", "classic"), ("quorum", "quorum")]);
     rabbitmq.quorum_delivery_limit = Int::<u32>(0, u32::MAX);
     rabbitmq.consumer_timeout_secs = Secs::<u32>(0, u32::MAX);
+    rabbitmq.trust_amqp_logins = Bool;
     rabbitmq.amqp_addr = Opt(Addr);
     rabbitmq.amqp_tls_addr = Opt(Addr);
     rabbitmq.amqp_proxy_protocol_from = Networks;

@@ -296,6 +296,8 @@ pub struct Rabbitmq {
     pub quorum_delivery_limit: u32,
     /// How long an AMQP consumer may keep a message unacknowledged. 0 means no limit.
     pub consumer_timeout_secs: u32,
+    /// Whether an AMQP login that may declare durable queues belongs to the backend.
+    pub trust_amqp_logins: bool,
     /// The AMQP listener. `None` turns it off.
     pub amqp_addr: Option<SocketAddr>,
     /// The same with TLS, and the certificate of the MQTT listeners.
@@ -336,6 +338,7 @@ impl Default for Rabbitmq {
             default_queue_type: "classic",
             quorum_delivery_limit: 0,
             consumer_timeout_secs: 0,
+            trust_amqp_logins: true,
             amqp_addr: None,
             amqp_tls_addr: None,
             amqp_proxy_protocol_from: Vec::new(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{
-    Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver,
+    Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver, UserQuery,
 };
 use ciqadamq_session_state::{self as state, Owner, Subscription};
 use futures::{StreamExt as _, stream};
@@ -114,6 +114,19 @@ impl Owners {
     /// `None` if the built-in users are not in use.
     pub(crate) fn admission(&self) -> Option<&dyn Admission> {
         self.admission.as_deref()
+    }
+
+    /// The first user name with this userid. `None` also if the directory is unavailable.
+    pub(crate) fn username_of(&self, userid: &str) -> Option<String> {
+        let query = UserQuery { userid: Some(UserId::new(userid).ok()?), limit: 1, ..UserQuery::default() };
+        let page = self.directory.as_ref()?.list(&query).ok()?;
+        page.users.first().map(|user| user.username.to_string())
+    }
+
+    /// Whether a built-in user is known to be deleted or disabled.
+    pub(crate) fn is_gone(&self, username: &str) -> bool {
+        let user = self.directory.as_ref().and_then(|directory| directory.get(username).ok());
+        user.is_some_and(|user| user.is_none_or(|user| user.disabled))
     }
 
     /// Has a user's sessions checked again.

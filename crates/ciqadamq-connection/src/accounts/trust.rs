@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_core::Principal;
+
 use super::Accounts;
 use crate::env::AMQP_LISTENER;
 use crate::login::attach::Login;
+use crate::sessions::close::Close;
+use crate::sessions::session::Session;
 
 /// The settings for [`crate::Connections::set_account_options`].
 #[derive(Debug, Clone, Default)]
@@ -16,24 +20,69 @@ pub struct AccountOptions {
     pub has_acl: bool,
     /// The publish rate that the copies of a user's messages count against. 0 means no limit.
     pub messages_per_sec: u32,
+    /// Whether an AMQP login that may declare durable queues is trusted. Otherwise it must be able to configure every queue.
+    pub trusts_amqp_logins: bool,
+}
+
+/// Why a login belongs to the backend.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    None,
+    /// It is in [`AccountOptions::trusted_users`], which a reload can change.
+    ByName,
+    ByRights,
 }
 
 impl Accounts {
-    /// A built-in user's AMQP login that may delete every queue is trusted, because that gives it no further power over
-    /// others. The broker cannot tell that of a login whose rights another plugin or a service decides.
-    pub(crate) fn is_trusted(&self, login: &Login) -> bool {
-        let options = self.options.get();
+    pub(crate) fn trust_of(&self, login: &Login) -> Trust {
         let id = login.info.id();
-        let is_named = |name: &str| options.is_some_and(|options| options.trusted_users.contains(name));
-        if login.is_superuser || id.username.as_deref().is_some_and(is_named) {
-            return true;
-        }
-        let Some(principal) = login.principal.as_deref() else { return false };
-        let may_delete_every_queue = || {
-            options.is_none_or(|options| !options.has_acl)
-                || principal.permissions().is_some_and(|permissions| permissions.may_configure_all())
+        let has_rights = |principal: &Principal| {
+            principal.subject().superuser || id.lid == AMQP_LISTENER && self.is_amqp_backend(principal)
         };
-        let is_built_in_amqp = id.lid == AMQP_LISTENER && !principal.login.is_external();
-        principal.subject().superuser || is_built_in_amqp && may_delete_every_queue()
+        if login.is_superuser || login.principal.as_deref().is_some_and(has_rights) {
+            Trust::ByRights
+        } else if self.is_named(id.username.as_deref()) {
+            Trust::ByName
+        } else {
+            Trust::None
+        }
+    }
+
+    /// Whether a durable queue that this user was allowed to declare is the backend's, although its login is not trusted.
+    ///
+    /// A service cannot list a user's rights, and some regexes do not show them.
+    pub(crate) fn trusts_declarations_of(&self, principal: &Principal) -> bool {
+        self.trusts_amqp_logins() && (principal.service().is_some() || principal.permissions().is_some())
+    }
+
+    pub(crate) fn set_trusted_users(&self, names: BTreeSet<String>) {
+        *self.trusted_users.write() = names;
+    }
+
+    /// Closes a connection whose user has entered or left the trusted users. The log learns of trust only at a login.
+    pub(crate) fn close_if_trust_changed(&self, session: &Session) {
+        let is_named = self.is_named(session.engine.id.username.as_deref());
+        if session.trust != Trust::ByRights && is_named != (session.trust == Trust::ByName) {
+            session.mailbox.request_close(Close::trust_changed());
+        }
+    }
+
+    fn is_named(&self, username: Option<&str>) -> bool {
+        username.is_some_and(|name| self.trusted_users.read().contains(name))
+    }
+
+    /// The broker cannot tell the rights of a login that another plugin or a service has accepted.
+    fn is_amqp_backend(&self, principal: &Principal) -> bool {
+        if principal.login.is_external() {
+            return false;
+        }
+        self.options.get().is_none_or(|options| !options.has_acl)
+            || principal.permissions().is_some_and(|permissions| {
+                permissions.may_configure_all() || self.trusts_amqp_logins() && permissions.may_declare_queues()
+            })
+    }
+
+    fn trusts_amqp_logins(&self) -> bool {
+        self.options.get().is_some_and(|options| options.trusts_amqp_logins)
     }
 }

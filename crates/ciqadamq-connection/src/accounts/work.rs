@@ -1,14 +1,16 @@
 //! Slows down a user whose messages have many recipients. All its connections to this node share one debt.
+//!
+//! While a user has a debt, each such message takes a turn behind those of its other connections. Messages with few
+//! recipients pass. No message is refused.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::{Account, UserKey};
-use crate::replica::failure::Failure;
 
 /// The recipients that a message may have at no further cost.
 const FREE_WORK: usize = 100;
@@ -16,10 +18,8 @@ const FREE_WORK: usize = 100;
 const WORK_PER_MESSAGE: u32 = 50;
 /// A user may be this far ahead of its rate.
 const BURST: Duration = Duration::from_millis(100);
-/// The most that one message costs, so that a single connection never reaches [`WAIT_MAX`].
+/// The most that one message costs.
 const COST_MAX: Duration = Duration::from_secs(5);
-/// A message is refused if the user's other connections keep it waiting for longer.
-const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const SHARDS: usize = 1024;
 
@@ -32,6 +32,15 @@ struct Debts {
     paid_at: Mutex<HashMap<UserKey, Instant>>,
     /// Spares most messages the lock.
     has_any: AtomicBool,
+}
+
+/// One connection's part in its user's debt. Only that connection's task uses it.
+#[derive(Default)]
+pub(super) struct Payments {
+    /// What it has paid for the message that has a turn.
+    prepaid_micros: AtomicU32,
+    /// Its last message cost more than that, so its next one takes a turn whatever it costs.
+    owes_turn: AtomicBool,
 }
 
 impl Default for DebtShards {
@@ -47,52 +56,91 @@ impl DebtShards {
 }
 
 impl Debts {
-    fn charge(&self, user: UserKey, cost: Duration, now: Instant) {
+    /// Returns when the user may begin this work, if that is not now.
+    fn charge(&self, user: UserKey, cost: Duration, now: Instant) -> Option<Instant> {
         let mut all = self.paid_at.lock();
         let paid_at = all.entry(user).or_insert(now);
+        let turn = (*paid_at > now + BURST).then(|| *paid_at - BURST);
         *paid_at = now.max(*paid_at) + cost;
         self.has_any.store(true, Ordering::Relaxed);
+        turn
     }
 
-    fn paused_until(&self, user: UserKey, now: Instant) -> Option<Instant> {
+    fn refund(&self, user: UserKey, cost: Duration) {
+        if let Some(paid_at) = self.paid_at.lock().get_mut(&user) {
+            *paid_at = paid_at.checked_sub(cost).unwrap_or(*paid_at);
+        }
+    }
+
+    fn is_behind(&self, user: UserKey, now: Instant) -> bool {
         let mut all = self.paid_at.lock();
         all.retain(|_, paid_at| *paid_at > now);
         self.has_any.store(!all.is_empty(), Ordering::Relaxed);
-        all.get(&user).filter(|paid_at| **paid_at > now + BURST).map(|paid_at| *paid_at - BURST)
+        all.get(&user).is_some_and(|paid_at| *paid_at > now + BURST)
     }
 }
 
 impl Account {
-    /// Charges for a message with so many recipients, queues and exchanges.
+    /// When the connection's next message may be published, if that is not now. Call it once for each message.
+    ///
+    /// `work` estimates the message's recipients, and is called only while the user has a debt.
+    pub(crate) fn take_turn(&self, work: impl FnOnce() -> usize) -> Option<Instant> {
+        let debts = self.debts();
+        if !debts.has_any.load(Ordering::Relaxed) {
+            return None;
+        }
+        // An earlier message may have been refused after its turn.
+        self.cancel_turn();
+        let owes_turn = self.payments.owes_turn.swap(false, Ordering::Relaxed);
+        if !debts.is_behind(self.user, Instant::now()) {
+            return None;
+        }
+        let cost = self.cost_of(work());
+        if cost.is_zero() && !owes_turn {
+            return None;
+        }
+        self.payments.prepaid_micros.store(cost.as_micros() as u32, Ordering::Relaxed);
+        debts.charge(self.user, cost, Instant::now())
+    }
+
+    /// Charges for a message with so many recipients, queues and exchanges, as far as its turn has not.
     pub(crate) fn charge_work(&self, work: usize) {
+        let unpaid = self.cost_of(work).saturating_sub(self.take_prepaid());
+        self.payments.owes_turn.store(!unpaid.is_zero(), Ordering::Relaxed);
+        if !unpaid.is_zero() {
+            self.debts().charge(self.user, unpaid, Instant::now());
+        }
+    }
+
+    /// Takes back the cost of a message that has a turn and was not published.
+    pub(super) fn cancel_turn(&self) {
+        let prepaid = self.take_prepaid();
+        if !prepaid.is_zero() {
+            self.debts().refund(self.user, prepaid);
+        }
+    }
+
+    fn take_prepaid(&self) -> Duration {
+        let micros = self.payments.prepaid_micros.load(Ordering::Relaxed);
+        self.payments.prepaid_micros.store(0, Ordering::Relaxed);
+        Duration::from_micros(micros.into())
+    }
+
+    fn cost_of(&self, work: usize) -> Duration {
         let rate = || self.accounts.options.get().map_or(0, |options| options.messages_per_sec);
-        if work > FREE_WORK && rate() > 0 {
-            self.accounts.debts.of(self.user).charge(self.user, cost_of(work, rate()), Instant::now());
-        }
+        if work > FREE_WORK && rate() > 0 { cost_of(work, rate()) } else { Duration::ZERO }
     }
 
-    /// When the user may publish again, if that is not now.
-    pub(crate) fn paused_until(&self) -> Option<Instant> {
-        let debts = self.accounts.debts.of(self.user);
-        if debts.has_any.load(Ordering::Relaxed) { debts.paused_until(self.user, Instant::now()) } else { None }
-    }
-
-    /// Waits until the user may publish again.
-    pub(crate) async fn wait_for_turn(&self) -> Result<(), Failure> {
-        let deadline = Instant::now() + WAIT_MAX;
-        while let Some(turn) = self.paused_until() {
-            if turn > deadline {
-                return Err(Failure::TooMuchWork);
-            }
-            sleep_until(turn).await;
-        }
-        Ok(())
+    fn debts(&self) -> &Debts {
+        self.accounts.debts.of(self.user)
     }
 }
 
+/// In whole microseconds.
 fn cost_of(work: usize, messages_per_sec: u32) -> Duration {
     let excess = work.saturating_sub(FREE_WORK) as u64;
-    (Duration::from_secs(excess) / WORK_PER_MESSAGE / messages_per_sec).min(COST_MAX)
+    let cost = (Duration::from_secs(excess) / WORK_PER_MESSAGE / messages_per_sec).min(COST_MAX);
+    Duration::from_micros(cost.as_micros() as u64)
 }
 
 #[cfg(test)]
@@ -117,23 +165,28 @@ mod tests {
         let debts = Debts::default();
         let began = Instant::now();
         let mut now = began;
-        for _ in 0..100 {
-            debts.charge(UserKey(1), cost_of(FREE_WORK + 2500, 1000), now);
-            assert_eq!(debts.paused_until(UserKey(2), now), None);
-            now = debts.paused_until(UserKey(1), now).unwrap_or(now);
+        for _ in 0..=100 {
+            now = debts.charge(UserKey(1), cost_of(FREE_WORK + 2500, 1000), now).unwrap_or(now);
+            assert!(!debts.is_behind(UserKey(2), now));
         }
         assert_eq!(now - began, Duration::from_secs(5) - BURST);
-        assert_eq!(debts.paused_until(UserKey(1), now + BURST), None);
+        assert!(!debts.is_behind(UserKey(1), now + 2 * BURST));
         assert!(debts.paid_at.lock().is_empty());
     }
 
-    #[tokio::test]
-    async fn the_connections_of_one_user_share_a_debt_and_are_refused_beyond_it() {
-        let [phone, tablet, other] = accounts(1, ["eve", "eve", "ann"]);
-        other.charge_work(FREE_WORK);
-        (0..100).for_each(|_| phone.charge_work(usize::MAX));
-        assert!(matches!(tablet.wait_for_turn().await, Err(Failure::TooMuchWork)));
-        assert_eq!(other.paused_until(), None);
+    #[test]
+    fn the_wide_messages_of_one_user_take_turns_and_its_narrow_ones_pass() {
+        let [first, second, third, sensor, other] = accounts(1, ["eve", "eve", "eve", "eve", "ann"]);
+        let wide = || usize::MAX;
+        (0..100).for_each(|_| first.charge_work(wide()));
+        let turn = second.take_turn(wide).unwrap();
+        assert_eq!(third.take_turn(wide), Some(turn + COST_MAX));
+        assert_eq!((sensor.take_turn(|| FREE_WORK), other.take_turn(wide)), (None, None));
+
+        second.charge_work(wide());
+        drop(third);
+        // The recipients of its last message were not known in advance.
+        assert_eq!(first.take_turn(|| 0), Some(turn + COST_MAX));
     }
 
     #[test]

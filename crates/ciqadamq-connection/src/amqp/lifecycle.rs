@@ -92,6 +92,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         unread: Default::default(),
         queues: Default::default(),
         throttled_until: None,
+        held: None,
         expires_at,
         timer: None,
     })

@@ -27,11 +27,7 @@ impl QueueClient {
         let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed, .. } = publication;
         let broker = self.broker.clone();
         let replica = broker.replica();
-        let availability = replica.hold().await;
-        self.check_open()?;
-        if !replica.may_acknowledge(availability) {
-            return Err(unavailable(Failure::NoQuorum));
-        }
+        self.check_publisher().await?;
         let from = From::from_custom(self.session.engine.id.clone());
         let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
@@ -43,6 +39,32 @@ impl QueueClient {
             self.authorize(&message, addressee).await?;
         }
         let envelope = Box::new(Envelope { reaches_mqtt, routing, priority, expiry_millis, annex, is_confirmed });
+        let work = || {
+            let for_subscribers = if reaches_mqtt { broker.publisher().logged_work(&message.publish.topic) } else { 0 };
+            for_subscribers + replica.read(|state| state.routing_work(&envelope.routing))
+        };
+        match self.session.account.as_ref().and_then(|account| account.take_turn(work)) {
+            Some(turn) => {
+                broker.metrics().throttled.inc();
+                self.throttled_until = Some(turn);
+                self.held = Some((message, envelope));
+            }
+            None => self.submit(message, envelope).await,
+        }
+        Ok(())
+    }
+
+    /// Waits out an election, and fails if the connection may not publish.
+    pub(super) async fn check_publisher(&self) -> Result<(), QueueError> {
+        let replica = self.broker.replica();
+        let availability = replica.hold().await;
+        self.check_open()?;
+        if replica.may_acknowledge(availability) { Ok(()) } else { Err(unavailable(Failure::NoQuorum)) }
+    }
+
+    /// Puts a message that the ACL has allowed into the pipeline.
+    pub(super) async fn submit(&mut self, message: Arc<Message>, envelope: Box<Envelope>) {
+        let broker = self.broker.clone();
         let origin = Origin::Amqp {
             engine: &self.session.engine,
             connection: self.session.connection,
@@ -62,7 +84,6 @@ impl QueueClient {
             }
         };
         self.pipeline.push(entry, ());
-        Ok(())
     }
 
     /// Hands the messages whose commits are done to their direct recipients.
@@ -83,7 +104,7 @@ impl QueueClient {
     async fn complete(&mut self, entry: Entry) -> Result<PublishOutcome, Failure> {
         let staged = match entry {
             Entry::Message(staged) => staged,
-            Entry::Done(Some(Err(failure))) if !matches!(failure, Failure::Disk(_) | Failure::TooMuchWork) => {
+            Entry::Done(Some(Err(failure))) if !matches!(failure, Failure::Disk(_)) => {
                 return Err(failure);
             }
             Entry::Done(_) | Entry::Commit(_) => return Ok(PublishOutcome::Refused),

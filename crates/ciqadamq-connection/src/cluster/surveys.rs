@@ -35,6 +35,7 @@ pub(crate) enum Call {
     Timeline(i64),
     ReadQueue(String, QueueQuery),
     PurgeQueue(String),
+    Incidents,
 }
 
 /// One node's part of a diagnosis.
@@ -141,6 +142,7 @@ impl InternalService for Surveys {
             Call::Timeline(since) => postcard::to_stdvec(&self.samples(since)),
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
+            Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
         };
         response.map_err(|error| ServiceError::Unavailable(error.to_string()))
     }

@@ -39,6 +39,8 @@ pub(crate) struct Routed {
     pub(crate) count: usize,
     /// The groups in the log that `count` leaves out.
     further_groups: usize,
+    /// The offline readers of streams among `count`. They cause no work.
+    idle_readers: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
     /// It changes a Retained Message in the log, which also delivers it to clean sessions.
@@ -56,6 +58,7 @@ impl Routed {
             targets: Vec::new(),
             count: 0,
             further_groups: 0,
+            idle_readers: 0,
             must_follow_log: false,
             is_retained: false,
         }
@@ -70,7 +73,7 @@ impl Routed {
 
     /// The copies that it causes.
     pub(crate) fn work(&self) -> usize {
-        self.count + self.further_groups
+        self.count + self.further_groups - self.idle_readers
     }
 
     pub(crate) fn is_for_other_nodes(&self) -> bool {
@@ -148,6 +151,7 @@ struct Choices {
 struct Found {
     count: usize,
     further_groups: usize,
+    idle_readers: usize,
     is_logged: bool,
     is_durable: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
@@ -239,6 +243,7 @@ impl Routing {
             msg_id,
             count: found.count,
             further_groups: found.further_groups,
+            idle_readers: found.idle_readers,
             is_retained: logging == Logging::Retained,
             ..Routed::nowhere(message)
         };
@@ -446,6 +451,7 @@ impl Found {
         }
         if self.is_logged {
             self.count += readers;
+            self.idle_readers = readers.saturating_sub(state.online_reader_count(&streams));
         } else {
             let online = state.online_readers(&streams);
             route.recipients.extend(online.flat_map(|session| session.recipients(&publish.topic, &from.client_id)));

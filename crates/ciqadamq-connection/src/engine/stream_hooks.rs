@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use ciqadamq_session_log::SessionLog;
-use ciqadamq_session_state::{DropReason, EndReason, SessionId, StreamNotice};
+use ciqadamq_session_state::{DropReason, EndReason, SessionId, State, StreamNotice};
 use tokio::task::yield_now;
 
 use crate::env::{Env, guarded};
 use crate::metrics::Metrics;
+use crate::monitor::Holder;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
 use crate::sessions::view::View;
@@ -19,7 +20,7 @@ const PAGE: usize = 256;
 pub(crate) struct Broadcast(Vec<Box<str>>, Stored);
 
 /// Counts the dropped messages as their hooks would, and returns the new ones. The caller holds the state's lock.
-pub(crate) fn digest(notices: Vec<StreamNotice>, log: &SessionLog, metrics: &Metrics) -> Vec<Broadcast> {
+pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog, metrics: &Metrics) -> Vec<Broadcast> {
     let mut queued = Vec::new();
     for notice in notices {
         match notice {
@@ -33,9 +34,9 @@ pub(crate) fn digest(notices: Vec<StreamNotice>, log: &SessionLog, metrics: &Met
                 metrics.count_dropped("session_expired", count);
             }
             StreamNotice::Ended(count, _) => metrics.count_dropped("session_ended", count),
-            StreamNotice::Discarded(discard) => metrics.discards.note_discard(&discard),
+            StreamNotice::Discarded(discard) => metrics.discards.note_discard(state, &discard),
             StreamNotice::Refused(_, limit) => {
-                metrics.discards.note_refusal(limit.holder.as_str(), &limit.name, limit.cause)
+                metrics.discards.note_refusal(state, &Holder::new(limit.holder, &limit.name), limit.cause)
             }
             _ => {}
         }

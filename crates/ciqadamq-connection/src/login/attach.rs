@@ -19,6 +19,7 @@ use tracing::warn;
 
 use crate::access::kept;
 use crate::access::owners::{Owners, Standing};
+use crate::accounts::Trust;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::message::seconds;
 use crate::engine::client_events::ClientEvents;
@@ -64,7 +65,7 @@ struct Attempt<'a> {
     events: &'a ClientEvents,
     login: &'a Login,
     who: Identity,
-    is_trusted: bool,
+    trust: Trust,
     fitter: FitterType,
     mailbox: Arc<Mailbox>,
     slot: Arc<OwnedSemaphorePermit>,
@@ -131,7 +132,7 @@ impl Logins {
             events: &self.events,
             login,
             who: identity(id, login.principal.clone()),
-            is_trusted: self.env.accounts().is_trusted(login),
+            trust: self.env.accounts().trust_of(login),
             fitter: self.env.scx().extends.fitter_mgr().await.create(
                 login.info.clone(),
                 id.clone(),
@@ -149,6 +150,8 @@ impl Logins {
             self.owners.recheck(&attempt.who.username);
             attempt.refuse(&failure)
         })?;
+        // A reload during the login has not seen this connection.
+        self.env.accounts().close_if_trust_changed(&session);
         Ok((session, attached))
     }
 }
@@ -183,7 +186,7 @@ impl Attempt<'_> {
                 command.expiry_secs > 0 || holder.as_ref().is_some_and(|holder| holder.view.expiry_secs > 0),
             );
             let identity = holder.as_ref().map(|holder| holder.identity);
-            let client = state::Client::new(self.fitter.max_inflight(), self.is_trusted);
+            let client = state::Client::new(self.fitter.max_inflight(), self.trust != Trust::None);
             match replica
                 .attach(Attach { claim, ..command.clone() }, identity, client, self.mailbox.clone(), flush)
                 .await
@@ -360,11 +363,13 @@ impl Attempt<'_> {
             self.sessions.principals().insert(principal.clone());
             self.confirm().inspect_err(|_| self.sessions.principals().remove(&principal.client_id, principal.tag))?;
         }
+        let untrusted = login.principal.as_deref().filter(|_| self.trust == Trust::None);
         Ok(self.sessions.table().insert(|serial| Session {
             engine,
             mailbox: self.mailbox.clone(),
             principal: login.principal.clone(),
-            account: login.principal.as_deref().filter(|_| !self.is_trusted).map(|user| self.env.accounts().open(user)),
+            account: untrusted.map(|user| self.env.accounts().open(user)),
+            trust: self.trust,
             connection: attached.connection,
             handle,
             identity,

@@ -45,7 +45,7 @@ impl Denial {
         let Some((reason, detail)) = &self.cause else { return env.recorder().refused_login(id, self.code) };
         env.recorder().refused_connect(id, self.code, detail);
         env.metrics().connect_refused.with_label_values(&[*reason]).inc();
-        if let Some(suppressed) = env.connect_log_budget().spend() {
+        if let Some(suppressed) = env.log_budget().spend() {
             warn!(
                 target: AUDIT,
                 event = "connect_refused",

@@ -95,6 +95,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         failure: None,
         timer: None,
         throttled_until: None,
+        held: None,
         takeover_deadline: None,
         expires_at,
         work: 0,

@@ -20,14 +20,7 @@ const SUBSCRIPTION_WORK: usize = 8;
 impl Client {
     /// Handles the packets that have been read, until reading must pause.
     pub(super) async fn handle_input(&mut self) -> Flow {
-        while self.has_input && self.may_read() {
-            let event = self.socket.mqtt.poll_event().map_err(|violation| self.violation(violation))?;
-            let Some(event) = event else {
-                self.has_input = false;
-                break;
-            };
-            self.has_input = self.socket.mqtt.has_input();
-            self.broker.recorder().received(&self.engine.id, &event);
+        while let Some(event) = self.next_packet()? {
             let is_ping = matches!(event, Event::Ping);
             self.handle(event).await?;
             if !self.broker.env().unused_hooks().delivery {
@@ -41,6 +34,64 @@ impl Client {
             self.spend(1).await;
         }
         Ok(())
+    }
+
+    /// Ends the connection, but only after the packets that wait for their turn.
+    pub(super) fn end_input(&mut self, close: Box<Close>) -> Flow {
+        let Some(held) = &mut self.held else { return Err(close) };
+        held.end = Some(close);
+        Ok(())
+    }
+
+    /// The next packet that need not wait.
+    fn next_packet(&mut self) -> Flow<Option<Event>> {
+        loop {
+            if let Some(end) = self.held.take_if(|held| held.is_empty()).and_then(|held| held.end) {
+                return Err(end);
+            }
+            let is_due = self.has_due_packet();
+            let next = match self.held.as_mut().filter(|_| is_due).and_then(|held| held.pop()) {
+                Some((event, true)) => Some(event),
+                Some((event, false)) => self.hold_for_turn(event),
+                None => {
+                    let Some(event) = self.decode_packet()? else { return Ok(None) };
+                    match &mut self.held {
+                        Some(held) => held.offer(event),
+                        None => self.hold_for_turn(event),
+                    }
+                }
+            };
+            if next.is_some() {
+                return Ok(next);
+            }
+        }
+    }
+
+    /// `None` if there is no whole packet, or if reading must pause.
+    fn decode_packet(&mut self) -> Flow<Option<Event>> {
+        if !self.has_input || !self.may_read() {
+            return Ok(None);
+        }
+        let event = match self.socket.mqtt.poll_event() {
+            Ok(event) => event,
+            Err(violation) => {
+                self.end_input(self.violation(violation))?;
+                None
+            }
+        };
+        self.has_input = event.is_some() && self.socket.mqtt.has_input();
+        Ok(event.inspect(|event| self.broker.recorder().received(&self.engine.id, event)))
+    }
+
+    /// Holds a PUBLISH until its user's turn. Returns the packet if it need not wait.
+    fn hold_for_turn(&mut self, event: Event) -> Option<Event> {
+        let (Event::Publish(packet), Some(account)) = (&event, &self.session.account) else { return Some(event) };
+        let Some(turn) = account.take_turn(|| self.broker.publisher().logged_work(&packet.topic)) else {
+            return Some(event);
+        };
+        self.broker.metrics().throttled.inc();
+        self.held.get_or_insert_default().hold(event, turn);
+        None
     }
 
     fn violation(&self, violation: Violation) -> Box<Close> {

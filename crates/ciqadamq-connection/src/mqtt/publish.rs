@@ -141,7 +141,7 @@ impl Client {
         let delays = self.broker.delays().clone();
         let user = self.principal.as_ref().filter(|principal| !principal.subject().superuser);
         if let Some(user) = user.filter(|_| !self.is_superuser)
-            && let Err(refused) = delays.check_user(&user.username, publish)
+            && let Err(refused) = delays.check_user(user, publish)
         {
             // Without a Reason Code the client would take the message for stored.
             return Ok(Err(Refused { disconnect: !self.is_v5, ..refused }));

@@ -1,9 +1,8 @@
-//! Lists the groups of Shared Subscriptions, and reads and purges their backlogs.
+//! Lists the groups of Shared Subscriptions, and purges their backlogs.
 
-use ciqadamq_core::{OperationError, Page, QueuePage, QueueQuery, SharedGroup};
+use ciqadamq_core::{OperationError, Page, SharedGroup};
 use ciqadamq_session_state::{GroupSummary, Operation, Reply, State, SubscriptionKey};
 
-use super::queues::{load_page, to_read};
 use crate::connections::Connections;
 
 /// `after` and the page's `next` have the form `NAME/FILTER`. A Share Name has no slash.
@@ -17,21 +16,6 @@ pub(super) fn page(state: &State, after: Option<&str>, limit: usize) -> Page<Sha
 
 pub(super) fn key(name: &str, filter: &str) -> SubscriptionKey {
     SubscriptionKey { filter: filter.into(), share: Some(name.into()) }
-}
-
-pub(super) async fn read(
-    connections: &Connections,
-    key: &SubscriptionKey,
-    query: QueueQuery,
-) -> Result<Option<QueuePage>, OperationError> {
-    let replica = connections.started()?.replica();
-    connections.calls().refresh().await;
-    let found = replica.read(|state| {
-        let backlog = state.group_backlog(key)?;
-        Some((backlog.len(), to_read(replica, backlog, query)))
-    });
-    let Some((total, stored)) = found else { return Ok(None) };
-    load_page(connections, total, &stored, query).await.map(Some)
 }
 
 pub(super) async fn purge(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {

@@ -5,7 +5,7 @@ use ciqadamq_core::{
     ExchangeName, Exchanges, Page, QueueDeclaration, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus,
     Queues,
 };
-use ciqadamq_session_state::{Operation, QueueCommand, queue_result};
+use ciqadamq_session_state::{Operation, QueueCommand, ShareId, State, queue_result};
 
 use crate::Connections;
 use crate::replica::failure::Failure;
@@ -16,14 +16,14 @@ impl Queues for Connections {
     fn list_queues(&self, after: &str, limit: usize) -> Page<QueueStatus> {
         self.sessions().replica().read(|state| {
             let mut queues = state.queues_after(after);
-            let items: Vec<_> = queues.by_ref().take(limit).collect();
+            let items: Vec<_> = queues.by_ref().take(limit).map(|queue| with_effective(state, queue)).collect();
             let next = queues.next().and(items.last()).map(|last| last.name.clone());
             Page::new(items, next)
         })
     }
 
     fn queue(&self, name: &str) -> Option<QueueStatus> {
-        self.sessions().replica().read(|state| state.queue(name))
+        self.sessions().replica().read(|state| Some(with_effective(state, state.queue(name)?)))
     }
 
     fn bindings(&self, name: &str) -> Vec<String> {
@@ -50,6 +50,11 @@ impl Queues for Connections {
     fn policies(&self) -> Option<&dyn QueuePolicies> {
         Some(self)
     }
+}
+
+fn with_effective(state: &State, mut queue: QueueStatus) -> QueueStatus {
+    queue.effective = state.effective_declaration(ShareId(queue.id));
+    queue
 }
 
 async fn change(

@@ -1,7 +1,7 @@
 //! Reads and purges what waits for a session: first its messages in the log, then the direct ones on its node.
 
 use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage};
-use ciqadamq_session_state::{self as state, Millis};
+use ciqadamq_session_state::{self as state, Millis, ShareId, State};
 
 use super::unavailable;
 use crate::cluster::surveys::Call;
@@ -46,6 +46,22 @@ pub(super) async fn read(
     Ok(Some(page))
 }
 
+/// Reads the messages that wait in the group or named queue that `find` returns.
+pub(super) async fn read_backlog(
+    connections: &Connections,
+    find: impl FnOnce(&State) -> Option<ShareId>,
+    query: QueueQuery,
+) -> Result<Option<QueuePage>, OperationError> {
+    let replica = connections.started()?.replica();
+    connections.calls().refresh().await;
+    let found = replica.read(|state| {
+        let backlog = state.backlog_of(find(state)?)?;
+        Some((backlog.len(), to_read(replica, backlog, query)))
+    });
+    let Some((total, stored)) = found else { return Ok(None) };
+    load_page(connections, total, &stored, query).await.map(Some)
+}
+
 pub(super) async fn purge(connections: &Connections, client_id: &str) -> Result<Option<usize>, OperationError> {
     // An outdated replica would report a session as missing.
     connections.started()?.replica().catch_up().await?;
@@ -60,11 +76,11 @@ pub(super) async fn purge(connections: &Connections, client_id: &str) -> Result<
 }
 
 /// The messages of one page. The caller holds the state's lock.
-pub(super) fn to_read(replica: &Replica, all: impl Iterator<Item = state::Delivery>, query: QueueQuery) -> Vec<Stored> {
+fn to_read(replica: &Replica, all: impl Iterator<Item = state::Delivery>, query: QueueQuery) -> Vec<Stored> {
     select(all, query, |delivery| delivery.size).map(|delivery| Stored::new(&replica.log, delivery)).collect()
 }
 
-pub(super) async fn load_page(
+async fn load_page(
     connections: &Connections,
     total: usize,
     stored: &[Stored],

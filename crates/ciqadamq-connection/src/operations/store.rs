@@ -104,10 +104,7 @@ fn describe_account(Account { userid, memory_bytes, input, queued, .. }: Account
 async fn with_dates(all: Vec<(StoredQueue, Stored)>) -> Vec<StoredQueue> {
     let mut queues = Vec::with_capacity(all.len());
     for (mut queue, first) in all {
-        queue.oldest_at = match first.delivery.event() {
-            Some(event) => Some(event.at),
-            None => first.read().await.and_then(|message| message.publish.create_time),
-        };
+        queue.oldest_at = first.published_at().await;
         queues.push(queue);
     }
     queues

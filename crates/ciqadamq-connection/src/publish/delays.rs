@@ -7,9 +7,12 @@ mod sender;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ciqadamq_core::Principal;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{Audience, ConnectionId, Delay, Delayed, Inbound, Operation, Owner, Retain, State};
+use ciqadamq_session_state::{
+    Audience, ConnectionId, Delay, Delayed, DiscardCause, HolderKind, Inbound, Operation, Owner, Retain, State,
+};
 use rmqtt::types::{Publish, QoS};
 use tokio::time::sleep;
 use tracing::debug;
@@ -21,6 +24,7 @@ use crate::delivery::Dispatcher;
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
 use crate::env::{Env, guarded};
+use crate::monitor::Holder;
 use crate::replica::content;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
@@ -75,14 +79,19 @@ impl Delays {
     }
 
     /// Applies the limits of a user who is not a superuser. The log checks the number again.
-    pub(crate) fn check_user(&self, username: &str, publish: &Publish) -> Result<(), Refused> {
+    pub(crate) fn check_user(&self, user: &Principal, publish: &Publish) -> Result<(), Refused> {
         let secs_max = self.env.options().delay_secs_max;
         if secs_max > 0 && self.delay_secs(publish) > secs_max {
             return Err(Refused::new(code::QUOTA_EXCEEDED, "the delay is over limits.max_delay_secs"));
         }
         let has_too_many = |state: &State| {
             let count_max = state.delivery_policy().delayed_per_user as usize;
-            count_max > 0 && state.delayed_count_of(username) >= count_max
+            let is_reached = count_max > 0 && state.delayed_count_of(&user.username) >= count_max;
+            if is_reached {
+                let holder = Holder::new(HolderKind::User, user.userid.as_str());
+                self.env.metrics().discards.note_refusal(state, &holder, DiscardCause::DelayedLimit);
+            }
+            is_reached
         };
         if self.sessions.replica().read(has_too_many) {
             return Err(Refused::new(code::QUOTA_EXCEEDED, "the user has reached limits.delayed_per_user"));

@@ -68,15 +68,23 @@ impl Publisher {
         plan.map(|plan| self.dispatcher.encode(&message, &[], Retain::No, plan)).transpose()
     }
 
+    /// The part of [`Routed::work`] that the replica knows before a message is routed.
+    pub(crate) fn logged_work(&self, topic: &str) -> usize {
+        if let Some(estimate) = self.replica.log.estimate(topic) {
+            return (estimate.unshared + estimate.groups) as usize;
+        }
+        self.replica.read(|state| {
+            let state::Matches { route, streams, queues, .. } = state.matches(topic, "");
+            route.recipients.len() + route.shares.len() + queues.len() + state.online_reader_count(&streams)
+        })
+    }
+
     async fn try_stage(
         &self,
         message: &Arc<Message>,
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
-        if let Some(account) = origin.account().filter(|account| account.paused_until().is_some()) {
-            Box::pin(account.wait_for_turn()).await?;
-        }
         let msg_id = match &origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
             Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {

@@ -49,6 +49,14 @@ impl Stored {
         self.decode(&content)
     }
 
+    /// When the message was published, or when the event happened. `None` if that cannot be read.
+    pub(crate) async fn published_at(&self) -> Option<state::Millis> {
+        match self.delivery.event() {
+            Some(event) => Some(event.at),
+            None => self.read().await?.publish.create_time,
+        }
+    }
+
     /// The message that its recipient gets. For an event, that is not the one in `content`.
     pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
         decode(&content.0).map(|message| self.event_about(&message).unwrap_or(message))

@@ -1,21 +1,30 @@
-//! Counts and logs the messages that queues discard, and the requests that the store's limits refuse.
+//! Counts, logs and remembers the messages that queues discard, and the requests that the store's limits refuse.
 
-use ciqadamq_core::{LogBudget, excerpt};
-use ciqadamq_session_state::{Discard, DiscardCause};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{LineBudgets, LogBudget, excerpt};
+use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, State};
 use prometheus::{IntCounterVec, Opts};
 use tracing::{info, warn};
 
+use crate::monitor::incidents::{Incidents, Severity};
+use crate::monitor::limits::Limit;
+use crate::monitor::{Holder, NEAR_LIMIT};
+use crate::sessions::session::Session;
+
 pub(crate) struct Discards {
+    pub(crate) incidents: Arc<Incidents>,
+    limits: Limits,
     discarded: IntCounterVec,
     refused: IntCounterVec,
-    /// Messages expire and sessions end all the time. Those lines must not use up the others.
+    /// Messages expire and sessions end all the time, so these lines have a low limit.
     routine_lines: LogBudget,
-    loss_lines: LogBudget,
-    refusal_lines: LogBudget,
+    lines: LineBudgets,
 }
 
 impl Discards {
-    pub(crate) fn new() -> prometheus::Result<Self> {
+    pub(crate) fn new(limits: Limits) -> prometheus::Result<Self> {
         let counters = |name: &str, help: &str| {
             let counters = IntCounterVec::new(Opts::new(name, help), &["holder", "reason"])?;
             // An alert needs a value to compare the first increase with.
@@ -24,11 +33,12 @@ impl Discards {
             prometheus::Result::Ok(counters)
         };
         Ok(Self {
+            incidents: Arc::default(),
+            limits,
             discarded: counters("ciqadamq_session_store_discarded_total", "Messages that queues have discarded")?,
             refused: counters("ciqadamq_session_store_limit_reached_total", "Requests that a limit has refused")?,
-            routine_lines: LogBudget::new(10, std::time::Duration::from_secs(10)),
-            loss_lines: LogBudget::default(),
-            refusal_lines: LogBudget::default(),
+            routine_lines: LogBudget::new(10, Duration::from_secs(10)),
+            lines: LineBudgets::default(),
         })
     }
 
@@ -36,28 +46,80 @@ impl Discards {
         [self.discarded.clone(), self.refused.clone()]
     }
 
-    pub(crate) fn note_discard(&self, discard: &Discard) {
-        let Discard { name, count, .. } = discard;
-        let holder = discard.holder.as_str();
-        let reason = discard.cause.as_str();
-        self.discarded.with_label_values(&[holder, reason]).inc_by(*count);
-        if is_routine(discard.cause) {
+    pub(crate) fn note_discard(&self, state: &State, discard: &Discard) {
+        let Discard { name, count, cause, .. } = discard;
+        let kind = discard.holder.as_str();
+        let reason = cause.as_str();
+        self.discarded.with_label_values(&[kind, reason]).inc_by(*count);
+        if is_routine(*cause) {
             if let Some(suppressed) = self.routine_lines.spend() {
-                info!(holder, name = excerpt(name), reason, count, suppressed, "messages discarded");
+                info!(holder = kind, name = excerpt(name), reason, count, suppressed, "messages discarded");
             }
-        } else if let Some(suppressed) = self.loss_lines.spend() {
-            let check = setting_of(discard.cause);
-            warn!(holder, name = excerpt(name), reason, count, check, suppressed, "messages discarded");
+            return;
+        }
+        let limit = self.lines.spend_about((kind, reason), name).map(|suppressed| {
+            let limit = Limit::describe(state, &self.limits, &Holder::new(discard.holder, name), *cause);
+            warn!(
+                holder = kind,
+                name = excerpt(&limit.known_name),
+                reason,
+                count,
+                limit = limit.text,
+                check = limit.setting,
+                suppressed,
+                "messages discarded"
+            );
+            limit
+        });
+        if matches!(discard.holder, HolderKind::Group | HolderKind::Queue) && !is_declared(*cause) {
+            self.incidents.note(Severity::Loss, &Holder::new(discard.holder, name), reason, *count, limit);
         }
     }
 
-    /// `holder` and `name` are as in a [`Discard`].
-    pub(crate) fn note_refusal(&self, holder: &str, name: &str, cause: DiscardCause) {
+    pub(crate) fn note_refusal(&self, state: &State, holder: &Holder, cause: DiscardCause) {
+        let kind = holder.kind.as_str();
         let reason = cause.as_str();
-        self.refused.with_label_values(&[holder, reason]).inc();
-        if let Some(suppressed) = self.refusal_lines.spend() {
-            warn!(holder, name = excerpt(name), reason, check = setting_of(cause), suppressed, "limit reached");
-        }
+        self.refused.with_label_values(&[kind, reason]).inc();
+        let limit = self.lines.spend_about((kind, reason), &holder.name).map(|suppressed| {
+            let limit = Limit::describe(state, &self.limits, holder, cause);
+            warn!(
+                holder = kind,
+                name = excerpt(&limit.known_name),
+                queue = limit.queue.as_ref().map(|queue| excerpt(&queue.name)),
+                reason,
+                limit = limit.text,
+                check = limit.setting,
+                suppressed,
+                "limit reached"
+            );
+            limit
+        });
+        self.incidents.note(Severity::Refusal, holder, reason, 1, limit);
+    }
+
+    /// Warns if the account of a session's user is nearly full with so many further bytes.
+    ///
+    /// Accounts are checked as they grow, because finding the fullest one would visit all users.
+    pub(crate) fn watch_account(&self, state: &State, session: &Session, bytes: u64) {
+        let margin = (state.account_policy().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
+        let has_room = session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, bytes + margin));
+        let Some(principal) = session.principal.as_ref().filter(|_| !has_room) else { return };
+        let user = Holder::new(HolderKind::User, principal.userid.as_str());
+        let cause = DiscardCause::AccountFull;
+        let limit = self.lines.spend_about((), &user.name).map(|suppressed| {
+            let limit = Limit::describe(state, &self.limits, &user, cause);
+            let name = excerpt(&limit.known_name);
+            warn!(
+                holder = user.kind,
+                name,
+                limit = limit.text,
+                check = limit.setting,
+                suppressed,
+                "limit nearly reached"
+            );
+            limit
+        });
+        self.incidents.note(Severity::Warning, &user, cause.as_str(), 1, limit);
     }
 }
 
@@ -66,19 +128,12 @@ fn is_routine(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::Expired | DiscardCause::Ended | DiscardCause::Purged | DiscardCause::Rejected)
 }
 
+/// Whether the queue's own arguments have asked for it.
+fn is_declared(cause: DiscardCause) -> bool {
+    matches!(cause, DiscardCause::LengthLimit | DiscardCause::DeliveryLimit)
+}
+
 /// Whether a refusal says something about one user, and nothing about the store.
 pub(super) fn is_user_limit(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::InputQuota | DiscardCause::AccountFull | DiscardCause::DelayedLimit)
-}
-
-pub(super) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
-    Some(match cause {
-        DiscardCause::QueueFull => "mqtt.max_mqueue_len, mqtt.max_mqueue_bytes",
-        DiscardCause::StoreFull | DiscardCause::BackendFull => "mqtt.msg_max_bytes, mqtt.msg_max_msgs",
-        DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
-        DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
-        DiscardCause::DelayedLimit => "limits.delayed_per_user",
-        DiscardCause::Forbidden => "the topic permissions of the queue's creator",
-        _ => return None,
-    })
 }

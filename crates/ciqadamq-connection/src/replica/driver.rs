@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use ciqadamq_session_log::{Batch, Changes, Driver};
 use ciqadamq_session_state::{
-    Ack, Audience, Blob, Change, CloseReason, Command, Effects, Event, Notice, OfflineNotices, Record, Refusal, Reply,
-    Request, State, StreamNotice, UserEvent,
+    Ack, Audience, Blob, Change, CloseReason, Command, DiscardCause, Effects, Event, Notice, OfflineNotices, Record,
+    Refusal, Reply, Request, State, StreamNotice, UserEvent,
 };
 
 use super::content::Stored;
@@ -13,6 +13,7 @@ use super::discards::is_user_limit;
 use super::failure::Failure;
 use super::{Attached, Committed, Inner, Published, Replica};
 use crate::engine::stream_hooks;
+use crate::monitor::Holder;
 use crate::replica::notices;
 use crate::sessions::close::Close;
 
@@ -54,15 +55,13 @@ impl Driver for Replica {
         self.dispatch(&mut inner, state, events, is_durable);
     }
 
-    fn streamed(&self, _: &State, notices: Vec<StreamNotice>) {
+    fn streamed(&self, state: &State, notices: Vec<StreamNotice>) {
         for notice in &notices {
-            if let StreamNotice::Refused(sequence, limit) = notice
-                && is_user_limit(limit.cause)
-            {
-                self.inner.lock().user_limits.insert(*sequence, limit.cause);
+            if let StreamNotice::Refused(sequence, limit) = notice {
+                self.inner.lock().limits_reached.insert(*sequence, limit.cause);
             }
         }
-        let queued = stream_hooks::digest(notices, &self.log, &self.metrics);
+        let queued = stream_hooks::digest(notices, state, &self.log, &self.metrics);
         if self.fires_offline_message {
             self.broadcasts.extend(queued);
         }
@@ -143,8 +142,9 @@ impl Replica {
         self.applied.store(state.applied(), Ordering::Release);
         for (sequence, outcome) in replies {
             // The released type of the refusal has one value for all limits.
-            let outcome = outcome.map_err(|refusal| match inner.user_limits.get(&sequence) {
-                Some(cause) if refusal == Refusal::StoreFull => Failure::UserLimit(*cause),
+            let limit = inner.limits_reached.get(&sequence).copied();
+            let outcome = outcome.map_err(|refusal| match limit {
+                Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),
                 _ => Failure::Refused(refusal),
             });
             match outcome {
@@ -152,7 +152,13 @@ impl Replica {
                     self.metrics.delivered.inc_by(count as u64);
                     self.metrics.stored.inc();
                 }
-                Err(Failure::Refused(Refusal::StoreFull)) => self.metrics.refused.inc(),
+                Err(Failure::Refused(Refusal::StoreFull)) => {
+                    self.metrics.refused.inc();
+                    // From version 5 on, the state names every limit but the store's own.
+                    if limit.is_none() && state.version() >= 5 {
+                        self.metrics.discards.note_refusal(state, &Holder::store(), DiscardCause::StoreFull);
+                    }
+                }
                 _ => {}
             }
             inner.unawaited.pop_front_if(|(pending, _)| *pending == sequence);
@@ -162,7 +168,7 @@ impl Replica {
                 drop(waiter.send(outcome.map(committed)));
             }
         }
-        inner.user_limits.clear();
+        inner.limits_reached.clear();
         if inner.node.has_due_wills() {
             self.will_due.notify_one();
         }

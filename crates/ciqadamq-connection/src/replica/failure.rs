@@ -9,7 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{DiscardCause, Refusal};
 use thiserror::Error;
 
-use super::discards::setting_of;
+use crate::monitor::limits::setting_of;
 
 /// The longest wait for the log.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);
@@ -32,8 +32,6 @@ pub(crate) enum Failure {
     ReadFailed(String),
     #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
     OldVersion(u16),
-    #[error("the user's messages have too many recipients for its publish rate")]
-    TooMuchWork,
     #[error("the user has reached a limit ({})", .0.as_str())]
     UserLimit(DiscardCause),
     #[error("{0}")]
@@ -65,7 +63,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull) => Some(
                 "mqtt.msg_max_bytes, mqtt.msg_max_msgs, AMQP queues with x-overflow = reject-publish, and lines with \"limit reached\"",
             ),
-            Self::TooMuchWork => Some("limits.publish_messages_per_sec"),
+            Self::Refused(Refusal::TooManyRetained) => Some("limits.retained_per_user"),
             Self::UserLimit(cause) => setting_of(*cause),
             _ => None,
         }
@@ -77,7 +75,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
                 code::QUOTA_EXCEEDED
             }
-            Self::TooMuchWork | Self::UserLimit(_) => code::QUOTA_EXCEEDED,
+            Self::UserLimit(_) => code::QUOTA_EXCEEDED,
             Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
             _ => code::UNSPECIFIED_ERROR,
         }

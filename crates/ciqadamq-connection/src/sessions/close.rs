@@ -51,6 +51,11 @@ impl Close {
         Self::by_administrator(true)
     }
 
+    /// The client should connect again, so the code is not that of a revocation.
+    pub(crate) fn trust_changed() -> Box<Self> {
+        Self::new(code::UNSPECIFIED_ERROR, Reason::from_static("limits.trusted_users has changed; connect again"))
+    }
+
     pub(crate) fn shutting_down() -> Box<Self> {
         Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
     }

@@ -8,9 +8,9 @@ use ciqadamq_core::{Identity, Principal};
 use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
 use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::accounts::Account;
+use crate::accounts::{Account, Trust};
 use crate::delivery::mailbox::Mailbox;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
@@ -23,6 +23,7 @@ pub(crate) struct Session {
     pub(crate) principal: Option<Arc<Principal>>,
     /// `None` for a login that is trusted, or has no userid.
     pub(crate) account: Option<Account>,
+    pub(crate) trust: Trust,
     pub(crate) connection: ConnectionId,
     pub(crate) handle: Handle,
     pub(crate) identity: SessionIdentity,
@@ -56,11 +57,9 @@ impl Session {
         self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
     }
 
-    /// How long the connection must not be read, because it or its user has published too much.
+    /// How long the connection must not be read, because it has published too much.
     pub(crate) fn take_pause(&self) -> Option<Duration> {
-        let for_rate = self.principal.as_ref().and_then(|principal| principal.meter.take_owed());
-        let for_work = self.account.as_ref().and_then(Account::paused_until);
-        for_rate.max(for_work.map(|until| until.duration_since(Instant::now())))
+        self.principal.as_ref().and_then(|principal| principal.meter.take_owed())
     }
 
     /// Returns whether the connection has detached within `limit`.

@@ -28,6 +28,7 @@ use crate::delivery::message::is_too_deep;
 use crate::delivery::queue::Mark;
 use crate::delivery::routing::Routing;
 use crate::env::Env;
+use crate::monitor::Holder;
 use crate::publish::retention::Retention;
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::{Commit, Flush, Replica};
@@ -290,17 +291,25 @@ impl<'a> Changes<'a> {
     /// Returns whether the user's account has room for a new subscription.
     fn reserve(&mut self, bytes: u64) -> bool {
         let Self { parent, session, .. } = *self;
+        let discards = &parent.env.metrics().discards;
         let is_reserved = session.account.as_ref().is_none_or(|account| {
             parent.replica.read(|state| {
-                let has_room = |sum| session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, sum));
-                account.add_unlogged(bytes, has_room)
+                let mut unlogged = 0;
+                let is_added = account.add_unlogged(bytes, |sum| {
+                    unlogged = sum;
+                    session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, sum))
+                });
+                if is_added {
+                    discards.watch_account(state, session, unlogged);
+                } else if let Some(principal) = &session.principal {
+                    let user = Holder::new(HolderKind::User, principal.userid.as_str());
+                    discards.note_refusal(state, &user, DiscardCause::AccountFull);
+                }
+                is_added
             })
         });
         if is_reserved {
             self.uncommitted_bytes += bytes;
-        } else if let Some(principal) = &session.principal {
-            let discards = &parent.env.metrics().discards;
-            discards.note_refusal(HolderKind::User.as_str(), principal.userid.as_str(), DiscardCause::AccountFull);
         }
         is_reserved
     }

@@ -85,7 +85,7 @@ fn a_request_without_a_verdict_closes_the_connection() {
 }
 
 #[test]
-fn only_a_named_service_user_is_trusted() {
+fn only_a_named_service_user_has_no_account() {
     let mut site = Site::start(BrokerOptions::new().set("limits.account_bytes", 5000));
     let warns = |site: &Site| {
         text(&site.broker.run(&["--config", "ciqadamq.toml", "check-config"])).contains("limits.trusted_users is empty")
@@ -100,5 +100,18 @@ fn only_a_named_service_user_is_trusted() {
         let mut user = site.connect_amqp(name).unwrap();
         user.declare(&Queue::durable(name)).unwrap();
         assert_eq!(user.bind(name, &"a.".repeat(20)), outcome);
+    }
+}
+
+#[test]
+fn a_service_users_durable_queue_is_the_backends_unless_amqp_logins_are_not_trusted() {
+    for is_trusted in [true, false] {
+        let site = Site::start(BrokerOptions::new().set("rabbitmq.trust_amqp_logins", is_trusted));
+        let mut ann = site.connect_amqp("ann").unwrap();
+        let own = ann.declare_bound(&Queue::exclusive(""), &[]);
+        ann.declare(&Queue::durable("inbox")).unwrap();
+        let details = crate::store::queue_details(&site.broker, "inbox");
+        assert!(details["backend"] == is_trusted && details["creator"] == "ann", "{details}");
+        assert!(ann.inspect(&own).is_ok());
     }
 }

@@ -5,23 +5,15 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{backend, store};
+use super::{QUOTA_EXCEEDED, backend, store, wait_for_line};
 use crate::amqp::site::{Site, closes_channel};
 use crate::backup::run;
 use crate::chat::retention::sample_options;
 use crate::chat::{event, leave_session, resume};
 
-const QUOTA_EXCEEDED: u8 = 0x97;
-
 #[track_caller]
 fn account(broker: &Broker, userid: &str) -> Value {
     broker.rest.get(&format!("/api/v1/store?userid={userid}")).json()["accounts"][0].take()
-}
-
-#[track_caller]
-fn wait_for_line(broker: &Broker, parts: &[&str]) {
-    let has_line = || broker.log().lines().any(|line| parts.iter().all(|part| line.contains(part)));
-    eventually(&format!("a log line has {parts:?}"), || has_line().then_some(()));
 }
 
 #[test]
@@ -65,7 +57,9 @@ fn the_subscriptions_of_all_a_users_sessions_share_one_account() {
     let codes = clean.try_subscribe(&filters.iter().map(|filter| (filter.as_str(), 1)).collect::<Vec<_>>());
     assert_eq!((codes[0], codes[19]), (1, QUOTA_EXCEEDED));
     assert_eq!(stored.try_subscribe(&[("$share/b/chat/eve/#", 1)]), [QUOTA_EXCEEDED]);
-    wait_for_line(&broker, &["limit reached", "eve", "account_full"]);
+    wait_for_line(&broker, &["limit nearly reached", "eve", "limits.account_bytes"]);
+    wait_for_line(&broker, &["limit reached", "eve", "account_full", "4000 bytes"]);
+    assert_eq!(broker.rest.metric("ciqadamq_session_store_users_near_limit", &["account"]), 1.0);
     broker.client(&broker.user("ann"), Version::V5, "ann").subscribe(&["chat/ann/#"]);
 
     clean.disconnect();
@@ -84,8 +78,8 @@ fn the_copies_of_a_message_count_against_the_publish_rate() {
     let pauses = || broker.rest.metric("ciqadamq_auth_throttled_total", &[]);
     broker.client(&broker.user("ann"), Version::V5, "ann").publish_ok("chat/ann/m", "narrow", 1);
     let before = pauses();
-    broker.client(&eve, Version::V5, "eve").publish_ok("chat/eve/m", "wide", 1);
-    assert_eq!((pauses() - before, &account(&broker, "eve")["queued_messages"]), (1.0, &json!(900)));
+    broker.client(&eve, Version::V5, "eve").publish_burst([(); 2].map(|()| Publish::new("chat/eve/m", "wide", 1)));
+    assert_eq!((pauses() - before, &account(&broker, "eve")["queued_messages"]), (1.0, &json!(1800)));
 }
 
 #[test]
@@ -105,6 +99,7 @@ fn a_waiting_receipt_keeps_no_photo() {
 #[test]
 fn only_the_queues_of_trusted_logins_are_the_backends() {
     let options = BrokerOptions::new().set("limits.trusted_users", ciqadamq_tests::Toml(r#"["named"]"#.into()));
+    let options = options.set("rabbitmq.trust_amqp_logins", false);
     let (broker, site) = Site::start(options.set("limits.account_bytes", 5000));
     for (name, configure) in [("broad", ".*"), ("named", "^named"), ("own", "^(?!broad|named)")] {
         site.create_user(name, [configure, ".*", ".*"]);

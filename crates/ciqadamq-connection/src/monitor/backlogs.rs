@@ -1,0 +1,145 @@
+//! Samples the backend's queues. Only a message's content has its date, so a scrape cannot read their ages itself.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use ciqadamq_session_state::{Millis, PayloadId, ShareId, SharedQueue, State, Usage};
+use parking_lot::Mutex;
+
+use super::{Holder, NEAR_LIMIT};
+use crate::replica::Replica;
+use crate::replica::content::Stored;
+
+/// The queues in a sample, which limits the number of series.
+const QUEUES_MAX: usize = 500;
+const SENDERS_MAX: usize = 100;
+/// The messages that one sample reads. The other queues keep their earlier dates until their turn.
+const READS_MAX: usize = 32;
+
+#[derive(Default)]
+pub(crate) struct Backlogs {
+    latest: Mutex<Arc<Sample>>,
+    /// Held across the reads, so that samples take turns.
+    dates: tokio::sync::Mutex<HashMap<ShareId, Date>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Sample {
+    /// Those that need attention come first, and then the longest.
+    pub(crate) queues: Vec<Backlog>,
+    /// The number of the backend's queues, with those that are not listed.
+    pub(crate) queue_count: usize,
+    /// Some of the users who are near their quota.
+    pub(crate) senders: Vec<Sender>,
+}
+
+/// One of the backend's queues. See [`SharedQueue`] for the fields.
+pub(crate) struct Backlog {
+    pub(crate) holder: Holder,
+    pub(crate) load: Usage,
+    pub(crate) consumers: usize,
+    pub(crate) is_delaying: bool,
+    pub(crate) length_ratio: f64,
+    /// The age of its first message. 0 if it is empty.
+    pub(crate) oldest_secs: u64,
+}
+
+pub(crate) struct Sender {
+    pub(crate) userid: Box<str>,
+    /// `None` if the quota is summed over all queues.
+    pub(crate) queue: Option<Holder>,
+    pub(crate) ratio: f64,
+}
+
+/// When a queue's first message was published.
+#[derive(Clone, Copy)]
+struct Date {
+    /// `None` until a message was read.
+    payload: Option<PayloadId>,
+    published_at: Millis,
+    read_at: Millis,
+}
+
+impl Backlogs {
+    pub(crate) fn latest(&self) -> Arc<Sample> {
+        self.latest.lock().clone()
+    }
+
+    pub(crate) async fn sample(&self, replica: &Replica) -> Arc<Sample> {
+        let mut dates = self.dates.lock().await;
+        let (mut sample, firsts) = replica.read(|state| {
+            let (queues, queue_count) = select(state);
+            let first_of = |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, queue.first?.clone())));
+            let firsts: Vec<_> = queues.iter().map(first_of).collect();
+            (Sample { queues: queues.iter().map(Backlog::new).collect(), queue_count, senders: senders(state) }, firsts)
+        });
+        let now = replica.log.now();
+        *dates = read_dates(firsts.iter().flatten(), &dates, now).await;
+        for (queue, first) in sample.queues.iter_mut().zip(&firsts) {
+            let date = first.as_ref().and_then(|(id, _)| dates.get(id));
+            queue.oldest_secs = date.map_or(0, |date| u64::try_from(now - date.published_at).unwrap_or(0) / 1000);
+        }
+        let sample = Arc::new(sample);
+        *self.latest.lock() = sample.clone();
+        sample
+    }
+}
+
+impl Backlog {
+    fn new(queue: &SharedQueue<'_>) -> Self {
+        let SharedQueue { holder, load, consumers, is_delaying, length_ratio, .. } = *queue;
+        Self { holder: Holder::of(holder), load, consumers, is_delaying, length_ratio, oldest_secs: 0 }
+    }
+}
+
+/// Also returns the number of all.
+fn select(state: &State) -> (Vec<SharedQueue<'_>>, usize) {
+    let mut queues: Vec<_> = state.backend_queues().collect();
+    let count = queues.len();
+    let rank = |queue: &SharedQueue<'_>| {
+        let is_unserved = queue.load.messages > 0 && queue.consumers == 0 && !queue.is_delaying;
+        (Reverse(is_unserved || queue.length_ratio >= NEAR_LIMIT), Reverse(queue.load.messages), queue.id)
+    };
+    if count > QUEUES_MAX {
+        queues.select_nth_unstable_by_key(QUEUES_MAX, rank);
+        queues.truncate(QUEUES_MAX);
+    }
+    queues.sort_unstable_by_key(rank);
+    (queues, count)
+}
+
+fn senders(state: &State) -> Vec<Sender> {
+    let near = state.senders_above(NEAR_LIMIT).take(SENDERS_MAX);
+    near.map(|sender| Sender {
+        userid: sender.userid.into(),
+        queue: sender.queue.and_then(|id| state.shared_queue(id)).map(|queue| Holder::of(queue.holder)),
+        ratio: sender.ratio,
+    })
+    .collect()
+}
+
+/// Returns the dates of these queues. It first reads those that were read longest ago.
+async fn read_dates<'a>(
+    firsts: impl Iterator<Item = &'a (ShareId, Stored)>,
+    known: &HashMap<ShareId, Date>,
+    now: Millis,
+) -> HashMap<ShareId, Date> {
+    let unread = Date { payload: None, published_at: now, read_at: Millis::MIN };
+    let mut dates = HashMap::new();
+    let mut outdated = Vec::new();
+    for (id, first) in firsts {
+        let date = known.get(id).copied().unwrap_or(unread);
+        dates.insert(*id, date);
+        if date.payload != Some(first.delivery.payload) {
+            outdated.push((date.read_at, *id, first));
+        }
+    }
+    outdated.sort_by_key(|(read_at, ..)| *read_at);
+    for (_, id, first) in outdated.into_iter().take(READS_MAX) {
+        // A message that cannot be read has waited at least from now on.
+        let published_at = first.published_at().await.unwrap_or(now);
+        dates.insert(id, Date { payload: Some(first.delivery.payload), published_at, read_at: now });
+    }
+    dates
+}

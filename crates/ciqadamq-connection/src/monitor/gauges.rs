@@ -1,0 +1,81 @@
+//! The gauges of the backend's queues, from the latest sample.
+
+use std::sync::Arc;
+
+use ciqadamq_session_state::HolderKind;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{GaugeVec, IntGauge, IntGaugeVec, Opts};
+
+use super::backlogs::{Backlog, Backlogs};
+use super::incidents::{Incidents, Severity};
+
+/// A group's filter can be far longer than a queue's name.
+const LABEL_BYTES_MAX: usize = 255;
+
+/// A name, its help text and its value.
+type QueueGauge = (&'static str, &'static str, fn(&Backlog) -> f64);
+
+const QUEUE_GAUGES: [QueueGauge; 6] = [
+    ("ciqadamq_backend_queue_messages", "Messages that wait for a consumer", |queue| queue.load.messages as f64),
+    ("ciqadamq_backend_queue_bytes", "Their size", |queue| queue.load.bytes as f64),
+    ("ciqadamq_backend_queue_oldest_seconds", "The age of the first of them", |queue| queue.oldest_secs as f64),
+    ("ciqadamq_backend_queue_consumers", "Consumers or connected members", |queue| queue.consumers as f64),
+    ("ciqadamq_backend_queue_delaying", "1 if the first message waits to be dead-lettered", |queue| {
+        u8::from(queue.is_delaying).into()
+    }),
+    ("ciqadamq_backend_queue_limit_ratio", "The used part of a length with reject-publish", |queue| queue.length_ratio),
+];
+
+pub(crate) struct Gauges {
+    backlogs: Arc<Backlogs>,
+    incidents: Arc<Incidents>,
+    /// Only their descriptions are used. Each scrape fills gauges of its own.
+    described: Vec<GaugeVec>,
+    queue_count: IntGauge,
+    users_near_limit: IntGaugeVec,
+}
+
+impl Gauges {
+    pub(crate) fn new(backlogs: Arc<Backlogs>, incidents: Arc<Incidents>) -> prometheus::Result<Self> {
+        let near_limit = Opts::new("ciqadamq_session_store_users_near_limit", "Users who have used 70 % of a limit");
+        Ok(Self {
+            backlogs,
+            incidents,
+            described: QUEUE_GAUGES.iter().map(by_queue).collect::<Result<_, _>>()?,
+            queue_count: IntGauge::new("ciqadamq_backend_queues", "The backend's groups and queues")?,
+            users_near_limit: IntGaugeVec::new(near_limit, &["limit"])?,
+        })
+    }
+}
+
+impl Collector for Gauges {
+    fn desc(&self) -> Vec<&Desc> {
+        let by_queue = self.described.iter().flat_map(Collector::desc);
+        by_queue.chain(self.queue_count.desc()).chain(self.users_near_limit.desc()).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let sample = self.backlogs.latest();
+        let warnings = self.incidents.recent().into_iter().filter(|incident| incident.severity == Severity::Warning);
+        let accounts = warnings.filter(|incident| incident.holder.is(HolderKind::User)).count();
+        self.queue_count.set(sample.queue_count as i64);
+        self.users_near_limit.with_label_values(&["input_quota"]).set(sample.senders.len() as i64);
+        self.users_near_limit.with_label_values(&["account"]).set(accounts as i64);
+        let fill = |gauge: &QueueGauge| {
+            let series = by_queue(gauge).ok()?;
+            for queue in &sample.queues {
+                let name = &queue.holder.name;
+                let label = &name[..name.floor_char_boundary(LABEL_BYTES_MAX)];
+                series.with_label_values(&[queue.holder.kind.as_str(), label]).set(gauge.2(queue));
+            }
+            Some(series.collect())
+        };
+        let by_queue = QUEUE_GAUGES.iter().filter_map(fill).flatten();
+        by_queue.chain(self.queue_count.collect()).chain(self.users_near_limit.collect()).collect()
+    }
+}
+
+fn by_queue((name, help, _): &QueueGauge) -> prometheus::Result<GaugeVec> {
+    GaugeVec::new(Opts::new(*name, *help), &["kind", "name"])
+}

@@ -1,0 +1,99 @@
+//! This node's recent refusals and losses, for the list of problems.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::Holder;
+use super::limits::Limit;
+
+/// An incident is forgotten this long after it last happened.
+pub(crate) const KEPT_FOR: Duration = Duration::from_secs(300);
+/// A further incident replaces the least severe and oldest one.
+const INCIDENTS_MAX: usize = 100;
+
+/// The order of variants and fields is the wire format, as in the next type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Severity {
+    /// The limit is nearly reached.
+    Warning,
+    /// Messages were discarded.
+    Loss,
+    /// Messages or requests were refused.
+    Refusal,
+}
+
+/// All that one limit has done to one holder lately.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Incident {
+    pub(crate) severity: Severity,
+    pub(crate) holder: Holder,
+    /// The cause, as in logs and metrics.
+    pub(crate) reason: String,
+    pub(crate) limit: Limit,
+    pub(crate) count: u64,
+    /// The time since it last happened.
+    pub(crate) age_secs: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Incidents(Mutex<Vec<(Instant, Incident)>>);
+
+impl Incident {
+    pub(crate) fn is_about(&self, severity: Severity, holder: &Holder, reason: &str) -> bool {
+        self.severity == severity && self.holder == *holder && self.reason == reason
+    }
+}
+
+impl Incidents {
+    /// Counts a repetition. A new incident needs its `limit`, which takes work to describe, and is left out without one.
+    pub(crate) fn note(&self, severity: Severity, holder: &Holder, reason: &str, count: u64, limit: Option<Limit>) {
+        let now = Instant::now();
+        let mut all = self.0.lock();
+        all.retain(|(at, _)| now < *at + KEPT_FOR);
+        if let Some((at, known)) = all.iter_mut().find(|(_, known)| known.is_about(severity, holder, reason)) {
+            *at = now;
+            known.count += count;
+            if let Some(limit) = limit {
+                known.limit = limit;
+            }
+            return;
+        }
+        let Some(limit) = limit else { return };
+        let least = (0..all.len()).min_by_key(|index| (all[*index].1.severity, all[*index].0));
+        if let Some(least) = least.filter(|_| all.len() >= INCIDENTS_MAX) {
+            all.remove(least);
+        }
+        let incident = Incident { severity, holder: holder.clone(), reason: reason.into(), limit, count, age_secs: 0 };
+        all.push((now, incident));
+    }
+
+    pub(crate) fn recent(&self) -> Vec<Incident> {
+        let all = self.0.lock();
+        let recent = all.iter().filter(|(at, _)| at.elapsed() < KEPT_FOR);
+        recent.map(|(at, incident)| Incident { age_secs: at.elapsed().as_secs(), ..incident.clone() }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ciqadamq_session_state::HolderKind;
+
+    use super::*;
+
+    #[test]
+    fn repetitions_are_counted_and_a_flood_of_warnings_displaces_no_refusal() {
+        let incidents = Incidents::default();
+        let store = Holder::store();
+        incidents.note(Severity::Refusal, &store, "store_full", 1, Some(Limit::default()));
+        incidents.note(Severity::Refusal, &store, "store_full", 2, None);
+        for number in 0..2 * INCIDENTS_MAX {
+            let user = Holder::new(HolderKind::User, &number.to_string());
+            incidents.note(Severity::Warning, &user, "account_full", 1, Some(Limit::default()));
+        }
+        let recent = incidents.recent();
+        assert_eq!((recent.len(), &recent[0].holder, recent[0].count), (INCIDENTS_MAX, &store, 3));
+    }
+}

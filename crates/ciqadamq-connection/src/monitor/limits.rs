@@ -1,0 +1,102 @@
+//! Names the limit behind a refusal or a loss, and the setting that raises it.
+
+use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
+use serde::{Deserialize, Serialize};
+
+use super::Holder;
+
+/// The order of the fields is the wire format.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Limit {
+    /// See [`Holder::known_name`].
+    pub(crate) known_name: String,
+    /// For a sender's quota: the queue in which the messages wait.
+    pub(crate) queue: Option<Holder>,
+    /// The limit and its value, in words. `None` if the cause is no limit.
+    pub(crate) text: Option<String>,
+    pub(crate) setting: Option<String>,
+}
+
+impl Limit {
+    /// It may visit all groups and queues.
+    pub(crate) fn describe(state: &State, limits: &Limits, holder: &Holder, cause: DiscardCause) -> Self {
+        let mut limit = Self {
+            known_name: holder.known_name(state).into(),
+            queue: None,
+            text: text_of(state, limits, cause),
+            setting: setting_of(cause).map(Into::into),
+        };
+        match cause {
+            DiscardCause::InputQuota if holder.is(HolderKind::User) => limit.queue = longest_backend_queue(state),
+            DiscardCause::LengthLimit => limit.add_length(state, &holder.name),
+            _ => {}
+        }
+        limit
+    }
+
+    fn add_length(&mut self, state: &State, name: &str) {
+        let effective = state.queue_id(name).and_then(|id| state.effective_declaration(id));
+        let Some((queue, effective)) = state.queue(name).zip(effective) else { return };
+        let in_force = (effective.settings.messages_max, effective.settings.bytes_max);
+        self.text = Some(format!("the length limit of {}", amounts(in_force.0, in_force.1)));
+        let policies = [queue.policies.policy, queue.policies.operator_policy];
+        self.setting = Some(if in_force == (queue.settings.messages_max, queue.settings.bytes_max) {
+            "the queue's arguments x-max-length, x-max-length-bytes".into()
+        } else {
+            let names: Vec<_> = policies.into_iter().flatten().collect();
+            format!("max-length, max-length-bytes in the policy {}", names.join(" or "))
+        });
+    }
+}
+
+/// The queue that holds most of what the senders' quotas count.
+pub(crate) fn longest_backend_queue(state: &State) -> Option<Holder> {
+    let waiting = state.backend_queues().filter(|queue| queue.load.messages > 0);
+    waiting.max_by_key(|queue| queue.load.messages).map(|queue| Holder::of(queue.holder))
+}
+
+pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
+    Some(match cause {
+        DiscardCause::QueueFull => "mqtt.max_mqueue_len, mqtt.max_mqueue_bytes",
+        DiscardCause::StoreFull | DiscardCause::BackendFull => "mqtt.msg_max_bytes, mqtt.msg_max_msgs",
+        DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
+        DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
+        DiscardCause::DelayedLimit => "limits.delayed_per_user",
+        DiscardCause::Forbidden => "the topic permissions of the queue's creator",
+        _ => return None,
+    })
+}
+
+pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Option<String> {
+    let both = |messages: u64, bytes: u64| amounts((messages > 0).then_some(messages), (bytes > 0).then_some(bytes));
+    let store = || both(limits.store_messages, limits.store_bytes);
+    Some(match cause {
+        DiscardCause::QueueFull => {
+            format!("the queue limit of {}", both(limits.queue_messages.into(), limits.queue_bytes))
+        }
+        DiscardCause::StoreFull => format!("the store's limit of {}", store()),
+        DiscardCause::BackendFull => format!("the backend's share of the store of {}", store()),
+        DiscardCause::InputQuota => {
+            let quota = state.input_quota();
+            format!("the sender's quota of {}", both(quota.messages, quota.bytes))
+        }
+        DiscardCause::AccountFull => match state.account_policy().account_bytes {
+            0 => "the user's share of the cluster's limits".into(),
+            bytes => format!("the user's account of {bytes} bytes, or its share of the cluster's limits"),
+        },
+        DiscardCause::DelayedLimit => {
+            format!("the limit of {} delayed messages", state.delivery_policy().delayed_per_user)
+        }
+        _ => return None,
+    })
+}
+
+/// Such as `100 messages or 4096 bytes`.
+pub(crate) fn amounts(messages: Option<u64>, bytes: Option<u64>) -> String {
+    let parts = [messages.map(count_messages), bytes.map(|bytes| format!("{bytes} bytes"))];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" or ")
+}
+
+pub(crate) fn count_messages(count: u64) -> String {
+    if count == 1 { "1 message".into() } else { format!("{count} messages") }
+}

@@ -1,0 +1,90 @@
+//! The packets of a client whose PUBLISH waits for its user's turn.
+//!
+//! The connection keeps reading and sending meanwhile. Acknowledgements and PINGREQ pass, and the other packets keep
+//! their order behind that PUBLISH.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU16;
+
+use ciqadamq_protocol::Event;
+use tokio::time::Instant;
+
+use crate::sessions::close::Close;
+
+/// Reading pauses at either limit.
+const PACKETS_MAX: usize = 256;
+const BYTES_MAX: usize = 256 * 1024;
+
+#[derive(Default)]
+pub(super) struct Held {
+    packets: VecDeque<Event>,
+    bytes: usize,
+    /// When the first packet may go on. `None` if it has not asked for a turn yet.
+    pub(super) turn: Option<Instant>,
+    /// Why the input has ended. The connection closes after the last packet.
+    pub(super) end: Option<Box<Close>>,
+}
+
+impl Held {
+    /// Whether the connection may read further packets.
+    pub(super) fn has_room(&self) -> bool {
+        self.end.is_none() && self.packets.len() < PACKETS_MAX && self.bytes < BYTES_MAX
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.packets.is_empty()
+    }
+
+    /// Whether the first packet need not wait any longer.
+    pub(super) fn is_due(&self) -> bool {
+        self.turn.is_none_or(|turn| turn <= Instant::now())
+    }
+
+    /// Takes a packet, or returns it if it need not wait.
+    pub(super) fn offer(&mut self, event: Event) -> Option<Event> {
+        match &event {
+            // The response to the first copy serves both.
+            Event::DuplicatePublish(packet_id) if self.has_publish(*packet_id) => {}
+            Event::Release { packet_id, .. } if self.has_publish(*packet_id) => self.push_back(event),
+            Event::Publish(_) | Event::Subscribe { .. } | Event::Unsubscribe { .. } | Event::Disconnect { .. } => {
+                self.push_back(event);
+            }
+            _ => return Some(event),
+        }
+        None
+    }
+
+    /// Puts a PUBLISH before all others until its turn.
+    pub(super) fn hold(&mut self, event: Event, turn: Instant) {
+        self.bytes += weight(&event);
+        self.packets.push_front(event);
+        self.turn = Some(turn);
+    }
+
+    /// Returns the first packet, and whether it has had its turn.
+    pub(super) fn pop(&mut self) -> Option<(Event, bool)> {
+        let event = self.packets.pop_front()?;
+        self.bytes -= weight(&event);
+        Some((event, self.turn.take().is_some()))
+    }
+
+    fn push_back(&mut self, event: Event) {
+        self.bytes += weight(&event);
+        self.packets.push_back(event);
+    }
+
+    fn has_publish(&self, packet_id: NonZeroU16) -> bool {
+        self.packets.iter().any(|event| matches!(event, Event::Publish(packet) if packet.packet_id == Some(packet_id)))
+    }
+}
+
+/// The size of any other packet is not known, so it pauses reading.
+fn weight(event: &Event) -> usize {
+    let Event::Publish(packet) = event else { return BYTES_MAX };
+    let properties = packet.properties.iter().map(|all| {
+        let user: usize = all.user_properties.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let texts = [&all.content_type, &all.response_topic].into_iter().flatten().map(|text| text.len());
+        user + texts.sum::<usize>() + all.correlation_data.as_ref().map_or(0, |data| data.len())
+    });
+    packet.topic.len() + packet.payload.len() + properties.sum::<usize>()
+}

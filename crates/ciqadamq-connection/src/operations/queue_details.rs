@@ -1,0 +1,77 @@
+//! Who uses a group or a named queue, and how it can lose messages.
+
+use ciqadamq_core::{OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
+use ciqadamq_session_state::{Creator, Session, ShareId, State, SubscriptionKey};
+
+use crate::connections::Connections;
+use crate::monitor::limits::amounts;
+
+const CONSUMERS_MAX: usize = 100;
+
+pub(super) async fn of_group(
+    connections: &Connections,
+    key: &SubscriptionKey,
+) -> Result<Option<QueueDetails>, OperationError> {
+    let replica = connections.started()?.replica();
+    connections.calls().refresh().await;
+    Ok(replica.read(|state| {
+        let mut details = describe(state, state.share(key)?)?;
+        let expiry_secs = Some(state.policy().message_expiry_secs).filter(|secs| *secs < u32::MAX);
+        let expiry = expiry_secs.map(|secs| format!("A message expires after {secs} s (mqtt.message_expiry_secs)."));
+        details.losses.extend(expiry);
+        details.losses.push("The group ends with the session of its last member.".into());
+        Some(details)
+    }))
+}
+
+pub(super) fn of_queue(connections: &Connections, name: &str) -> Result<Option<QueueDetails>, OperationError> {
+    let broker = connections.started()?;
+    let found = broker.replica().read(|state| {
+        let id = state.queue_id(name)?;
+        let mut details = describe(state, id)?;
+        details.losses.extend(declared_losses(&state.effective_declaration(id)?));
+        let built_in = if let Creator::User(name) = state.queue_creator(id)? { Some(name.to_string()) } else { None };
+        let declarer = state.queue_declarer(name);
+        details.creator = built_in.clone().or_else(|| declarer.map(|(username, _)| username.into()));
+        details.lacks_trusted_creator = declarer.is_some_and(|(_, is_trusted)| !is_trusted);
+        Some((details, built_in))
+    });
+    let Some((mut details, built_in)) = found else { return Ok(None) };
+    details.lacks_trusted_creator |= built_in.is_some_and(|name| broker.owners().is_gone(&name));
+    Ok(Some(details))
+}
+
+fn describe(state: &State, id: ShareId) -> Option<QueueDetails> {
+    let mut details = QueueDetails::default();
+    details.is_backend = state.shared_queue(id)?.is_backend;
+    details.consumers = state.consumers_of(id).take(CONSUMERS_MAX).map(describe_consumer).collect();
+    if !details.is_backend {
+        details
+            .losses
+            .push("It is not one of the backend's queues, so it can drop messages when the store fills.".into());
+    }
+    Some(details)
+}
+
+fn describe_consumer(session: &Session) -> QueueConsumer {
+    let mut consumer = QueueConsumer::default();
+    consumer.client_id = session.client_id.to_string();
+    consumer.username = session.owner.username.to_string();
+    consumer.node = session.connection().map(|(process, _)| process.node);
+    consumer
+}
+
+fn declared_losses(QueueDeclaration { settings, dead_lettering, .. }: &QueueDeclaration) -> Vec<String> {
+    let gives_up = if dead_lettering.is_some() { "dead-letters" } else { "drops" };
+    let length = Some(amounts(settings.messages_max, settings.bytes_max));
+    let length = length.filter(|length| !length.is_empty() && !settings.rejects_publish);
+    let losses = [
+        length.map(|length| format!("It {gives_up} its oldest message beyond {length}.")),
+        settings.message_ttl_millis.map(|millis| format!("It {gives_up} a message after {millis} ms.")),
+        settings.delivery_limit.map(|limit| format!("It {gives_up} a message that returns more than {limit} times.")),
+        settings.expires_millis.map(|millis| format!("It ends after {millis} ms without use.")),
+        settings.is_auto_delete.then(|| "It ends with its last consumer.".into()),
+        settings.is_exclusive.then(|| "It ends with its connection.".into()),
+    ];
+    losses.into_iter().flatten().collect()
+}

@@ -1,0 +1,20 @@
+// The list of current problems.
+
+import { card, hint, link, table } from "./dom.js";
+
+/** @param {Problems} list */
+export const problems = ({ problems, omitted, unreachable_nodes }) =>
+  card(
+    "Problems",
+    table(problems, "None.", { Where: place, Cause: ({ cause }) => cause, Remedy: ({ remedy }) => remedy }),
+    omitted > 0 && hint(`${omitted} more are not shown.`),
+    ...unreachable_nodes.map((id) => hint(`Node ${id} did not report its recent refusals.`)),
+  );
+
+/** @param {Problem} problem */
+function place({ holder, name }) {
+  if (holder === "group") return link(name, "groups/show", { group: name });
+  if (holder === "queue") return link(name, "queues/show", { name });
+  if (holder === "user") return link("User", "users", { userid: name });
+  return holder === "node" ? link(`Node ${name}`, "cluster") : link("Store", "store");
+}

@@ -1,0 +1,85 @@
+//! `GET /api/v1/problems`: what an operator should look at now.
+
+use ciqadamq_core::{Problem, Problems};
+use futures::future::join;
+use salvo::Depot;
+use salvo::oapi::{ToSchema, endpoint};
+use serde::Serialize;
+
+use crate::app::Call;
+use crate::cluster::{self, ClusterNode};
+use crate::reply::{Answer, Reply};
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = Problem))]
+struct ProblemView {
+    /// names a row of the runbook, such as `node`, `no_consumer`, `old_backlog`, `near_limit`, `refused` or `discarded`
+    kind: &'static str,
+    /// what it is about: `group`, `queue` (AMQP), `user`, `store` or `node`
+    holder: String,
+    /// the group's `NAME/FILTER`, the queue's name, the userid or the node's id; empty for the store
+    name: String,
+    /// what is wrong; the wording may change
+    cause: String,
+    /// what to do
+    remedy: String,
+}
+
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = ProblemList))]
+struct ProblemList {
+    /// the most urgent first
+    problems: Vec<ProblemView>,
+    /// the number of further problems
+    omitted: usize,
+    /// the nodes whose recent refusals are missing
+    unreachable_nodes: Vec<u64>,
+}
+
+/// List the cluster's current problems
+///
+/// These are nodes that do not work fully, backend queues that are not served, limits that are nearly reached, and the
+/// refusals and losses of the last five minutes.
+#[endpoint(
+    operation_id = "list_problems", tags("node"),
+    responses((status_code = 200, description = "the problems", body = ProblemList))
+)]
+pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let (view, of_queues) = join(cluster::view(call), call.operations()?.problems()).await;
+    let mut problems: Vec<_> = view.nodes.iter().flat_map(of_node).collect();
+    let Problems { items, omitted, unreachable, .. } = match of_queues {
+        Ok(found) => found,
+        // The conditions of a node that is starting say why it has no queues.
+        Err(_) if !problems.is_empty() => Problems::default(),
+        Err(error) => return Err(error.into()),
+    };
+    problems.extend(items.into_iter().map(ProblemView::from));
+    Reply::json(&ProblemList { problems, omitted, unreachable_nodes: unreachable })
+}
+
+fn of_node(node: &ClusterNode) -> Vec<ProblemView> {
+    let problem = |cause: String, remedy: &str| ProblemView {
+        kind: "node",
+        holder: "node".into(),
+        name: node.id.to_string(),
+        cause,
+        remedy: remedy.into(),
+    };
+    let Some(state) = &node.state else {
+        let cause =
+            format!("Node {} does not report its state: {}.", node.id, node.error.as_deref().unwrap_or_default());
+        return vec![problem(cause, "Start the node, or check its network. If it is gone for good, remove it.")];
+    };
+    let unmet = state.conditions.iter().filter(|(_, condition)| *condition != "met");
+    let describe = |(name, condition)| {
+        problem(format!("Node {} reports {name}: {condition}.", node.id), "Read the node's log and its /ready.")
+    };
+    unmet.map(describe).collect()
+}
+
+impl From<Problem> for ProblemView {
+    fn from(Problem { kind, holder, name, cause, remedy, .. }: Problem) -> Self {
+        Self { kind, holder, name, cause, remedy }
+    }
+}
