@@ -230,6 +230,110 @@ tests:
         exp_samples:
           - {labels: '{alertname="CiqadamqBackendBehind"}', value: 1}
 
+  - name: a dead group is named four minutes after its first message, and a delaying or polled queue never
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 1+0x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 0+60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
+        values: 1+0x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
+        values: 0+60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="delay"}
+        values: 9+0x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="delay"}
+        values: 0+60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="delay"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="delay"}
+        values: 1+0x20
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="polled"}
+        values: 9+0x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="polled"}
+        values: 20+0x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="polled"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="polled"}
+        values: 0+0x20
+    alert_rule_test:
+      - alertname: CiqadamqBacklogWithoutConsumer
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ciqadamq, kind: group, name: workers/chatsync}
+            exp_annotations:
+              summary: the group workers/chatsync has no consumer, and 1 messages wait
+              runbook: docs/operating/recover.md#no_consumer
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqBacklogWithoutConsumer"}', value: 1}
+
+  - name: the consumers of one queue fall behind, and those of another catch up
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="behind"}
+        values: 9+9x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="behind"}
+        values: 0+60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="behind"}
+        values: 2+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="behind"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="recovering"}
+        values: 900-9x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="recovering"}
+        values: 3000-60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="recovering"}
+        values: 2+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="recovering"}
+        values: 0+0x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - labels: ALERTS{alertname="CiqadamqBacklogGettingOlder",alertstate="firing",job="ciqadamq",kind="queue",name="behind"}
+            value: 1
+
+  - name: alerts precede the first refusal, which has its own
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_limit_ratio{job="ciqadamq",instance="a",kind="queue",name="orders"}
+        values: 0.5 0.5 0.8+0x2 0+0x9
+      - series: ciqadamq_session_store_users_near_limit{job="ciqadamq",instance="a",limit="input_quota"}
+        values: 0 0 1+0x2 0+0x9
+      - series: ciqadamq_session_store_limit_reached_total{job="ciqadamq",instance="a",holder="user",reason="input_quota"}
+        values: _x4 7+0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqQueueNearLimit"}', value: 1}
+          - {labels: '{alertname="CiqadamqUserNearLimit"}', value: 1}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqUserRefused"}', value: 1}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+
   - name: an upgrade that was never finished
     interval: 5m
     input_series:

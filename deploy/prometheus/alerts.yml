@@ -136,6 +136,7 @@ groups:
         for: 1m
         annotations:
           summary: "the session store is {{ $value | humanizePercentage }} full; the console's Store page lists the largest queues"
+          runbook: docs/operating/recover.md#near_limit
       - alert: CiqadamqQueueLarge
         # A queue's share of the store is a sixteenth, or 0.0625.
         expr: max by (job) (ciqadamq_session_store_largest_queue_ratio) > 0.05
@@ -148,10 +149,58 @@ groups:
         for: 1m
         annotations:
           summary: "the backend's queues hold {{ $value | humanizePercentage }} of the session store; start or add workers"
+          runbook: docs/operating/recover.md#near_limit
+      # Every node reports the same queues.
+      - alert: CiqadamqBacklogWithoutConsumer
+        # The age leaves out queues that a client polls. A queue that delays messages needs no consumer.
+        expr: |
+          max by (job, kind, name) (
+            ciqadamq_backend_queue_messages
+              and ciqadamq_backend_queue_oldest_seconds > 60
+              and ciqadamq_backend_queue_consumers == 0
+              and ciqadamq_backend_queue_delaying == 0
+          )
+        for: 2m
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} has no consumer, and {{ $value }} messages wait"
+          runbook: docs/operating/recover.md#no_consumer
+      - alert: CiqadamqBacklogGettingOlder
+        expr: |
+          max by (job, kind, name) (
+            ciqadamq_backend_queue_oldest_seconds > 300
+              and delta(ciqadamq_backend_queue_oldest_seconds[3m]) > 0
+              and ciqadamq_backend_queue_consumers > 0
+          )
+        for: 5m
+        annotations:
+          summary: "the consumers of the {{ $labels.kind }} {{ $labels.name }} are {{ $value | humanizeDuration }} behind"
+          runbook: docs/operating/recover.md#old_backlog
+      - alert: CiqadamqQueueNearLimit
+        expr: max by (job, kind, name) (ciqadamq_backend_queue_limit_ratio) >= 0.7
+        annotations:
+          summary: "the queue {{ $labels.name }} has {{ $value | humanizePercentage }} of the length at which it refuses messages"
+          runbook: docs/operating/recover.md#near_limit
+      - alert: CiqadamqUserNearLimit
+        expr: max by (job, limit) (ciqadamq_session_store_users_near_limit) > 0
+        annotations:
+          summary: "{{ $value }} users are near the limit {{ $labels.limit }}; `ciqadamq status` names them"
+          runbook: docs/operating/recover.md#near_limit
+      - alert: CiqadamqUserRefused
+        # CiqadamqMessagesRefused covers the other reasons. The second operand covers the first sample of a series.
+        expr: |
+          sum by (job, reason) (
+            increase(ciqadamq_session_store_limit_reached_total{reason=~"input_quota|account_full|delayed_limit"}[5m]) > 0
+            or (ciqadamq_session_store_limit_reached_total{reason=~"input_quota|account_full|delayed_limit"} > 0
+              unless last_over_time(ciqadamq_session_store_limit_reached_total[1d] offset 5m))
+          )
+        annotations:
+          summary: "users are refused at the limit {{ $labels.reason }}; `ciqadamq status` names them, the queue and the key"
+          runbook: docs/operating/recover.md#refused
       - alert: CiqadamqMessagesRefused
         expr: increase(ciqadamq_session_store_refused_total[5m]) > 0
         annotations:
-          summary: "{{ $labels.instance }} refuses messages that it cannot store"
+          summary: "{{ $labels.instance }} refuses messages that it cannot store; `ciqadamq status` names the limit"
+          runbook: docs/operating/recover.md#refused
       - alert: CiqadamqQueuesOverflow
         # This includes the messages that a full store drops.
         # increase() misses the first sample of a series. The second operand covers it.

@@ -21,6 +21,17 @@ fn rules_use_only_documented_metrics() {
 }
 
 #[test]
+fn each_runbook_link_leads_to_a_row() {
+    let rules = include_str!("../../../deploy/prometheus/alerts.yml");
+    let runbook = include_str!("../../../docs/operating/recover.md");
+    let anchors: Vec<_> = rules.lines().filter_map(|line| line.split_once("docs/operating/recover.md#")).collect();
+    assert!(anchors.len() >= 5, "{anchors:?}");
+    for (_, anchor) in anchors {
+        assert!(runbook.contains(&format!("| <a id=\"{anchor}\"></a>")), "{anchor}");
+    }
+}
+
+#[test]
 fn the_drop_counter_starts_at_zero() {
     let metrics = Broker::start_default().rest.get("/metrics").text();
     assert!(metrics.contains("ciqadamq_messages_dropped_total{reason=\"queue_full\"} 0\n"), "{metrics}");
