@@ -68,9 +68,21 @@ impl App {
         Ok(true)
     }
 
-    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
-    pub(crate) async fn change_exchange(
+    async fn change_exchange(
         &self,
+        order: Order<'_>,
+        name: &ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<(), QueueError> {
+        self.change_exchange_for(None, order, name, request).await
+    }
+
+    /// `user` pays for what the change creates, unless it is trusted.
+    ///
+    /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
+    pub(crate) async fn change_exchange_for(
+        &self,
+        user: Option<String>,
         order: Order<'_>,
         name: &ExchangeName,
         request: ExchangeRequest,
@@ -94,7 +106,10 @@ impl App {
         let peer = order.peer.map(tracing::field::display);
         let task = tokio::spawn(async move {
             let exchanges = exchanges_of(&*sessions).ok_or(QueueError::Unsupported("exchanges"))?;
-            exchanges.change_exchange(&name, request).await?;
+            match user {
+                Some(user) => exchanges.change_exchange_for(&user, &name, request).await?,
+                None => exchanges.change_exchange(&name, request).await?,
+            }
             let exchange = name.as_str();
             let source = binding.as_ref().map(|binding| binding.source.as_str());
             let key = binding.as_ref().map(|binding| &*binding.key);

@@ -124,6 +124,16 @@ impl Default for LogOptions {
 pub trait DiskHook: fmt::Debug + Send + Sync {
     /// Runs before each `create`, `write`, `sync`, `rename` and `remove`. An error fails the operation.
     fn before(&self, operation: &str, path: &Path) -> io::Result<()>;
+
+    /// Runs before each read of a file. An error fails the read.
+    fn before_read(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// The free space of the store with this directory. With `None` the file system is asked.
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// The parts of a cluster node that the log uses.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::{Load, Report, Summary};
 use crate::store::checkpoint::Coverage;
+use crate::terms::Terms;
 use crate::types::{Data, Lineage, Vote, transfer_time};
 
 /// A larger call is sent in parts.
@@ -51,6 +52,8 @@ pub(crate) enum MemberCall {
     Canary,
     /// Asks for copies of payloads. Since version 2.4.0.
     Fetch(Fetch),
+    /// Asks for the [`Size`] of the replica. Since version 2.5.0.
+    Size,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,6 +99,16 @@ pub(crate) enum SnapshotStep {
     Resume(u64),
     /// The checksums of the next payloads. The reply is the identifier after which the receiver lacks them.
     Offer(Vec<(PayloadId, u32)>),
+    /// Follows the payloads. Since version 2.5.0.
+    Origin(Origin),
+}
+
+/// The history of a snapshot.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) terms: Terms,
+    /// The sender could not read some payloads, and has left them out.
+    pub(crate) lacks_payloads: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -108,6 +121,16 @@ pub(crate) enum Reply {
     Report(Summary, Report),
     Fetched(Vec<Fetched>),
     Load(Summary, Option<Report>, Load),
+    Size(Size),
+}
+
+/// What a copy of a replica would be.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Size {
+    /// The space that its files need.
+    pub(crate) bytes: u64,
+    /// It lacks no payload.
+    pub(crate) is_complete: bool,
 }
 
 impl Request for Call {

@@ -1,11 +1,13 @@
 //! One replica and the queries on it.
 
+mod inspection;
 mod invariants;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ciqadamq_core::Revision;
 
+pub use self::inspection::{SenderLoad, SharedQueue};
 pub use self::invariants::Violation;
 use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};

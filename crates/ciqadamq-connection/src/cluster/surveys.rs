@@ -36,6 +36,7 @@ pub(crate) enum Call {
     Timeline(i64),
     ReadQueue(String, QueueQuery),
     PurgeQueue(String),
+    Incidents,
     /// The topic of a message with a list, and some of its userids.
     Subscribed(String, BTreeSet<String>),
 }
@@ -163,6 +164,7 @@ impl InternalService for Surveys {
             Call::Timeline(since) => postcard::to_stdvec(&self.samples(since)),
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
+            Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
             Call::Subscribed(template, userids) => postcard::to_stdvec(&self.subscribed(&template, userids).await),
         };
         response.map_err(|error| ServiceError::Unavailable(error.to_string()))

@@ -39,6 +39,8 @@ pub(crate) struct Routed {
     pub(crate) count: usize,
     /// The groups in the log that `count` leaves out.
     further_groups: usize,
+    /// The offline readers of streams among `count`. They cause no work.
+    idle_readers: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
     /// It changes a Retained Message in the log, which also delivers it to clean sessions.
@@ -66,6 +68,7 @@ impl Routed {
             targets: Vec::new(),
             count: 0,
             further_groups: 0,
+            idle_readers: 0,
             must_follow_log: false,
             is_retained: false,
             listed: None,
@@ -81,6 +84,7 @@ impl Routed {
     pub(crate) fn add_user(&mut self, userid: &str, mut leg: Self) {
         self.count += leg.count;
         self.further_groups += leg.further_groups;
+        self.idle_readers += leg.idle_readers;
         self.local.append(&mut leg.local);
         for node in leg.nodes {
             let copies = self.listed.get_or_insert_default().entry(node).or_default();
@@ -98,7 +102,7 @@ impl Routed {
 
     /// The copies that it causes.
     pub(crate) fn work(&self) -> usize {
-        self.count + self.further_groups
+        self.count + self.further_groups - self.idle_readers
     }
 
     pub(crate) fn is_for_other_nodes(&self) -> bool {
@@ -182,6 +186,7 @@ struct Found {
     further_groups: usize,
     /// The named queues in `count`.
     queues: usize,
+    idle_readers: usize,
     is_logged: bool,
     is_durable: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
@@ -275,6 +280,7 @@ impl Routing {
             msg_id,
             count: found.count,
             further_groups: found.further_groups,
+            idle_readers: found.idle_readers,
             is_retained: logging == Logging::Retained,
             ..Routed::nowhere(message)
         };
@@ -485,6 +491,7 @@ impl Found {
         }
         if self.is_logged {
             self.count += readers;
+            self.idle_readers = readers.saturating_sub(state.online_reader_count(&streams));
         } else {
             let online = state.online_readers(&streams);
             route.recipients.extend(online.flat_map(|session| session.recipients(&publish.topic, &from.client_id)));

@@ -5,8 +5,11 @@ use ciqadamq_core::{
     Address, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, Page,
     QueueError,
 };
-use ciqadamq_session_state::{ExchangeCommand, Feature, Identities, Node, Operation, ProposeError, exchange_result};
+use ciqadamq_session_state::{
+    ExchangeCommand, Feature, Identities, Management, Node, Operation, ProposeError, TopologyChange, exchange_result,
+};
 
+use super::authors::author;
 use super::named_queues::unavailable;
 use crate::Connections;
 use crate::replica::failure::Failure;
@@ -59,6 +62,26 @@ impl Exchanges for Connections {
             node.propose_operation(Operation::Exchange(Box::new(command)), Identities::default())
         };
         change(self.started().map_err(unavailable)?.replica(), name, request, propose).await
+    }
+
+    async fn change_exchange_for(
+        &self,
+        username: &str,
+        name: &ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<(), QueueError> {
+        let broker = self.started().map_err(unavailable)?;
+        if !broker.replica().has(Feature::Management) {
+            return self.change_exchange(name, request).await;
+        }
+        let author = author(broker, username, false).map_err(unavailable)?;
+        let propose = |node: &mut Node, name, request| {
+            let command = ExchangeCommand { session: None, name, request };
+            let mut management = Management::new(TopologyChange::Exchange(command));
+            management.author = Some(author);
+            node.propose_operation(Operation::Manage(Box::new(management)), Identities::default())
+        };
+        change(broker.replica(), name, request, propose).await
     }
 }
 

@@ -5,9 +5,14 @@ use ciqadamq_core::{
     ExchangeName, Exchanges, Page, QueueDeclaration, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus,
     Queues,
 };
-use ciqadamq_session_state::{Feature, Operation, QueueCommand, queue_result};
+use ciqadamq_session_state::{
+    Feature, Management, Operation, QueueCommand, ShareId, State, TopologyChange, queue_result,
+};
 
+use super::authors::{author, retired_creator};
 use crate::Connections;
+use crate::accounts::declares_lasting_queue;
+use crate::broker::Broker;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Replica};
 
@@ -16,14 +21,14 @@ impl Queues for Connections {
     fn list_queues(&self, after: &str, limit: usize) -> Page<QueueStatus> {
         self.sessions().replica().read(|state| {
             let mut queues = state.queues_after(after);
-            let items: Vec<_> = queues.by_ref().take(limit).collect();
+            let items: Vec<_> = queues.by_ref().take(limit).map(|queue| with_effective(state, queue)).collect();
             let next = queues.next().and(items.last()).map(|last| last.name.clone());
             Page::new(items, next)
         })
     }
 
     fn queue(&self, name: &str) -> Option<QueueStatus> {
-        self.sessions().replica().read(|state| state.queue(name))
+        self.sessions().replica().read(|state| Some(with_effective(state, state.queue(name)?)))
     }
 
     fn bindings(&self, name: &str) -> Vec<String> {
@@ -31,7 +36,7 @@ impl Queues for Connections {
     }
 
     async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
-        change(self.started().map_err(unavailable)?.replica(), None, name, request).await
+        change(self.started().map_err(unavailable)?, None, name, request).await
     }
 
     async fn change_queue_for(
@@ -40,7 +45,7 @@ impl Queues for Connections {
         name: &str,
         request: QueueRequest,
     ) -> Result<QueueReply, QueueError> {
-        change(self.started().map_err(unavailable)?.replica(), Some(username), name, request).await
+        change(self.started().map_err(unavailable)?, Some(username), name, request).await
     }
 
     fn exchanges(&self) -> Option<&dyn Exchanges> {
@@ -52,18 +57,31 @@ impl Queues for Connections {
     }
 }
 
+fn with_effective(state: &State, mut queue: QueueStatus) -> QueueStatus {
+    queue.effective = state.effective_declaration(ShareId(queue.id));
+    queue
+}
+
 async fn change(
-    replica: &Replica,
+    broker: &Broker,
     username: Option<&str>,
     name: &str,
     request: QueueRequest,
 ) -> Result<QueueReply, QueueError> {
+    let replica = broker.replica();
     replica.hold().await;
     let request = within_version(replica, request)?;
-    let command = Box::new(QueueCommand { session: None, name: name.into(), request: request.clone() });
-    let operation = match username.filter(|_| replica.has(Feature::Creators)) {
-        Some(username) => Operation::QueueFor(command, username.into()),
-        None => Operation::Queue(command),
+    let command = QueueCommand { session: None, name: name.into(), request: request.clone() };
+    let operation = match username {
+        _ if replica.has(Feature::Management) => {
+            let author = username.map(|username| author(broker, username, declares_lasting_queue(name, &request)));
+            let mut management = Management::new(TopologyChange::Queue(command));
+            management.author = author.transpose().map_err(unavailable)?;
+            management.retired_creator = retired_creator(broker, name, &request);
+            Operation::Manage(Box::new(management))
+        }
+        Some(username) if replica.has(Feature::Creators) => Operation::QueueFor(Box::new(command), username.into()),
+        _ => Operation::Queue(Box::new(command)),
     };
     let commit = replica.propose_operation(operation, None).await.map_err(unavailable)?;
     complete(replica, name, &request, commit).await

@@ -55,11 +55,11 @@ impl Publisher {
 
     /// [`Self::read_list`], which also removes the list, because no recipient may see it.
     pub(crate) fn take_list(&self, publish: &mut Publish, key: Option<&str>) -> Result<Option<UserList>, ListFault> {
-        let list = self.read_list(publish, key)?;
-        if let Some(properties) = publish.properties.as_mut().filter(|_| list.is_some()) {
+        let list = self.read_list(publish, key);
+        if let Some(properties) = publish.properties.as_mut().filter(|_| list != Ok(None)) {
             properties.user_properties.retain(|(name, _)| &**name != USERIDS_PROPERTY);
         }
-        Ok(list)
+        list
     }
 
     /// Routes the message to each user's topic, and proposes it once.

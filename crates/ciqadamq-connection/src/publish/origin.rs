@@ -1,7 +1,7 @@
 //! Where a message comes from. This decides the command that carries it.
 
 use ciqadamq_codec::Encoder;
-use ciqadamq_core::Routing;
+use ciqadamq_core::{Routing, UserList};
 use ciqadamq_session_state::{ConnectionId, Inbound};
 use rmqtt::types::{MsgID, QoS};
 
@@ -39,6 +39,7 @@ pub(crate) struct Envelope {
     /// See [`ciqadamq_codec::message_annex`].
     pub(crate) annex: Vec<u8>,
     pub(crate) is_confirmed: bool,
+    pub(crate) list: Option<UserList>,
 }
 
 impl<'a> Origin<'a> {

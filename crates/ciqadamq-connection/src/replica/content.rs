@@ -50,6 +50,14 @@ impl Stored {
         self.decode(&content)
     }
 
+    /// When the message was published, or when the event happened. `None` if that cannot be read.
+    pub(crate) async fn published_at(&self) -> Option<state::Millis> {
+        match self.delivery.event() {
+            Some(event) => Some(event.at),
+            None => self.read().await?.publish.create_time,
+        }
+    }
+
     /// The message that its recipient gets. For an event, that is not the one in `content`.
     pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
         decode(&content.0).map(|message| self.derive(&message).unwrap_or(message))
@@ -157,7 +165,7 @@ pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Fa
     for result in results {
         contents.push(match result {
             Ok(content) => content,
-            Err(damaged) => Box::pin(damaged.repaired()).await.map_err(Failure::other)?,
+            Err(damaged) => Box::pin(damaged.repaired()).await.map_err(Failure::of_read)?,
         });
     }
     Ok(contents)

@@ -1,5 +1,6 @@
 //! The ways in which a change to the session log fails.
 
+use std::io;
 use std::time::Duration;
 
 use ciqadamq_core::OperationError;
@@ -8,7 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{DiscardCause, Refusal};
 use thiserror::Error;
 
-use super::discards::setting_of;
+use crate::monitor::limits::setting_of;
 
 /// The longest wait for the log.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);
@@ -26,10 +27,11 @@ pub(crate) enum Failure {
     NoQuorum,
     #[error("the session log did not respond in time")]
     TimedOut,
+    /// An I/O error, which can pass.
+    #[error("{0}")]
+    ReadFailed(String),
     #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
     OldVersion(u16),
-    #[error("the user's messages have too many recipients for its publish rate")]
-    TooMuchWork,
     #[error("the user has reached a limit ({})", .0.as_str())]
     UserLimit(DiscardCause),
     #[error("{0}")]
@@ -41,13 +43,27 @@ impl Failure {
         Self::Other(error.to_string())
     }
 
+    /// The failure to read a stored message.
+    pub(crate) fn of_read(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::InvalidData {
+            Self::other(error)
+        } else {
+            Self::ReadFailed(error.to_string())
+        }
+    }
+
+    /// Whether a message that could not be read may be intact.
+    pub(crate) fn can_pass(&self) -> bool {
+        matches!(self, Self::ReadFailed(_) | Self::TimedOut)
+    }
+
     /// What an operator should check, where the message alone could mislead.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Refused(Refusal::StoreFull) => Some(
                 "mqtt.msg_max_bytes, mqtt.msg_max_msgs, AMQP queues with x-overflow = reject-publish, and lines with \"limit reached\"",
             ),
-            Self::TooMuchWork => Some("limits.publish_messages_per_sec"),
+            Self::Refused(Refusal::TooManyRetained) => Some("limits.retained_per_user"),
             Self::UserLimit(cause) => setting_of(*cause),
             _ => None,
         }
@@ -59,7 +75,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
                 code::QUOTA_EXCEEDED
             }
-            Self::TooMuchWork | Self::UserLimit(_) => code::QUOTA_EXCEEDED,
+            Self::UserLimit(_) => code::QUOTA_EXCEEDED,
             Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
             _ => code::UNSPECIFIED_ERROR,
         }

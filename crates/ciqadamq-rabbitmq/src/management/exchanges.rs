@@ -39,7 +39,7 @@ impl Call {
     pub(super) async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), Reply> {
         let subject = Subject::of(&self.user, UNFILLED_CLIENT_ID);
         self.require(name.resource(), |own| Some(own.exchange_request(&subject, name, &request)))?;
-        Ok(self.app.change_exchange(self.order(), name, request).await?)
+        Ok(self.app.change_exchange_for(Some(self.user.username.to_string()), self.order(), name, request).await?)
     }
 
     fn describe_exchange(&self, name: &ExchangeName, settings: &ExchangeSettings) -> Value {

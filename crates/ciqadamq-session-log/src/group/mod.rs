@@ -18,6 +18,7 @@ mod network;
 mod pacing;
 mod probes;
 mod proposer;
+mod reclaim;
 mod repair;
 mod reserve;
 mod retention;
@@ -40,7 +41,7 @@ use ciqadamq_consensus::leadership::TICK;
 use ciqadamq_consensus::runtime::{blocking, inherit, random};
 use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
-use ciqadamq_core::{Condition, Health, NodeId};
+use ciqadamq_core::{Condition, Health, LogBudget, NodeId};
 use ciqadamq_session_state::{Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
@@ -110,7 +111,10 @@ pub(crate) struct Group {
     transfers: retention::Transfers,
     signals: Signals,
     needs_checkpoint: AtomicBool,
+    /// Limits the log lines about payloads that cannot be read.
+    read_errors: LogBudget,
     reserves: reserve::Reserves,
+    shrinking: reclaim::Shrinking,
     /// Makes the leader check for deadlines and silent nodes.
     pub(crate) duties: Notify,
     pub(crate) is_expiry_enabled: AtomicBool,
@@ -169,7 +173,9 @@ impl Group {
             transfers: retention::Transfers::default(),
             signals: Signals::default(),
             needs_checkpoint: AtomicBool::new(false),
+            read_errors: LogBudget::default(),
             reserves: reserve::Reserves::default(),
+            shrinking: reclaim::Shrinking::default(),
             duties: Notify::new(),
             is_expiry_enabled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::file_cache::{CachedFile, FileCache};
 use super::payloads::{COMPACTING, Reports};
-use crate::error::damaged;
+use crate::error::{damaged, is_damage};
 use crate::{DiskHook, Fault, LogConfig};
 
 pub(crate) const LOG: &str = "log";
@@ -41,8 +41,10 @@ pub(crate) enum Cause {
 #[derive(Default)]
 pub(crate) struct Faults {
     any: AtomicBool,
+    /// Background work that is still running fails from now on, which is no fault of the disk.
+    pub(super) is_closed: AtomicBool,
     all: Mutex<BTreeMap<Cause, Fault>>,
-    /// The first failed read of the log or the checkpoint.
+    /// The first damage that was found in the log or the checkpoint.
     damage: OnceLock<String>,
     /// The store has left the group because of that damage, and waits to be replaced.
     pub(crate) is_renounced: AtomicBool,
@@ -74,6 +76,13 @@ impl Faults {
         self.damage.get_or_init(|| description);
     }
 
+    /// Takes the error of a read of the log or the checkpoint.
+    pub(super) fn note_if_damage(&self, error: &io::Error) {
+        if is_damage(error) {
+            self.note_damage(error.to_string());
+        }
+    }
+
     pub(crate) fn first(&self) -> Option<Fault> {
         self.any.load(Ordering::Acquire).then(|| self.all.lock().values().next().cloned())?
     }
@@ -87,6 +96,9 @@ impl Faults {
     }
 
     pub(crate) fn set(&self, cause: Cause, fault: Option<Fault>) {
+        if self.is_closed.load(Ordering::Acquire) {
+            return;
+        }
         let mut all = self.all.lock();
         match fault {
             Some(fault) => all.insert(cause, fault),
@@ -109,6 +121,8 @@ pub(crate) struct Disk {
     pub(super) faults: Arc<Faults>,
     hook: Option<Arc<dyn DiskHook>>,
     cache: FileCache,
+    /// An operator is saving what can be read, so an I/O error counts as damage.
+    pub(super) is_inspected: AtomicBool,
     /// The lock file. `None` after `close`, which keeps unfinished background work out of a successor's files.
     lock: RwLock<Option<File>>,
 }
@@ -140,6 +154,7 @@ impl Disk {
             cache: FileCache::new(&path),
             path,
             faults,
+            is_inspected: AtomicBool::new(false),
             hook: config.disk_hook.clone(),
             lock: RwLock::new(Some(lock)),
         }))
@@ -203,7 +218,8 @@ impl Disk {
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let borrowed = || fs::metadata(self.path.join(COMPACTING)).map_or(0, |file| file.len());
         let before = borrowed();
-        Some(fs2::available_space(&self.path).ok()? + before.max(borrowed()))
+        let injected = self.hook.as_ref().and_then(|hook| hook.free_bytes(&self.path));
+        Some(injected.or_else(|| fs2::available_space(&self.path).ok())? + before.max(borrowed()))
     }
 
     /// Whether the node has set the previous store aside, and no operator has discarded a store since.
@@ -220,6 +236,10 @@ impl Disk {
             newest = newest.max(describe(&entry?.file_name().to_string_lossy()));
         }
         Ok(newest.is_some_and(|(_, is_discarded)| !is_discarded))
+    }
+
+    fn before_read(&self, name: &str) -> io::Result<()> {
+        self.hook.as_ref().map_or(Ok(()), |hook| hook.before_read(&self.path.join(name)))
     }
 
     fn change<T>(&self, operation: &str, name: &str, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
@@ -271,8 +291,20 @@ impl DiskFile {
 
     pub(crate) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; len];
-        read_at(&self.file, &mut bytes, offset).map_err(|error| self.damaged(offset, error))?;
+        self.read_into(&mut bytes, offset)?;
         Ok(bytes)
+    }
+
+    /// Only a file that is too short is damaged. Any other error can pass.
+    fn read_into(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        let read = self.disk.before_read(&self.name).and_then(|()| read_at(&self.file, bytes, offset));
+        read.map_err(|error| {
+            if error.kind() == ErrorKind::UnexpectedEof || self.disk.is_inspected.load(Ordering::Relaxed) {
+                self.damaged(offset, error)
+            } else {
+                io::Error::other(format!("{} cannot be read at byte {offset}: {error}", self.name))
+            }
+        })
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -283,14 +315,8 @@ impl DiskFile {
         self.read(0, self.len()? as usize)
     }
 
-    /// Records damage, and returns it as an error.
     pub(crate) fn damaged(&self, offset: u64, reason: impl std::fmt::Display) -> io::Error {
-        let text = format!("{} is damaged at byte {offset}: {reason}", self.name);
-        // A damaged payload file costs only the payloads that cannot be read, and their readers record those.
-        if !self.name.starts_with(PAYLOADS) {
-            self.disk.faults.note_damage(text.clone());
-        }
-        damaged(text)
+        damaged(format!("{} is damaged at byte {offset}: {reason}", self.name))
     }
 }
 
@@ -313,8 +339,7 @@ impl FileReader {
 impl Read for FileReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.unread_bytes().min(buffer.len() as u64) as usize;
-        let offset = self.unread.start;
-        read_at(&self.file.file, &mut buffer[..len], offset).map_err(|error| self.file.damaged(offset, error))?;
+        self.file.read_into(&mut buffer[..len], self.unread.start)?;
         self.unread.start += len as u64;
         Ok(len)
     }

@@ -13,6 +13,7 @@ mod spool;
 mod wal;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::checkpoint::Image;
 use self::disk::Faults;
 pub(crate) use self::disk::{CORRUPT, Cause, DISCARDED, DIVERGED, Disk, Divergence, INCOMING, set_aside};
-use self::entries::Entries;
+use self::entries::{Entries, Slot};
 use self::frames::Frame;
 pub use self::payloads::Payload;
 pub(crate) use self::payloads::{Opening, Payloads, SEGMENT_BYTES};
@@ -34,11 +35,13 @@ pub(crate) use self::wal::Allocation;
 use self::wal::{Identity, Meta, Replayed, Wal, Writer};
 use crate::error::damaged;
 use crate::stopwatch::Stopwatch;
+use crate::terms::Terms;
 use crate::types::{Applied, Entry, GROUP, INLINE_BYTES_MAX, LogId, Vote, weight};
 use crate::{Durability, Fault, LogConfig};
 
 /// Proposals wait while this much of the log is not synced.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 4 << 20;
 /// A sync that takes this long is a fault.
 const STALL: Duration = Duration::from_secs(15);
 
@@ -57,6 +60,8 @@ pub(crate) struct Store {
     pub(crate) entries: Mutex<Entries>,
     /// The position of the durable checkpoint.
     pub(crate) checkpoint: Mutex<Applied>,
+    /// The content of their file, if this process has written it.
+    saved_terms: Mutex<Option<Terms>>,
     pub(crate) disk_bytes: AtomicU64,
     /// `u64::MAX` if it is unknown, or in memory mode.
     free_bytes: AtomicU64,
@@ -82,6 +87,7 @@ impl Store {
             faults,
             entries,
             checkpoint,
+            saved_terms: Mutex::default(),
             disk_bytes,
             free_bytes: AtomicU64::new(u64::MAX),
             appends: Stopwatch::default(),
@@ -97,7 +103,10 @@ impl Store {
 
     fn load(&mut self) -> io::Result<Image> {
         let (disk, entries) = (Disk::lock(&self.config, self.faults.clone())?, self.entries.get_mut());
-        let replayed = Replayed::read(&disk, Meta::load(&disk)?, |frame, location| {
+        let meta = Meta::load(&disk)?;
+        let image = checkpoint::load(&disk, self.opening)?;
+        let covered = image.applied.last_log_id;
+        let replayed = Replayed::read(&disk, meta, covered.index(), |frame, location| {
             match frame {
                 Frame::Entry(entry) => entries.push(entry.into(), Some(location)),
                 Frame::Truncate(from) => entries.truncate(from),
@@ -106,8 +115,6 @@ impl Store {
             entries.evict();
             entries.last().index().unwrap_or(0)
         })?;
-        let image = checkpoint::load(&disk, self.opening)?;
-        let covered = image.applied.last_log_id;
         check_continuity(replayed.meta.purged, entries, covered)?;
         let (wal, meta) = Wal::open(disk.clone(), replayed, self.config.is_clustered)?;
         if meta.identity.may_have_forgotten && self.config.is_clustered {
@@ -129,10 +136,26 @@ impl Store {
     /// Reads the stored checkpoint again. The raft must be stopped, and applies the later entries when it starts.
     pub(crate) fn reload(&self) -> io::Result<Image> {
         let Some(disk) = &self.disk else { return Err(io::ErrorKind::Unsupported.into()) };
-        let image = checkpoint::load(disk, self.opening)?;
+        let image = checkpoint::load(disk, self.opening).inspect_err(|error| self.faults.note_if_damage(error))?;
         *self.checkpoint.lock() = image.applied.clone();
         image.applied.last_log_id.inspect(|covered| self.entries.lock().purge(*covered));
         Ok(image)
+    }
+
+    /// Call it before a checkpoint is stored. A start then does not need the log that the checkpoint covers.
+    pub(crate) fn secure_vote(&self) -> io::Result<()> {
+        self.with_wal(Wal::save_vote)
+    }
+
+    /// Stores the terms for the next checkpoint, if they have changed. A single node has no use for them.
+    pub(crate) fn save_terms(&self, terms: Terms) -> io::Result<()> {
+        let mut saved = self.saved_terms.lock();
+        if let Some(disk) = self.disk.as_ref().filter(|_| self.config.is_clustered && saved.as_ref() != Some(&terms)) {
+            *saved = None;
+            checkpoint::save_terms(disk, &terms)?;
+            *saved = Some(terms);
+        }
+        Ok(())
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -180,6 +203,21 @@ impl Store {
         self.with_wal(|wal| wal.write(&mut wal.writer.lock(), [Frame::Vote(vote)]).map(drop))?;
         *self.vote.lock() = vote;
         if self.config.is_clustered { self.with_wal(Wal::sync) } else { Ok(()) }
+    }
+
+    /// Passes the entries of a range to `each`, a few megabytes at a time.
+    pub(crate) fn read_entries(
+        &self,
+        mut range: Range<u64>,
+        mut each: impl FnMut(Vec<Entry>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            let slots = self.entries.lock().slots(range.clone(), READ_BYTES);
+            let entries = slots.into_iter().map(Slot::read).collect::<io::Result<Vec<_>>>()?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            range.start = last.log_id.index + 1;
+            each(entries)?;
+        }
     }
 
     /// Removes the entries from this index on.
@@ -293,6 +331,7 @@ impl Store {
     /// Syncs the log and unlocks the directory.
     pub(crate) fn close(&self) -> io::Result<()> {
         let flushed = self.flush();
+        self.faults.is_closed.store(true, Ordering::Release);
         if let Some(disk) = &self.disk {
             disk.close();
         }

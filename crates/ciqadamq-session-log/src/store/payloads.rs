@@ -17,7 +17,7 @@ use ciqadamq_session_state::{Blob, PayloadId, State};
 
 pub(super) use self::compaction::COMPACTING;
 pub(crate) use self::compaction::{Space, compact};
-pub(crate) use self::files::write_out;
+pub(crate) use self::files::{Occasion, write_out};
 pub(super) use self::files::{copy, open, sweep};
 use self::fresh::Fresh;
 pub use self::handle::Payload;
@@ -72,6 +72,11 @@ impl Payloads {
         merge(self.into_present(), missing.into_iter())
     }
 
+    /// The size of all live payloads.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.segments.iter().map(Segment::live_bytes).sum::<u64>() + self.fresh.bytes() + self.repaired.bytes()
+    }
+
     /// The size of the new content that is in no segment.
     pub(crate) fn bytes_in_memory(&self) -> u64 {
         self.fresh.bytes()
@@ -106,6 +111,12 @@ impl Payloads {
             self.repaired.insert(id, content);
         }
         was_missing
+    }
+
+    /// Takes another node's copy in place of a record that fails with I/O errors. Returns whether the payload is live.
+    pub(crate) fn replace(&mut self, id: PayloadId, content: Blob, faults: &Arc<Faults>) -> bool {
+        self.mark_missing(id, faults);
+        self.repair(id, content)
     }
 
     /// The segment whose checksums were compared longest ago, unless that was within `period`.

@@ -1,6 +1,7 @@
 //! A node that was absent gets what it has missed, once.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart as _, NodeId, PeerError};
@@ -43,6 +44,46 @@ fn the_log_is_kept_for_a_short_absence() {
 }
 
 #[test]
+fn the_log_is_kept_for_a_leader_that_has_crashed() {
+    let mut cluster = Cluster::new(3, Fsync);
+    let [crashed, ..] = cluster.roles::<3>();
+    cluster[crashed].put("stored", &[1; STORED_BYTES]);
+    cluster.store(&["last message"]);
+    // The followers have then heard what the leader has applied.
+    let calls = cluster.world.lock().calls;
+    eventually(|| cluster.world.lock().calls > calls + 30);
+    cluster.kill(crashed);
+    cluster.nodes.values().for_each(|node| assert!(node.put("elected", b"1")));
+    let [leader, _] = cluster.roles();
+    (0..2).for_each(|_| cluster[leader].checkpoint());
+    let (received, installs) = catch_up(&mut cluster, crashed);
+    assert_eq!(installs, 0, "{received} bytes");
+}
+
+#[test]
+fn the_log_that_is_kept_for_an_absent_node_has_few_files() {
+    let mut cluster = Cluster::configured(3, Fsync, |config| {
+        config.checkpoint_bytes = 1 << 20;
+        config.idle_after = Duration::from_millis(100);
+    });
+    let [leader, _, late] = cluster.roles();
+    cluster[leader].put("stored", &[1; 3 * STORED_BYTES]);
+    cluster.check();
+    cluster.kill(late);
+    for _ in 0..12 {
+        let checkpoints = cluster[leader].log.status().checkpoints;
+        cluster[leader].put("flow", &[2; 140_000]);
+        eventually(|| cluster[leader].log.status().checkpoints > checkpoints);
+    }
+    let log_files = files(&cluster.dir(leader).join("raft/log"));
+    assert!(log_files.len() <= 7, "{log_files:?}");
+    cluster.start(late);
+    cluster.check();
+    assert_eq!(cluster[late].driver.0.lock().installs, 0);
+    eventually(|| size(&cluster.dir(leader).join("raft/log")) < 1 << 20);
+}
+
+#[test]
 fn a_snapshot_brings_only_the_payloads_that_the_node_lacks() {
     let (mut cluster, leader, late) = with_absent_node();
     cluster.purge_log(leader);
@@ -55,15 +96,8 @@ fn a_snapshot_brings_only_the_payloads_that_the_node_lacks() {
 #[test]
 fn a_node_keeps_none_of_its_payloads_if_one_names_another_message() {
     let (mut cluster, leader, late) = with_absent_node();
-    // An intact record with other content, as in a store that has diverged.
-    let (own, other) = (b"last message", b"other secret");
-    for path in files(&cluster.payload_dir(late)) {
-        let mut bytes = fs::read(&path).unwrap();
-        let Some(at) = bytes.windows(own.len()).position(|text| text == own) else { continue };
-        let checksum = crc32fast::hash(&[&bytes[at - 16..at - 8], other].concat());
-        bytes.splice(at - 4..at + own.len(), checksum.to_le_bytes().into_iter().chain(*other));
-        fs::write(path, bytes).unwrap();
-    }
+    let own = b"last message";
+    replace_payload(&cluster.payload_dir(late), own, b"other secret");
     cluster.purge_log(leader);
     let (received, _) = catch_up(&mut cluster, late);
     assert!(cluster[late].has("last message", own) && received > STORED_BYTES);
@@ -117,4 +151,50 @@ fn an_install_that_outlasts_its_call_is_reported_and_not_repeated() {
     drop((release, is_held));
     cluster.check();
     assert_eq!(cluster[late].driver.0.lock().installs, 1);
+}
+
+#[test]
+fn damage_in_the_kept_log_costs_the_leader_neither_its_store_nor_the_quorum() {
+    let mut cluster = Cluster::configured(3, Fsync, |config| {
+        config.checkpoint_bytes = 1 << 20;
+        config.idle_after = Duration::from_millis(100);
+    });
+    let [leader, _, late] = cluster.roles();
+    cluster[leader].put("stored", &[1; STORED_BYTES]);
+    eventually(|| size(&cluster.dir(leader).join("raft/log")) == 128 << 10);
+    cluster.kill(late);
+    // The first two rounds each fill a log file.
+    for text in ["in a sealed file", "second round", "in the current file", "fourth round", "the last entry"] {
+        let topic = text.to_uppercase();
+        cluster[leader].put(&topic, &padded(text));
+        eventually(|| contains(&cluster.dir(leader).join("raft/checkpoint"), &topic));
+    }
+    cluster[leader].put("c", b"after the checkpoint");
+    cluster.kill(leader);
+    let log = cluster.dir(leader).join("raft/log");
+    assert!(contains(files(&log).last().unwrap(), "in the current file"));
+    ["in a sealed file", "in the current file", "the last entry"]
+        .iter()
+        .for_each(|text| corrupt(&log, text.as_bytes()));
+
+    cluster.start(leader);
+    cluster.check();
+    let node = &cluster[leader];
+    assert!(
+        node.has("IN A SEALED FILE", &padded("in a sealed file"))
+            && node.has("THE LAST ENTRY", &padded("the last entry"))
+    );
+    assert!(node.has("c", b"after the checkpoint"));
+    assert_eq!(files(&cluster.dir(leader)).len(), 1, "the store was set aside");
+    cluster.start(late);
+    cluster.check();
+}
+
+/// Content that is worth an idle checkpoint.
+fn padded(start: &str) -> Vec<u8> {
+    [start.as_bytes(), &[0xaa; 132_000]].concat()
+}
+
+fn contains(file: &Path, text: &str) -> bool {
+    fs::read(file).unwrap().windows(text.len()).any(|window| window == text.as_bytes())
 }

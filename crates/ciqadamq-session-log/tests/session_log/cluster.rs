@@ -13,15 +13,17 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 use crate::directory::Directory;
-use crate::node::{Node, config, eventually, files};
+use crate::node::{Hook, Node, config, eventually, files};
 
 /// The variant numbers of calls between members, and of the steps of a snapshot. They are part of the format.
 const APPEND: u32 = 0;
 const PROPOSE: u32 = 2;
 const SNAPSHOT: u32 = 4;
 pub const FETCH: u32 = 8;
+pub const SIZE: u32 = 9;
 pub const FINISH: u32 = 2;
 pub const RESUME: u32 = 4;
+pub const ORIGIN: u32 = 6;
 
 /// Sees each call, and may change it, shorten its time limit or fail it.
 pub type Filter = Box<dyn FnMut(&mut Vec<u8>, &mut Duration) -> Result<(), PeerError> + Send>;
@@ -45,6 +47,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<NodeId, Node>,
     pub world: Arc<Mutex<World>>,
     pub options: LogOptions,
+    /// Changes the settings of the nodes that start.
+    pub configure: fn(&mut LogConfig),
     durability: Durability,
     root: TempDir,
 }
@@ -56,6 +60,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             world,
             options: LogOptions::default(),
+            configure: |_| (),
             durability,
             root: TempDir::new().unwrap(),
         }
@@ -63,7 +68,12 @@ impl Cluster {
 
     /// A running cluster in which every node has the message `first`.
     pub fn new(size: u64, durability: Durability) -> Self {
-        let mut cluster = Self::stopped(size, durability);
+        Self::configured(size, durability, |_| ())
+    }
+
+    /// The same with other settings.
+    pub fn configured(size: u64, durability: Durability, configure: fn(&mut LogConfig)) -> Self {
+        let mut cluster = Self { configure, ..Self::stopped(size, durability) };
         (1..=size).for_each(|id| cluster.start(id));
         cluster[1].put("first", b"first content");
         cluster.check();
@@ -75,6 +85,10 @@ impl Cluster {
     }
 
     pub fn start(&mut self, id: NodeId) {
+        self.start_on(id, Arc::default());
+    }
+
+    pub fn start_on(&mut self, id: NodeId, hook: Arc<Hook>) {
         let world = self.world.clone();
         let directory = Arc::new(Directory(Box::new(move || {
             let world = world.lock();
@@ -84,8 +98,9 @@ impl Cluster {
         let services = Arc::new(InternalServices::new());
         let peers = Arc::new(View(id, self.world.clone()));
         let deps = ClusterDeps { peers, services: services.clone(), users: directory.clone(), directory };
-        let config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
-        let node = Node::start_with(config, self.options.clone(), Some(deps));
+        let mut config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
+        (self.configure)(&mut config);
+        let node = Node::start_on(hook, config, self.options.clone(), Some(deps));
         self.world.lock().services.insert(id, (services, node.runtime.handle().clone()));
         self.nodes.insert(id, node);
     }
@@ -114,6 +129,8 @@ impl Cluster {
 
     /// Writes until this node has purged its present log, so that an absent node needs a snapshot.
     pub fn purge_log(&self, id: NodeId) {
+        // The present files then have an entry that the absent node lacks.
+        self[id].put("before the purge", b"1");
         let log_files = files(&self.dir(id).join("raft/log"));
         eventually(|| {
             self[id].checkpoint();

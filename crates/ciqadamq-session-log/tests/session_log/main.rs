@@ -8,8 +8,11 @@ mod damage;
 #[path = "../support/directory.rs"]
 mod directory;
 mod failover;
+mod histories;
 mod members;
 mod node;
+mod read_errors;
+mod recovery;
 mod repair;
 mod replication;
 mod single;

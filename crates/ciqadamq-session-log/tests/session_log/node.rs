@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
 pub const PATIENCE: Duration = Duration::from_secs(30);
+const EIO: i32 = 5;
 
 pub fn config(node: u64, dir: &Path) -> LogConfig {
     let limits = Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
@@ -42,6 +44,12 @@ pub fn size(dir: &Path) -> u64 {
     files(dir).iter().flat_map(|file| file.metadata()).map(|file| file.len()).sum()
 }
 
+/// The same for a whole store.
+pub fn store_size(path: &Path) -> u64 {
+    let dirs = ["", "log", "payloads", "incoming"].into_iter().flat_map(|dir| fs::read_dir(path.join(dir)));
+    dirs.flatten().flat_map(|file| file?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
+}
+
 /// Flips a bit of `text` wherever a file of the directory has it.
 pub fn corrupt(dir: &Path, text: &[u8]) {
     use io::{Seek, Write};
@@ -54,18 +62,51 @@ pub fn corrupt(dir: &Path, text: &[u8]) {
     assert_ne!(hits.count(), 0);
 }
 
+/// Gives a payload in this directory other content with a valid checksum, as in a store that has diverged.
+pub fn replace_payload<const N: usize>(dir: &Path, own: &[u8; N], other: &[u8; N]) {
+    let hits = files(dir).into_iter().filter_map(|path| {
+        let mut bytes = fs::read(&path).unwrap();
+        let at = bytes.windows(N).position(|text| text == own)?;
+        let checksum = crc32fast::hash(&[&bytes[at - 16..at - 8], other].concat());
+        bytes.splice(at - 4..at + N, checksum.to_le_bytes().into_iter().chain(*other));
+        fs::write(path, bytes).ok()
+    });
+    assert_ne!(hits.count(), 0);
+}
+
 type Before = Arc<dyn Fn(&str, &Path) -> io::Result<()> + Send + Sync>;
 
 #[derive(Default)]
-pub struct Hook(RwLock<Option<Before>>);
+pub struct Hook {
+    changes: RwLock<Option<Before>>,
+    reads: RwLock<Option<Before>>,
+    /// The size of the disk, which has nothing but the store.
+    pub capacity: Mutex<Option<u64>>,
+}
 
 impl Hook {
     pub fn set(&self, before: impl Fn(&str, &Path) -> io::Result<()> + Send + Sync + 'static) {
-        *self.0.write() = Some(Arc::new(before));
+        *self.changes.write() = Some(Arc::new(before));
+    }
+
+    pub fn set_reads(&self, before: impl Fn(&Path) -> io::Result<()> + Send + Sync + 'static) {
+        *self.reads.write() = Some(Arc::new(move |_, path| before(path)));
+    }
+
+    /// Returns the number of reads that have failed since.
+    pub fn fail_reads(&self) -> Arc<AtomicUsize> {
+        let failures = Arc::new(AtomicUsize::new(0));
+        let counter = failures.clone();
+        self.set_reads(move |_| {
+            counter.fetch_add(1, SeqCst);
+            Err(io::Error::from_raw_os_error(EIO))
+        });
+        failures
     }
 
     pub fn clear(&self) {
-        *self.0.write() = None;
+        *self.changes.write() = None;
+        *self.reads.write() = None;
     }
 
     /// Holds up the creation of a file with this name until the sender is dropped. The receiver tells when it does.
@@ -123,8 +164,17 @@ pub fn read_tree(path: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 impl DiskHook for Hook {
     fn before(&self, operation: &str, path: &Path) -> io::Result<()> {
-        let before = self.0.read().clone();
+        let before = self.changes.read().clone();
         before.map_or(Ok(()), |before| before(operation, path))
+    }
+
+    fn before_read(&self, path: &Path) -> io::Result<()> {
+        let before = self.reads.read().clone();
+        before.map_or(Ok(()), |before| before("read", path))
+    }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.capacity.lock().map(|capacity| capacity.saturating_sub(store_size(path)))
     }
 }
 
@@ -203,7 +253,11 @@ impl Node {
     }
 
     pub fn start_with(config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
-        let (health, hook) = (Arc::new(Health::new()), Arc::new(Hook::default()));
+        Self::start_on(Arc::default(), config, options, cluster)
+    }
+
+    pub fn start_on(hook: Arc<Hook>, config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
+        let health = Arc::new(Health::new());
         let config = LogConfig { is_clustered: cluster.is_some(), disk_hook: Some(hook.clone()), ..config };
         let log = SessionLog::open_with(config, options, health.clone()).unwrap();
         let node = state::Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1 });

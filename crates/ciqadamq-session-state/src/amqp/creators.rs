@@ -37,15 +37,18 @@ pub(super) fn renew_creation(cx: &mut Apply<'_>, resource: Resource) {
     }
 }
 
-/// Makes a trusted declarer the creator of a queue whose creator is untrusted or `retired`.
+/// Makes a trusted declarer or an administrator the creator of a queue whose creator is untrusted or `retired`.
 ///
 /// `creator` stands for the declarer's rights. An exclusive queue stays with its connection.
 pub(super) fn adopt_queue(cx: &mut Apply<'_>, id: ShareId, name: &str, creator: Creator, retired: Option<&str>) {
-    let is_trusted = requesting_user(cx).is_some_and(|(_, payer)| payer.is_none());
+    let is_trusted = requesting_user(cx).map_or(creator == Creator::Administrator, |(_, payer)| payer.is_none());
     let Some(queue) = cx.data.queue(id).filter(|queue| is_trusted && queue.owner.is_none()) else { return };
     let is_retired = matches!(&queue.extension.creator, Creator::User(user) if Some(&**user) == retired);
     if cx.data.rules.adopts_queues && (queue.user.is_some() || is_retired) {
         let cost = Cost::of_queue(name, &queue.declaration());
+        // An administrator's queue has no record.
+        forget_creation(cx, &Resource::Queue(name.into()));
+        cx.data.queue_mut(id).into_iter().for_each(|queue| queue.user = None);
         record_creation(cx, Resource::Queue(name.into()), cost);
         set_creator(cx, id, creator);
     }

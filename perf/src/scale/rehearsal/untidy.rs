@@ -81,7 +81,7 @@ async fn import_narrow_backend(site: &Site, username: &str) -> anyhow::Result<Lo
         "topic_permissions": [{"user": username, "vhost": "/", "exchange": "amq.topic", "write": ".*", "read": ".*"}],
     });
     fs::write(site.file("definitions.json"), definitions.to_string())?;
-    site.command(&["import", "rabbitmq", "definitions.json"]).await?;
+    site.command(&["import", "rabbitmq", "definitions.json", "--unrestricted", username]).await?;
     Ok(login)
 }
 

@@ -46,7 +46,7 @@ pub(super) struct Record(Arc<SealedFile>, Slot);
 pub(crate) enum Opening {
     /// Reads only the table of contents of a segment that has one. [`Segment::scrub`] follows later.
     Quick,
-    /// The same, but skips a segment that cannot be read at all, because other nodes have its payloads.
+    /// The same, but skips a segment that is missing, because other nodes have its payloads.
     Replicated,
     /// Verifies every payload. Like `Quick` it refuses a missing file, whose cause the operator may be able to undo.
     Verified,
@@ -124,13 +124,13 @@ impl Segment {
         }
     }
 
-    /// Reads the whole file, and reports the payloads that are damaged.
+    /// Reads the whole file, and reports the payloads that cannot be read.
     ///
-    /// A failed read is only an error unless `has_copies`, because a passing fault must not cost the only copy.
+    /// A file that cannot be read at all is only an error unless `has_copies`, because an operator may bring it back.
     pub(crate) fn scrub(&self, has_copies: bool) -> io::Result<()> {
         *self.verified_at.lock() = Some(Instant::now());
         let read: io::Result<Vec<u8>> = self.file.open().and_then(|file| file.read_all());
-        let bytes = read.or_else(|error| if has_copies && is_damage(&error) { Ok(Vec::new()) } else { Err(error) })?;
+        let bytes = read.or_else(|error| if has_copies { Ok(Vec::new()) } else { Err(error) })?;
         for slot in self.index.live() {
             let record = bytes.get(slot.offset as usize..).and_then(|rest| rest.get(..slot.len as usize));
             if record.and_then(|record| records::content(record, slot.id)).is_none() {
@@ -155,8 +155,13 @@ impl Segment {
         self.bytes.saturating_sub(HEADER_BYTES as u64)
     }
 
+    /// The size of the records of live payloads.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.index.live_bytes()
+    }
+
     pub(super) fn is_in_use(&self) -> bool {
-        self.index.live_bytes() > 0
+        self.live_bytes() > 0
     }
 
     pub(super) fn last_id(&self) -> Option<PayloadId> {
@@ -165,6 +170,11 @@ impl Segment {
 
     pub(super) fn get(&self, id: PayloadId) -> Option<Payload> {
         self.index.get(id).map(|slot| self.payload(slot))
+    }
+
+    /// Whether the file has a record with this identifier, which may be released.
+    pub(super) fn has_record(&self, id: PayloadId) -> bool {
+        self.index.contains(id)
     }
 
     pub(super) fn live_ids(&self) -> impl Iterator<Item = PayloadId> {

@@ -60,6 +60,16 @@ fn a_trusted_declaration_adopts_a_users_queue_and_a_users_declaration_does_not()
 }
 
 #[test]
+fn an_administrators_declaration_adopts_a_users_queue_too() {
+    let mut rig = rig(Overflow::DropOldest, CHAT);
+    rig.users_queue("eve", "work", &[], &[("amq.topic", "in")]);
+    rig.publish_numbers("in", Q1, 0..1);
+    let command = QueueCommand { session: None, name: "work".into(), request: declare() };
+    rig.operate(Operation::Queue(Box::new(command))).unwrap();
+    assert_eq!((is_backends(&rig, "work"), rig.state().account("eve").queues), (true, 0));
+}
+
+#[test]
 fn the_login_that_replaces_a_retired_one_lends_its_rights_to_the_dead_letters() {
     let mut rig = rig(Overflow::Refuse, CHAT);
     let arguments = [ttl(0), dead_letter_to("amq.topic"), key("phone")];

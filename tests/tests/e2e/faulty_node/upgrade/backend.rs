@@ -1,4 +1,6 @@
 //! A backend that uses the features of cluster version 4 during an upgrade: exchanges, dead letters and events.
+//!
+//! A second backend has narrow rights, which 2.4.0 does not trust.
 
 use std::net::SocketAddr;
 
@@ -8,6 +10,9 @@ use ciqadamq_tests::{Broker, Version, eventually, free_addresses};
 use serde_json::{Value, json};
 
 use crate::chat::{event, leave_session, resume};
+use crate::rabbitmq::support::{PASSWORD, definitions, import};
+
+const NARROW: &str = "app";
 
 pub struct Backend {
     /// The AMQP port of every node.
@@ -43,6 +48,13 @@ impl Backend {
         client.bind_to("failed", "dead", "").unwrap();
         client.declare_bound(&Queue::durable("work").with("x-dead-letter-exchange", "failed"), &["chat.recipient.*"]);
         client.close();
+
+        let mut narrow = definitions([(NARROW, ".*", ".*")]);
+        narrow["permissions"][0] = json!({"user": NARROW, "vhost": "/", "configure": "app.*", "write": ".*", "read": ".*"});
+        import(node, &narrow, &["--unrestricted", NARROW]);
+        let mut client = Login::new(NARROW, PASSWORD).connect(self.addr(node)).unwrap();
+        client.declare_bound(&Queue::durable("app.inbox"), &["chat.recipient.*"]);
+        client.close();
     }
 
     /// Publishes one message. It causes a push event, a receipt and a dead letter.
@@ -67,6 +79,10 @@ impl Backend {
         let topics: Vec<_> = numbers.iter().map(|number| json!(format!("chat/recipient/{number}"))).collect();
         let mut client = self.connect(node);
         assert_eq!(client.drain("dead"), numbers);
+        // The narrow backend does not declare its queue again.
+        let mut narrow = Login::new(NARROW, PASSWORD).connect(self.addr(node)).unwrap();
+        assert_eq!(crate::store::queue_details(node, "app.inbox")["backend"], true);
+        assert_eq!(narrow.drain("app.inbox"), numbers);
         let topic_of = |body: &String| serde_json::from_str::<Value>(body).unwrap()["topic"].clone();
         assert_eq!(Vec::from_iter(client.drain("receipts").iter().map(topic_of)), topics);
 
