@@ -130,6 +130,10 @@ impl Suite {
                 eprintln!("CIQADAMQ_2_3_BIN does not name the binary of 2.3.0: skipping the upgrade from it");
                 tests.args(skip("::binary_of_2_3_"));
             }
+            if env::var_os("CIQADAMQ_2_4_BIN").is_none() {
+                eprintln!("CIQADAMQ_2_4_BIN does not name the binary of 2.4.0: skipping the upgrade from it");
+                tests.args(skip("::binary_of_2_4_"));
+            }
         }
         tests.env("CIQADAMQ_BIN", broker_binary(false)?).envs(setup.env.iter().cloned());
         // Tests run in parallel here, so they cannot share an external cluster.

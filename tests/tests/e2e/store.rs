@@ -45,6 +45,6 @@ fn wait_for_line(broker: &Broker, parts: &[&str]) {
 
 /// What `GET /api/v1/queues/{name}` says about the use of a queue.
 #[track_caller]
-pub pub fn queue_details(broker: &Broker, name: &str) -> Value {
+pub fn queue_details(broker: &Broker, name: &str) -> Value {
     broker.rest.get(&format!("/api/v1/queues/{name}")).json()["details"].take()
 }

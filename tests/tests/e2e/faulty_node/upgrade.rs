@@ -3,7 +3,7 @@
 mod backend;
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, damage, eventually, eventually_within};
 
@@ -76,20 +76,31 @@ fn binary_of_2_2_is_upgraded_node_by_node_and_rolled_back() {
 #[test]
 #[ignore = "needs the binary of 2.3.0 in CIQADAMQ_2_3_BIN"]
 fn binary_of_2_3_is_upgraded_node_by_node_and_rolled_back() {
-    const RELEASED: i64 = 4;
     let old = PathBuf::from(env::var_os("CIQADAMQ_2_3_BIN").expect("set CIQADAMQ_2_3_BIN to the binary of 2.3.0"));
+    upgrade_with_a_backend(&old, 4);
+}
+
+#[test]
+#[ignore = "needs the binary of 2.4.0 in CIQADAMQ_2_4_BIN"]
+fn binary_of_2_4_is_upgraded_node_by_node_and_rolled_back() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_4_BIN").expect("set CIQADAMQ_2_4_BIN to the binary of 2.4.0"));
+    upgrade_with_a_backend(&old, 5);
+}
+
+/// `released` is the highest cluster version of the old binary.
+fn upgrade_with_a_backend(old: &Path, released: i64) {
     let mut backend = Backend::new();
     let mut upgrade = Upgrade::start(&|node| {
-        node.binary = Some(old.clone());
+        node.binary = Some(old.into());
         backend.configure(node);
     });
-    wait_for_version(&upgrade.cluster, RELEASED);
+    wait_for_version(&upgrade.cluster, released);
     backend.declare(&upgrade.cluster[1]);
     for (node, is_old) in [(1, false), (2, false), (2, true), (3, false)] {
-        upgrade.replace(node, &|node| node.binary = is_old.then(|| old.clone()));
+        upgrade.replace(node, &|node| node.binary = is_old.then(|| old.into()));
         upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));
         let versions: Vec<_> = upgrade.cluster.nodes().iter().map(version).collect();
-        assert_eq!(versions, [RELEASED; 3], "a node of 2.3.0 remains");
+        assert_eq!(versions, [released; 3], "an old node remains");
     }
     upgrade.replace(2, &|node| node.binary = None);
     wait_for_version(&upgrade.cluster, LATEST);

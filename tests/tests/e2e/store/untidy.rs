@@ -117,7 +117,8 @@ fn an_untrusted_queue_with_reject_publish_refuses_a_device_and_keeps_what_it_has
     let queue = Queue::quorum("app.inbox").with("x-max-length", 10).with("x-overflow", "reject-publish");
     app.declare_bound(&queue, &["readings"]);
     let mut device = site.persistent_device("sensor");
-    let is_acknowledged = |(qos, text): &(u8, String)| device.publish(&Publish::new("readings", text, *qos)) == Outcome::Acked(0);
+    let is_acknowledged =
+        |(qos, text): &(u8, String)| device.publish(&Publish::new("readings", text, *qos)) == Outcome::Acked(0);
     let sent = [1, 2].into_iter().cycle().zip(numbers(30));
     let acknowledged: Vec<_> = sent.filter(is_acknowledged).map(|(_, text)| text).collect();
     assert_eq!((app.drain("app.inbox"), acknowledged), (numbers(10), numbers(10)));

@@ -50,7 +50,8 @@ impl Backend {
         client.close();
 
         let mut narrow = definitions([(NARROW, ".*", ".*")]);
-        narrow["permissions"][0] = json!({"user": NARROW, "vhost": "/", "configure": "app.*", "write": ".*", "read": ".*"});
+        narrow["permissions"][0] =
+            json!({"user": NARROW, "vhost": "/", "configure": "app.*", "write": ".*", "read": ".*"});
         import(node, &narrow, &["--unrestricted", NARROW]);
         let mut client = Login::new(NARROW, PASSWORD).connect(self.addr(node)).unwrap();
         client.declare_bound(&Queue::durable("app.inbox"), &["chat.recipient.*"]);
