@@ -75,7 +75,7 @@ impl Remote {
         let Routed { message, msg_id, nodes, targets, listed, .. } = routed;
         if let Some(listed) = listed {
             let header = |(node, copies)| (node, Header::DeliverToUsers { barrier, copies });
-            return self.send_frames(&message, listed.into_iter().map(header).collect()).await;
+            return self.send_frames(&message, listed.by_node.into_iter().map(header).collect()).await;
         }
         let mut by_node: BTreeMap<NodeId, Vec<Target>> = nodes.iter().map(|node| (*node, Vec::new())).collect();
         for target in targets {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ciqadamq_codec::to_qos;
+use ciqadamq_core::UserId;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Audience, ConnectionId, Feature, Identities, ListedUser, Matches, NodeId, Process, Recipient, Route,
@@ -45,8 +46,16 @@ pub(crate) struct Routed {
     pub(crate) must_follow_log: bool,
     /// It changes a Retained Message in the log, which also delivers it to clean sessions.
     pub(crate) is_retained: bool,
-    /// For a message with a list: the users whose topics may have clean subscribers on each of `nodes`.
-    pub(crate) listed: Option<BTreeMap<NodeId, Vec<ListedCopy>>>,
+    pub(crate) listed: Option<Box<Listed>>,
+}
+
+/// What a message with a list has beside its recipients.
+#[derive(Default)]
+pub(crate) struct Listed {
+    /// For each of [`Routed::nodes`], the users whose topics may have clean subscribers there.
+    pub(crate) by_node: BTreeMap<NodeId, Vec<ListedCopy>>,
+    /// The users of whom no session has subscribed to their topic.
+    pub(crate) without_session: Vec<UserId>,
 }
 
 /// The copy of a message with a list that goes to one user's topic.
@@ -76,8 +85,8 @@ impl Routed {
     }
 
     /// The same for a message with a list.
-    pub(crate) fn to_list(message: Arc<Message>) -> Self {
-        Self { listed: Some(BTreeMap::new()), ..Self::nowhere(message) }
+    pub(crate) fn to_list(message: Arc<Message>, without_session: Vec<UserId>) -> Self {
+        Self { listed: Some(Box::new(Listed { without_session, ..Listed::default() })), ..Self::nowhere(message) }
     }
 
     /// Adds the recipients of one user's topic. The log serves all but the clean subscribers.
@@ -87,7 +96,7 @@ impl Routed {
         self.idle_readers += leg.idle_readers;
         self.local.append(&mut leg.local);
         for node in leg.nodes {
-            let copies = self.listed.get_or_insert_default().entry(node).or_default();
+            let copies = self.listed.get_or_insert_default().by_node.entry(node).or_default();
             self.nodes.extend(copies.is_empty().then_some(node));
             copies.push(ListedCopy { userid: userid.into(), msg_id: leg.msg_id });
         }

@@ -95,7 +95,8 @@ async fn complete(
     while pipeline.wait().await {
         let Some((Entry::Message(mut staged), ())) = pipeline.pop().await else { continue };
         let message = staged.routed.message.clone();
-        let without_session = std::mem::take(&mut staged.without_session);
+        let listed = staged.routed.listed.as_mut();
+        let without_session = listed.map(|listed| std::mem::take(&mut listed.without_session)).unwrap_or_default();
         match broker.publisher().complete(staged, &mut pipeline.order).await {
             Outcome::Published(recipients) => results.push(PublishResult::new(recipients > 0, without_session)),
             Outcome::Duplicate => results.push(PublishResult::default()),

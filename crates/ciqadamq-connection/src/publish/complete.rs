@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::UserId;
 use ciqadamq_session_state::{Feature, Matches, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
@@ -20,8 +19,6 @@ pub(crate) struct Staged {
     pub(super) result: Option<Result<Committed, Failure>>,
     /// See [`Origin::is_best_effort`]. A Retained Message never is, because its subscribers must see the stored one.
     pub(super) is_best_effort: bool,
-    /// The users in its list of whom no session has subscribed to their topic.
-    pub(crate) without_session: Vec<UserId>,
 }
 
 /// Keeps the direct messages of one sender in order with its logged ones.
@@ -56,19 +53,12 @@ impl Staged {
             routed,
             commit: None,
             result: None,
-            without_session: Vec::new(),
         }
     }
 
     /// A message that has no recipients now, because it is delayed or repeated.
     pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Self {
-        Self {
-            routed: Routed::nowhere(message),
-            commit,
-            result: None,
-            is_best_effort: false,
-            without_session: Vec::new(),
-        }
+        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false }
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -79,7 +69,7 @@ impl Staged {
 impl Publisher {
     /// Call it in the order of the sender's messages. It waits for the commit, if that is not done.
     pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort, .. } = staged;
+        let Staged { mut routed, commit, mut result, is_best_effort } = staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }

@@ -73,7 +73,7 @@ impl Publisher {
             return Ok(Staged::unrouted(message.clone(), None));
         }
         let (without_session, reached_directly) = self.find_unsubscribed(&message.publish.topic, list).await;
-        let mut routed = Routed::to_list(message.clone());
+        let mut routed = Routed::to_list(message.clone(), without_session);
         let mut users = Vec::with_capacity(list.userids().len());
         for userid in list.userids().iter().map(UserId::as_str) {
             let copy = Arc::new(message.for_user(userid));
@@ -91,7 +91,7 @@ impl Publisher {
         }
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let plan = Plan { users, flush, ..Plan::to(Audience::All) };
-        let staged = Staged { without_session, ..Staged::new(routed, &origin) };
+        let staged = Staged::new(routed, &origin);
         self.with_commit(staged, origin, Retain::No, plan).await
     }
 
