@@ -28,6 +28,11 @@ impl Server {
         Self { addr, _process: process }
     }
 
+    /// Its first listener.
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
     /// Connects a v5 client with a clean session.
     #[track_caller]
     pub fn client(&self, client_id: &str) -> Client {

@@ -89,6 +89,20 @@ impl BrokerOptions {
         self
     }
 
+    /// Sets the keys of a configuration file that has one key on a line, apart from its listeners.
+    #[must_use]
+    pub fn set_all(mut self, file: &str) -> Self {
+        let mut table = "";
+        for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            match line.split_once(" = ") {
+                Some((key, _)) if key.ends_with("_addr") => {}
+                Some((key, value)) => self = self.set(&format!("{table}.{key}"), Toml(value.into())),
+                None => table = line.trim_matches(['[', ']']),
+            }
+        }
+        self
+    }
+
     /// Starts the process with this soft and hard limit of open files.
     #[cfg(unix)]
     #[must_use]

@@ -33,6 +33,8 @@ pub struct AuthHttpConfig {
     /// How long a login that the service has allowed may be repeated without it. Zero turns this cache off.
     /// It has up to `cache_entries_max` entries of its own, two for each login.
     pub login_cache_ttl: Duration,
+    /// Whether the routing key of a Sparkplug topic starts like `spBv1___0`.
+    pub sparkplug: bool,
 }
 
 /// The four endpoints of the protocol. None may have a query.
@@ -73,6 +75,7 @@ impl AuthHttpConfig {
             cache_ttl: Duration::from_secs(60),
             cache_entries_max: 100_000,
             login_cache_ttl: Duration::ZERO,
+            sparkplug: false,
         }
     }
 }

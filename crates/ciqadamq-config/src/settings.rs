@@ -18,7 +18,7 @@ use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
 use ciqadamq_connection::ConnectionOptions;
 use ciqadamq_connection::{AccountOptions, ConnectionConfig};
-use ciqadamq_core::{AccessRules, Rate, Secret, SecretSource as _, file_text};
+use ciqadamq_core::{AccessRules, LoopbackUsers, Rate, Secret, SecretSource as _, file_text};
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
@@ -157,6 +157,11 @@ pub fn login_options(config: &Config) -> LoginOptions {
         rabbitmq_vhost: config.rabbitmq.compatible.then(|| config.rabbitmq.default_vhost.clone()),
         external_userid: crate::official::external_userid(config),
     }
+}
+
+/// The imported users who may log in only from loopback.
+pub fn loopback_users(config: &Config) -> LoopbackUsers {
+    LoopbackUsers::new(config.rabbitmq.loopback_users.clone())
 }
 
 /// The limits and behaviour of MQTT connections.

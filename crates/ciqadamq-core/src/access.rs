@@ -139,6 +139,15 @@ impl PublishRefusal {
             Self::Unknown => "unknown_user",
         }
     }
+
+    /// The configuration key of the limit that the message has met, if it has met one.
+    pub fn limit(&self) -> Option<&'static str> {
+        match self {
+            Self::TopicName(TopicNameFault::TooManyLevels) => Some("limits.topic_levels"),
+            Self::TooManyRetained => Some("limits.retained_per_user"),
+            _ => None,
+        }
+    }
 }
 
 /// Why a subscription is refused.
@@ -182,6 +191,15 @@ impl SubscribeRefusal {
             Self::Withdrawn => "withdrawn",
             Self::Left => "after_disconnect",
             Self::Unknown => "unknown_user",
+        }
+    }
+
+    /// The configuration keys of the limits that the subscription may have met, if it has met one.
+    pub fn limit(&self) -> Option<&'static str> {
+        match self {
+            Self::Filter(FilterFault::TooManyLevels) => Some("limits.topic_levels"),
+            Self::TooMany => Some("limits.subscriptions_per_session, limits.subscription_bytes_per_session"),
+            _ => None,
         }
     }
 }

@@ -62,6 +62,12 @@ pub trait Admission: Send + Sync {
         None
     }
 
+    /// Whether an MQTT client acts as [`Self::anonymous_user`] although it has sent a user name or a password. The caller then
+    /// removes both before the authentication hooks.
+    async fn ignores_credentials(&self, _username: Option<&str>, _password: Option<&[u8]>) -> bool {
+        false
+    }
+
     /// Reports that the client of a login in progress has closed its connection. See [`login_tag`].
     fn abandon(&self, tag: u64);
 

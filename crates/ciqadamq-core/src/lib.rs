@@ -54,6 +54,7 @@ mod internal;
 mod kept;
 mod line_budget;
 mod login_service;
+mod loopback_users;
 mod meter;
 mod operations;
 #[cfg(feature = "compat")]
@@ -68,6 +69,7 @@ mod retained;
 mod secret;
 mod secrets;
 mod sessions;
+mod sparkplug;
 mod store;
 mod text;
 mod topic;
@@ -118,6 +120,7 @@ pub use internal::{
 };
 pub use line_budget::LineBudgets;
 pub use login_service::{AuthBackends, LoginService, ServiceAction, ServiceRefusal, ServiceRights};
+pub use loopback_users::LoopbackUsers;
 pub use meter::{Meter, Rate};
 pub use operations::{
     ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,
@@ -142,11 +145,13 @@ pub use retained::RetainedQuota;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
+pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
 pub use text::file_text;
 pub use topic::{
     FilterFault, FilterPrefix, TopicNameFault, USER_PROPERTIES_MAX, covering_filter, expand_queue_prefix,
-    filter_contains, filter_matches, has_malformed_properties, is_valid_filter, split_prefix, topic_name_fault,
+    filter_contains, filter_matches, filters_overlap, has_malformed_properties, is_valid_filter, split_prefix,
+    topic_name_fault,
 };
 pub use user::{
     InvalidName, LOGIN_PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX, PasswordHash, Revision, User, UserChange, UserId,

@@ -82,6 +82,11 @@ pub trait LoginService: Send + Sync {
 pub trait ServiceRights: Debug + Send + Sync {
     /// Asks the service, or repeats a recent response that it gave for this login. The wait has a limit.
     async fn check(&self, action: ServiceAction<'_>) -> Result<(), ServiceRefusal>;
+
+    /// How many checks this login may start at once now, without making other clients wait for the service.
+    fn concurrent_checks(&self) -> usize {
+        1
+    }
 }
 
 /// What a service user wants to do.

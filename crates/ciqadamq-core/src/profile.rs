@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::UserId;
 use crate::pattern::{ANYTHING, includes};
+use crate::{LoopbackUsers, UserId};
 
 /// The longest profile as JSON, in bytes. Escaped once more, it still fits into a request that restores a backup.
 pub const PROFILE_BYTES_MAX: usize = 24 * 1024;
@@ -103,7 +103,7 @@ impl Profile {
     /// Whether RabbitMQ accepts a name from an address. It reads a colon as the end of a virtual host, and by default
     /// it accepts `guest`, whose password is well known, from loopback only.
     pub fn accepts_login(username: &str, address: Option<IpAddr>) -> bool {
-        !username.contains(':') && (username != "guest" || address.is_some_and(|ip| ip.to_canonical().is_loopback()))
+        LoopbackUsers::default().accepts_login(username, address)
     }
 
     /// Prepares a parsed profile to stay in memory.

@@ -230,5 +230,21 @@ pub fn filter_contains(grant: &str, filter: &str) -> bool {
     }
 }
 
+/// Whether some topic matches both filters. Both must be well-formed.
+pub fn filters_overlap(one: &str, other: &str) -> bool {
+    let is_hidden = |filter: &str, from: &str| filter.starts_with('$') && from.starts_with(['+', '#']);
+    if is_hidden(one, other) || is_hidden(other, one) {
+        return false;
+    }
+    let (mut one, mut other) = (one.split('/'), other.split('/'));
+    loop {
+        match (one.next(), other.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(left), Some(right)) if left == right || left == "+" || right == "+" => {}
+            _ => return false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -30,8 +30,15 @@ pub const TOKEN_PLACEHOLDERS: &[&str] = &[
 ];
 
 /// The same for peppers.
-pub const PEPPER_PLACEHOLDERS: &[&str] =
-    &["changemechangeme", "change-me-please", "0123456789abcdef", "1234567890123456", "aaaaaaaaaaaaaaaa"];
+pub const PEPPER_PLACEHOLDERS: &[&str] = &[
+    "openssl rand -hex 32",
+    "$(openssl rand -hex 32)",
+    "changemechangeme",
+    "change-me-please",
+    "0123456789abcdef",
+    "1234567890123456",
+    "aaaaaaaaaaaaaaaa",
+];
 
 /// What programs print when they have no value. In lower case.
 const NOTHING: &[&str] =

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Toml, Version};
+use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version};
 
 /// Starts a broker with the two TOML blocks of the guide's section on other topic layouts.
 fn start_as_the_mosquitto_guide_says() -> Broker {
@@ -13,15 +13,7 @@ fn start_as_the_mosquitto_guide_says() -> Broker {
     let configuration = blocks.next().expect("the configuration");
     let rules = blocks.next().expect("the rules");
 
-    let mut options = BrokerOptions::new();
-    let mut table = "";
-    for line in configuration.lines().filter(|line| !line.is_empty()) {
-        match line.split_once(" = ") {
-            Some((key, value)) => options = options.set(&format!("{table}.{key}"), Toml(value.into())),
-            None => table = line.trim_matches(['[', ']']),
-        }
-    }
-    Broker::start_with_files(options, |dir| {
+    Broker::start_with_files(BrokerOptions::new().set_all(configuration), |dir| {
         fs::create_dir(dir.join("plugins")).unwrap();
         fs::write(dir.join("plugins/rmqtt-acl.toml"), rules).unwrap();
     })

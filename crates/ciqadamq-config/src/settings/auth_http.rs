@@ -28,6 +28,7 @@ pub fn auth_http(config: &Config) -> Option<AuthHttpConfig> {
     settings.ca_file.clone_from(&section.ca_file);
     settings.vhost.clone_from(&config.rabbitmq.default_vhost);
     settings.exchange.clone_from(&config.rabbitmq.mqtt_exchange);
+    settings.sparkplug = config.rabbitmq.sparkplug;
     settings.timeout = Duration::from_secs(section.timeout_secs);
     settings.requests_max = section.max_requests;
     settings.cache_ttl = Duration::from_secs(section.cache_ttl_secs);

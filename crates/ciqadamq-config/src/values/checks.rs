@@ -40,9 +40,11 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     access_rules(reading);
     authentication(reading);
     anonymous_user(reading);
+    unknown_names(reading);
     super::auth_http::check(reading);
     secrets(reading);
     rabbitmq(reading);
+    sparkplug(reading);
     amqp(reading);
     automatic_subscription(reading);
     plugins(reading, official);
@@ -59,6 +61,12 @@ fn rabbitmq(reading: &mut Reading) {
     };
     if let Some(name) = ["ciqadamq-rabbitmq", "ciqadamq-auth"].into_iter().find(|name| !plugins.starts(name, true)) {
         reading.complain(key, format!("needs the plugin {name}; enable it or remove this key"));
+    }
+}
+
+fn sparkplug(reading: &mut Reading) {
+    if reading.config.rabbitmq.sparkplug && !reading.config.rabbitmq.compatible {
+        reading.complain("rabbitmq.sparkplug", "requires rabbitmq.compatible = true; set that, or remove this key");
     }
 }
 
@@ -232,6 +240,20 @@ fn anonymous_user(reading: &mut Reading) {
             "auth.anonymous_user",
             "is in limits.trusted_users, so anyone could fill the store; choose another user",
         );
+    }
+}
+
+fn unknown_names(reading: &mut Reading) {
+    const KEY: &str = "auth.accept_unknown_names";
+    let config = &reading.config;
+    if !config.auth.accept_unknown_names {
+        return;
+    }
+    let mut plugins = OTHER_AUTHENTICATION.iter().chain([&AUTH_HTTP_PLUGIN]);
+    if config.auth.anonymous_user.is_none() {
+        reading.complain(KEY, "needs auth.anonymous_user; set that, or remove this key");
+    } else if let Some(plugin) = plugins.find(|name| config.plugins.starts(name, false)) {
+        reading.complain(KEY, format!("would let in the users of {plugin} without a check; remove one of the two"));
     }
 }
 

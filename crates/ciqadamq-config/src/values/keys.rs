@@ -86,6 +86,8 @@ keys! {
     mqtt.tls_cert = Opt(FilePath);
     mqtt.tls_key = Opt(FilePath);
     mqtt.tls_client_ca = Opt(FilePath);
+    // The range of RFC 6066, up to a full record.
+    mqtt.tls_max_record_size = Opt(Size(512, 16 * 1024));
     // 0 would mean "never" to the engine for live messages and "at once" for retained ones.
     mqtt.message_expiry_secs = Secs::<u32>(1, u32::MAX);
     mqtt.session_expiry_secs = Secs::<u32>(0, u32::MAX);
@@ -180,6 +182,7 @@ keys! {
     auth.brake_window_secs = Secs::<u64>(1, 86_400);
     auth.jwt_userid_claim = Opt(ClaimName);
     auth.anonymous_user = Opt(Checked(|name| Username::new(name).map(drop).map_err(ValueError::Username)));
+    auth.accept_unknown_names = Bool;
     auth.disabled ("AUTH_DISABLED") = Bool;
     auth.disabled_allow_remote = Bool;
     // The upper bounds are those up to which a stored hash is honoured: a login must not cost a server.
@@ -275,6 +278,9 @@ keys! {
     rabbitmq.amqp_product = Choice(&[("ciqadamq", "ciqadamq"), ("RabbitMQ", "RabbitMQ")]);
     rabbitmq.default_queue_type = Choice(&[("classic", "classic"), ("quorum", "quorum")]);
     rabbitmq.quorum_delivery_limit = Int::<u32>(0, u32::MAX);
+    rabbitmq.count_republished_deaths = Bool;
+    rabbitmq.loopback_users = List;
+    rabbitmq.sparkplug = Bool;
     rabbitmq.consumer_timeout_secs = Secs::<u32>(0, u32::MAX);
     rabbitmq.trust_amqp_logins = Bool;
     rabbitmq.amqp_addr = Opt(Addr);

@@ -70,6 +70,8 @@ pub struct Mqtt {
     pub tls_key: Option<PathBuf>,
     /// PEM certificates of the authorities that client certificates must come from
     pub tls_client_ca: Option<PathBuf>,
+    /// The most data in a TLS record to a client, in bytes. With `None`, it depends on the sizes of the packets.
+    pub tls_max_record_size: Option<u32>,
     /// Message Expiry Interval of messages without one, and the longest accepted. Seconds.
     pub message_expiry_secs: u32,
     /// how long a v3.1 or v3.1.1 Session outlives its connection. Seconds.
@@ -150,6 +152,7 @@ impl Default for Mqtt {
             tls_cert: None,
             tls_key: None,
             tls_client_ca: None,
+            tls_max_record_size: None,
             message_expiry_secs: 1200,
             session_expiry_secs: 7200,
             max_session_expiry_secs: 7200,
@@ -294,6 +297,12 @@ pub struct Rabbitmq {
     pub default_queue_type: &'static str,
     /// How often a message may return to a quorum queue that has no limit of its own. 0 means no limit.
     pub quorum_delivery_limit: u32,
+    /// Whether the `x-death` that a worker republishes is counted on, as in RabbitMQ 3.
+    pub count_republished_deaths: bool,
+    /// The imported users who may log in from loopback only.
+    pub loopback_users: Vec<String>,
+    /// Whether the dot in Sparkplug's first topic level is kept.
+    pub sparkplug: bool,
     /// How long an AMQP consumer may keep a message unacknowledged. 0 means no limit.
     pub consumer_timeout_secs: u32,
     /// Whether an AMQP login that may declare durable queues belongs to the backend.
@@ -337,6 +346,9 @@ impl Default for Rabbitmq {
             amqp_product: "ciqadamq",
             default_queue_type: "classic",
             quorum_delivery_limit: 0,
+            count_republished_deaths: false,
+            loopback_users: ciqadamq_core::LoopbackUsers::default().into_names(),
+            sparkplug: false,
             consumer_timeout_secs: 0,
             trust_amqp_logins: true,
             amqp_addr: None,
@@ -531,6 +543,8 @@ pub struct Auth {
     pub jwt_userid_claim: Option<String>,
     /// The user as whom MQTT clients without credentials act. `None` refuses them.
     pub anonymous_user: Option<String>,
+    /// Whether MQTT clients with a name that no user has act as that user too.
+    pub accept_unknown_names: bool,
 }
 
 impl Default for Auth {
@@ -550,6 +564,7 @@ impl Default for Auth {
             brake_window_secs: 60,
             jwt_userid_claim: None,
             anonymous_user: None,
+            accept_unknown_names: false,
         }
     }
 }

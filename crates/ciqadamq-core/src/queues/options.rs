@@ -18,7 +18,7 @@ pub struct QueueOptions {
     pub is_at_least_once: Option<bool>,
     /// `x-consumer-timeout`
     pub consumer_timeout_millis: Option<u64>,
-    /// `x-delivery-limit` is -1, so no default applies.
+    /// `x-delivery-limit` is negative, so no default applies.
     pub has_no_delivery_limit: bool,
     /// `x-overflow` is given as `drop-head`, which matters against a policy.
     pub drops_head: bool,
@@ -46,7 +46,7 @@ impl QueueOptions {
             (STRATEGY_ARGUMENT, _) => return Err(invalid("at-least-once or at-most-once")),
             (TIMEOUT_ARGUMENT, Number(millis @ 0..)) => self.consumer_timeout_millis = Some(millis.unsigned_abs()),
             (TIMEOUT_ARGUMENT, _) => return Err(invalid("an integer of at least 0")),
-            ("x-delivery-limit", Number(-1)) => self.has_no_delivery_limit = true,
+            ("x-delivery-limit", Number(..0)) => self.has_no_delivery_limit = true,
             ("x-overflow", Text("drop-head")) => self.drops_head = true,
             _ => {}
         }

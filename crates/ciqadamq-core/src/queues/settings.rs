@@ -59,7 +59,7 @@ impl QueueSettings {
             ("x-max-length", _) => self.messages_max = number(0)?,
             ("x-max-length-bytes", _) => self.bytes_max = number(0)?,
             ("x-expires", _) => self.expires_millis = number(1)?,
-            ("x-delivery-limit", Number(-1)) => self.delivery_limit = None,
+            ("x-delivery-limit", Number(..0)) => self.delivery_limit = None,
             ("x-delivery-limit", _) => self.delivery_limit = number(0)?,
             ("x-queue-type", Text(kind @ ("classic" | "quorum"))) => self.is_quorum = kind == "quorum",
             ("x-queue-type", Text("stream")) => return Err(QueueError::Unsupported("streams")),
@@ -144,7 +144,8 @@ mod tests {
             assert_eq!(settings.set_argument(name, value), Ok(()));
             assert!(settings.arguments().contains(&(name, value)), "{name}");
             assert_eq!(settings.difference(&QueueSettings::default()), Some(name));
-            assert!(matches!(settings.set_argument(name, QueueArgument::Number(-2)), Err(QueueError::Invalid(_))));
+            let invalid = if name == "x-delivery-limit" { QueueArgument::Other } else { QueueArgument::Number(-2) };
+            assert!(matches!(settings.set_argument(name, invalid), Err(QueueError::Invalid(_))));
         }
     }
 
