@@ -30,6 +30,8 @@ impl Node<'_> {
         config.has_quorum_default = rabbitmq.default_queue_type == "quorum";
         config.consumer_timeout_millis =
             Some(u64::from(rabbitmq.consumer_timeout_secs) * 1000).filter(|millis| *millis > 0);
+        config.counts_republished_deaths = rabbitmq.count_republished_deaths;
+        config.loopback_users = settings::loopback_users(self.config);
         config.version = env!("CARGO_PKG_VERSION");
         let deps = AmqpDeps {
             connector: connections.queue_connector(),

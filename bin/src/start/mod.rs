@@ -79,7 +79,9 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }
     let running = node.scx.plugins.iter().filter(|plugin| plugin.active()).map(|plugin| plugin.key().clone());
-    let unused = hooks::unused(running, config.rabbitmq.compatible);
+    let mut unused = hooks::unused(running, config.rabbitmq.compatible);
+    // `ciqadamq-rabbitmq` then restores the topic of each delivery.
+    unused.delivery &= !config.rabbitmq.sparkplug;
     connections.skip_hooks(unused);
     if let Some(acl) = plugins.acl.clone().filter(|_| unused.delivery) {
         connections.allow_without_hook(move |principal, publish| acl.admits(principal, publish));

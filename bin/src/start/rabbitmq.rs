@@ -64,6 +64,10 @@ impl Node<'_> {
         facts.certificates = certificates.into_iter().flatten().cloned().collect();
         facts.connections_max = config.mqtt.max_connections;
         facts.has_quorum_default = config.rabbitmq.default_queue_type == "quorum";
+        facts.quorum_delivery_limit = config.rabbitmq.quorum_delivery_limit;
+        facts.counts_republished_deaths = config.rabbitmq.count_republished_deaths;
+        facts.loopback_users = settings::loopback_users(config);
+        facts.sparkplug = config.rabbitmq.sparkplug;
         facts.cluster_size = self.peers.others().len() + 1;
         facts
     }

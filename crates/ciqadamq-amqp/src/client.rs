@@ -219,6 +219,8 @@ impl Client {
         let Ok(user) = deps.directory.account(&username) else {
             return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE));
         };
+        let is_imported = user.as_ref().is_some_and(|user| user.profile().is_some());
+        let is_too_remote = is_imported && config.loopback_users.excludes(&username, Some(self.peer.ip()));
         if let Some(profile) = user.as_ref().and_then(|user| user.profile()) {
             if config.compatible {
                 username = format!("{}:{username}", profile.vhost);
@@ -236,6 +238,10 @@ impl Client {
                 return self.amqp.fail(Code::AccessRefused.with("Login was refused: wrong user name or password"));
             }
             Err(QueueLoginRefusal::Unavailable) => return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE)),
+            Err(QueueLoginRefusal::NotAllowed) if is_too_remote => {
+                self.vhost =
+                    Err(Code::NotAllowed.with("the user may connect only from loopback; see rabbitmq.loopback_users"))
+            }
             Err(QueueLoginRefusal::NotAllowed) => {
                 self.vhost =
                     Err(Code::NotAllowed.with("the user may not connect; check that it has permissions in a vhost"))
@@ -353,7 +359,7 @@ impl Client {
             Ok(messages) => messages,
             Err(error) => return self.fail(&error),
         };
-        for ((delivery, message), provenance) in deliveries.into_iter().zip(messages).zip(provenances) {
+        for ((mut delivery, message), provenance) in deliveries.into_iter().zip(messages).zip(provenances) {
             let Some(message) = message else {
                 self.amqp.deliver(delivery, None);
                 continue;
@@ -362,8 +368,13 @@ impl Client {
             let mut content = mapping::to_amqp(message);
             match self.access.check_delivery(&**session, &topic, &content, &provenance).await {
                 Verdict::Deliver => {
+                    // As in RabbitMQ, a dead letter that enters a quorum queue counts as redelivered.
+                    if delivery.is_quorum && delivery.assignment.deliveries == 0 {
+                        delivery.assignment.deliveries = self.server.quorum_rejections(&provenance);
+                    }
                     let delivery_count = if delivery.is_quorum { delivery.assignment.deliveries } else { 0 };
-                    mapping::add_history(&mut content, provenance, delivery_count);
+                    let counts_republished = self.server.config.counts_republished_deaths;
+                    mapping::add_history(&mut content, provenance, delivery_count, counts_republished);
                     mapping::fit(&mut content, self.amqp.properties_max());
                     self.server.metrics.delivered.inc();
                     self.amqp.deliver(delivery, Some(content));

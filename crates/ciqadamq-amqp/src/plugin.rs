@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Exchanges, LineBudgets, QueueConnector, QueueError, Queues, Rate, UserDirectory};
+use ciqadamq_core::{
+    DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, QueueError, Queues, Rate,
+    UserDirectory,
+};
 use ciqadamq_gate::Handler;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
@@ -44,6 +47,10 @@ pub struct AmqpConfig {
     pub has_quorum_default: bool,
     /// How long a consumer may keep a message, unless an argument or a policy says so. `None` means no limit.
     pub consumer_timeout_millis: Option<u64>,
+    /// `rabbitmq.count_republished_deaths`
+    pub counts_republished_deaths: bool,
+    /// `rabbitmq.loopback_users`, for the text of a refusal. The login itself applies them.
+    pub loopback_users: LoopbackUsers,
 }
 
 /// What the plugin works with.
@@ -66,6 +73,16 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn exchanges(&self) -> Result<&dyn Exchanges, QueueError> {
         self.deps.queues.exchanges().ok_or(QueueError::Unsupported("exchanges"))
+    }
+
+    /// How often consumers of quorum queues have rejected a message without requeueing it.
+    ///
+    /// A queue that has ended counts as a quorum queue, so that a worker's count of its tries never falls.
+    pub(crate) fn quorum_rejections(&self, provenance: &Provenance) -> u32 {
+        let is_quorum = |name: &str| self.deps.queues.queue(name).is_none_or(|queue| queue.settings.is_quorum);
+        let rejections = provenance.deaths.iter().filter(|death| death.reason == DeathReason::Rejected);
+        let count: u64 = rejections.filter(|death| is_quorum(&death.queue)).map(|death| death.count).sum();
+        count.try_into().unwrap_or(u32::MAX)
     }
 }
 

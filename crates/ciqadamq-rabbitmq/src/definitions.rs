@@ -57,6 +57,11 @@ impl<'a> Rows<'a> {
     }
 }
 
+/// Whether RabbitMQ 3 has exported the document.
+pub(crate) fn is_version_3(document: &Value) -> bool {
+    document["rabbit_version"].as_str().is_some_and(|version| version.starts_with("3."))
+}
+
 fn default_algorithm(document: &Value) -> &'static str {
     let mut version = document["rabbit_version"].as_str().unwrap_or_default().split('.').map(str::parse::<u32>);
     if matches!((version.next(), version.next()), (Some(Ok(3)), Some(Ok(0..=5)))) { MD5 } else { SHA256 }

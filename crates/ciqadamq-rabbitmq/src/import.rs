@@ -72,6 +72,9 @@ struct Status {
     default_vhost: String,
     /// What the import means for the node's authentication service.
     service_note: Option<String>,
+    /// The settings that RabbitMQ 3 needs and the node lacks. `None` from a node that does not report them.
+    #[serde(default)]
+    lacks_for_version_3: Option<Vec<String>>,
     /// The next page of the RabbitMQ users that the broker has. Empty at the end.
     users: Vec<String>,
 }
@@ -100,7 +103,7 @@ impl Plan {
         mut progress: impl FnMut(usize, usize),
     ) -> Result<Report, ImportError<E>> {
         self.compare_with_node(&post).await?;
-        let Self { options, entries, exchanges, queues, bindings, policies, mut report } = self;
+        let Self { options, entries, exchanges, queues, bindings, policies, mut report, .. } = self;
         let mut done = 0;
         while done < entries.len() {
             let batch = next_batch(&entries[done..])?;
@@ -143,6 +146,9 @@ impl Plan {
         let mut status: Status = call(post, &page(None)).await?;
         self.report.notes.extend(notes::on_settings(&status, &self.options.vhost));
         self.report.notes.extend(status.service_note.take());
+        if self.is_version_3 {
+            self.report.notes.extend(notes::on_version_3(&status));
+        }
         while !status.users.is_empty() {
             for name in &status.users {
                 if self.entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {

@@ -8,8 +8,8 @@ use std::time::Instant;
 use anyhow::Context as _;
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AccessRules, AuthBackends, ClusterParts, Health, InternalServices, PasswordHashing, PasswordLogins, Pattern,
-    RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory,
+    AccessRules, AuthBackends, ClusterParts, Health, InternalServices, LoopbackUsers, PasswordHashing, PasswordLogins,
+    Pattern, RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory,
 };
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
 use rmqtt::Result;
@@ -64,7 +64,7 @@ pub struct ManagementListener {
     pub node: NodeFacts,
 }
 
-/// Settings of the node that the management API reports or follows.
+/// Settings of the node that the plugin reports or follows.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -81,6 +81,14 @@ pub struct NodeFacts {
     pub open_files_max: u32,
     /// `rabbitmq.default_queue_type` is `quorum`.
     pub has_quorum_default: bool,
+    /// `rabbitmq.quorum_delivery_limit`
+    pub quorum_delivery_limit: u32,
+    /// `rabbitmq.count_republished_deaths`
+    pub counts_republished_deaths: bool,
+    /// `rabbitmq.loopback_users`
+    pub loopback_users: LoopbackUsers,
+    /// `rabbitmq.sparkplug`
+    pub sparkplug: bool,
 }
 
 impl Default for ManagementListener {
@@ -173,7 +181,7 @@ struct RabbitmqPlugin {
 impl Plugin for RabbitmqPlugin {
     async fn init(&mut self) -> Result<()> {
         if self.app.config.compatible {
-            hooks::add(&*self.hooks).await;
+            hooks::add(&*self.hooks, self.app.listener.node.sparkplug).await;
         }
         Ok(())
     }

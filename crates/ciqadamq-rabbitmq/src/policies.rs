@@ -1,5 +1,6 @@
 //! The one path by which the import and the management API change policies.
 
+mod adaptation;
 mod entries;
 mod keys;
 

@@ -59,6 +59,7 @@ mod priorities;
 mod properties;
 mod queue_limits;
 mod queues;
+pub mod rabbitmq_3;
 mod replies;
 mod retries;
 mod routing;

@@ -45,7 +45,7 @@ impl AnnexReader<Publish> for StoredMessages {
 }
 
 /// The properties were valid when they were published.
-fn parse(mut encoded: Vec<u8>) -> AMQPProperties {
+pub(super) fn parse(mut encoded: Vec<u8>) -> AMQPProperties {
     let parsed = mask_properties(&mut encoded).and_then(|()| parse_properties(encoded.as_slice()).ok());
     parsed.map(|(_, properties)| properties).unwrap_or_default()
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Status;
 use crate::fields::{Fields, Input};
+use crate::plugin::NodeFacts;
 use crate::policies::OPERATOR_COMPONENT;
 use crate::queues::{SESSION_QUEUE, rows_of};
 
@@ -106,6 +107,30 @@ pub(super) fn on_settings(node: &Status, vhost: &str) -> Option<String> {
             "Clients must log in as vhost:user. If RabbitMQ has mqtt.vhost set, set rabbitmq.default_vhost = {vhost:?}."
         )
     })
+}
+
+/// The settings in which a node differs from RabbitMQ 3, with their consequences.
+pub(super) fn lacks_for_version_3(node: &NodeFacts) -> Vec<String> {
+    let mut lacks = Vec::new();
+    if node.quorum_delivery_limit > 0 {
+        lacks.push(format!(
+            "Set rabbitmq.quorum_delivery_limit = 0 on all nodes, or a quorum queue gives a message up after {} returns.",
+            node.quorum_delivery_limit
+        ));
+    }
+    if !node.counts_republished_deaths {
+        lacks.push(
+            "Set rabbitmq.count_republished_deaths = true on all nodes, or a worker that republishes x-death to count its \
+             retries never stops."
+                .into(),
+        );
+    }
+    lacks
+}
+
+pub(super) fn on_version_3(node: &Status) -> Option<String> {
+    let lacks = node.lacks_for_version_3.as_ref().filter(|lacks| !lacks.is_empty())?;
+    Some(format!("The file is from RabbitMQ 3. {}", lacks.join(" ")))
 }
 
 pub(super) fn on_service(backends: AuthBackends) -> &'static str {

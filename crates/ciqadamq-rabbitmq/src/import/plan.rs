@@ -6,7 +6,7 @@ use ciqadamq_core::{Pattern, Profile, Username, mqtt_exchange};
 
 use super::report::{Kind, Report};
 use super::{Entry, notes};
-use crate::definitions::{Rows, by_user};
+use crate::definitions::{Rows, by_user, is_version_3};
 use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::fields::{self, Fields, Input, InputError};
 use crate::password::Password;
@@ -36,6 +36,8 @@ pub struct Plan {
     pub(super) bindings: Vec<BindingEntry>,
     pub(super) policies: Vec<PolicyEntry>,
     pub(super) report: Report,
+    /// RabbitMQ 3 has exported the file.
+    pub(super) is_version_3: bool,
 }
 
 impl Plan {
@@ -71,6 +73,7 @@ impl Plan {
             bindings: layout.bindings,
             policies: layout.policies,
             report,
+            is_version_3: is_version_3(&document),
         };
         let mut valid_regexes = HashSet::new();
         for (name, rows) in users {
@@ -146,7 +149,9 @@ impl Plan {
         if name == "guest" {
             let reason =
                 "may log in from loopback only, and clients without credentials do not become guest by default";
-            add(Kind::Narrowed, reason, "Set auth.anonymous_user if you have such clients. Otherwise delete guest.");
+            let remedy = "For other hosts, set rabbitmq.loopback_users = []. For clients without credentials, set \
+                          auth.anonymous_user. Otherwise delete guest.";
+            add(Kind::Narrowed, reason, remedy);
         }
         let Some(resources) = &profile.resources else {
             let reason = "has no permissions in this vhost, so it cannot connect, as in RabbitMQ";

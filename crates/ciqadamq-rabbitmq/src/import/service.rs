@@ -78,6 +78,7 @@ impl App {
             compatible: self.config.compatible,
             default_vhost: self.config.default_vhost.clone(),
             service_note,
+            lacks_for_version_3: Some(super::notes::lacks_for_version_3(&self.listener.node)),
             users,
         })
     }

@@ -41,10 +41,10 @@ impl Call {
     async fn put_policy(&self, id: PolicyName) -> Response {
         let body: Value = self.json()?;
         let reading: Reading = read_policy(&id, Fields::new(&body), &body)?;
-        if !reading.unsupported.is_empty() {
+        let unsupported = reading.unsupported_keys();
+        if !unsupported.is_empty() {
             return Err(Reply::bad_request(format!(
-                "definition: {:?}: the key or its value is not supported",
-                reading.unsupported
+                "definition: {unsupported:?}: the key or its value is not supported"
             )));
         }
         if reading.policy.definition.is_empty() {

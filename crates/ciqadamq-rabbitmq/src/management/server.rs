@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use ciqadamq_core::{AUDIT, Account, LogBudget, Profile, Secret, excerpt};
+use ciqadamq_core::{AUDIT, Account, LogBudget, Secret, excerpt};
 use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -120,10 +120,13 @@ impl Server {
         let (name, password) = credentials(headers).ok_or(Reply::empty(StatusCode::UNAUTHORIZED))?;
         let user = self.app.deps.logins.log_in_account(&name, &password, peer.ip()).await;
         let user = user.map_err(|_| Reply::unavailable("the password cannot be checked now"))?;
-        user.filter(|_| Profile::accepts_login(&name, Some(peer.ip()))).ok_or_else(|| {
+        let loopback_users = &self.app.listener.node.loopback_users;
+        let is_remote = user.is_some() && loopback_users.excludes(&name, Some(peer.ip()));
+        let check = is_remote.then_some("rabbitmq.loopback_users");
+        user.filter(|_| loopback_users.accepts_login(&name, Some(peer.ip()))).ok_or_else(|| {
             if let Some(suppressed) = self.log.spend() {
                 let (reason, username, address) = ("management_api", excerpt(&name), peer.ip());
-                warn!(target: AUDIT, event = "login_refused", reason, username, client_id = "", %address, suppressed, "login refused");
+                warn!(target: AUDIT, event = "login_refused", reason, username, client_id = "", %address, check, suppressed, "login refused");
             }
             Reply::error(StatusCode::UNAUTHORIZED, "not_authorized", "Not_Authorized")
         })

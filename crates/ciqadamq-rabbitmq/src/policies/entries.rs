@@ -10,7 +10,9 @@ use ciqadamq_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::adaptation::{adapt, adapt_to_version_3};
 use super::keys::{KeyError, definition_json, read_value};
+use crate::definitions::is_version_3;
 use crate::fields::{Fields, Input, entries};
 use crate::queues::{SESSION_QUEUE, argument, rows_of};
 
@@ -45,8 +47,8 @@ pub(crate) struct PolicyEntry {
 /// A checked policy.
 pub(crate) struct Reading {
     pub(crate) policy: QueuePolicy,
-    /// The keys that it is without.
-    pub(crate) unsupported: Vec<String>,
+    /// The keys that it is without, and their values.
+    unsupported: Vec<(String, Value)>,
     pattern: Pattern,
 }
 
@@ -64,7 +66,12 @@ pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEn
     let mut notes: Vec<String> = Vec::new();
     for (row, is_operator) in ordinary.chain(of_operator) {
         let id = PolicyName { is_operator, name: row.text("name")?.into() };
-        let reading: Reading = read_policy(&id, row, if is_operator { &row.value["value"] } else { row.value })?;
+        let mut reading = read_policy(&id, row, if is_operator { &row.value["value"] } else { row.value })?;
+        let mut changes = adapt(&mut reading.policy.definition, &reading.unsupported);
+        if is_version_3(top.value) {
+            changes.extend(adapt_to_version_3(&mut reading.policy.definition));
+        }
+        notes.extend(changes.iter().map(|change| format!("Policy {:?} {change}", id.name)));
         notes.extend(reading.notes(&id.name, &sessions));
         if policies.insert(id, reading.policy.clone()).is_some_and(|earlier| earlier != reading.policy) {
             return Err(row.error("name", "an earlier row for this policy differs; remove one"));
@@ -100,13 +107,13 @@ pub(crate) fn read_policy(id: &PolicyName, row: Fields<'_>, body: &Value) -> Inp
     };
 
     let mut definition = PolicyDefinition::new();
-    let mut unsupported: Vec<String> = Vec::new();
+    let mut unsupported = Vec::new();
     for (key, value) in
         field("definition").and_then(entries).ok_or_else(|| row.error("definition", "must be an object"))?
     {
         match read_value(key, value, id.is_operator) {
             Ok(value) => drop(definition.insert(key.into(), value)),
-            Err(KeyError::Unsupported) => unsupported.push(excerpt(key).to_string()),
+            Err(KeyError::Unsupported) => unsupported.push((key.to_owned(), value.clone())),
             Err(KeyError::Expected(kind)) => return Err(row.error("definition", format!("{key} must be {kind}"))),
         }
     }
@@ -125,13 +132,14 @@ pub(crate) fn policy_body(policy: &QueuePolicy) -> Value {
 }
 
 impl Reading {
+    pub(crate) fn unsupported_keys(&self) -> Vec<&str> {
+        self.unsupported.iter().map(|(key, _)| excerpt(key)).collect()
+    }
+
     /// What it would do in RabbitMQ and does not do here. `sessions` are names of the queues of MQTT sessions.
     pub(crate) fn notes(&self, name: &str, sessions: &BTreeSet<&str>) -> Vec<String> {
         let QueuePolicy { scope, definition, .. } = &self.policy;
         let mut notes: Vec<String> = Vec::new();
-        if !self.unsupported.is_empty() {
-            notes.push(format!("Policy {name:?} loses {:?}: the key or its value is not supported.", self.unsupported));
-        }
         let is_for_exchanges = matches!(scope, PolicyScope::All | PolicyScope::Exchanges);
         if is_for_exchanges && definition.contains_key(ALTERNATE_EXCHANGE) && self.pattern.is_match(mqtt_exchange()) {
             notes

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::queues::argument;
 
 /// These say how RabbitMQ stores a queue or a stream. They are kept, and set nothing here.
-const STORAGE_KEYS: [&str; 10] = [
+const STORAGE_KEYS: [&str; 11] = [
     "initial-cluster-size",
     "max-age",
     "max-in-memory-bytes",
@@ -17,6 +17,7 @@ const STORAGE_KEYS: [&str; 10] = [
     "queue-master-locator",
     "queue-mode",
     "queue-version",
+    "stream-filter-size-bytes",
     "stream-max-segment-size-bytes",
     "target-group-size",
 ];

@@ -15,6 +15,7 @@ shared_story![
     a_declared_overflow_counts_only_in_a_classic_queue,
     a_policy_gives_exchanges_an_alternate,
     an_invalid_policy_gets_400,
+    an_imported_reject_publish_dlx_keeps_the_oldest_messages,
 ];
 
 fn set(site: &Site, name: &str, definition: Value) {
@@ -26,7 +27,7 @@ fn set(site: &Site, name: &str, definition: Value) {
 }
 
 #[track_caller]
-fn expect_policy(site: &Site, queue: &str, policy: &str) {
+pub fn expect_policy(site: &Site, queue: &str, policy: &str) {
     let shown = || site.api.ok("GET", &format!("queues/%2F/{queue}"), &Value::Null);
     eventually(&format!("{queue} has the policy {policy}"), || (shown()["policy"] == policy).then_some(()));
 }
@@ -147,4 +148,16 @@ fn an_invalid_policy_gets_400(site: &Site) {
         assert_eq!(site.api.call("PUT", "policies/%2F/invalid", &policy).status, 400, "{policy}");
     }
     assert_eq!(site.api.call("GET", "policies/%2F/invalid", &Value::Null).status, 404);
+}
+
+fn an_imported_reject_publish_dlx_keeps_the_oldest_messages(site: &Site) {
+    let definition = json!({"max-length": 2, "overflow": "reject-publish-dlx"});
+    let policy = json!({"vhost": "/", "name": "full", "pattern": "^full", "priority": 0, "definition": definition});
+    site.api.ok("POST", "definitions", &json!({"policies": [policy]}));
+    let backend = &mut site.backend();
+    backend.declare(&Queue::durable("full")).unwrap();
+    let is_taken =
+        ["1", "2", "3", "4"].map(|body| backend.publish(&Message::direct("full", body)) == Ok(Confirm::Routed));
+    assert_eq!(is_taken, [true, true, false, false]);
+    assert_eq!(backend.drain("full"), ["1", "2"]);
 }

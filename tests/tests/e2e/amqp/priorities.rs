@@ -9,6 +9,7 @@ shared_story![
     priority_queues_behave_as_in_rabbitmq:
     the_highest_priority_comes_first_also_after_a_return,
     a_dead_letter_keeps_its_priority,
+    a_full_queue_drops_its_highest_priority_first,
     another_or_an_invalid_maximum_gives_406,
 ];
 
@@ -37,6 +38,13 @@ fn a_dead_letter_keeps_its_priority(site: &Site) {
     send(backend, "delay", &[("low", Some(1)), ("high", Some(8))]);
     eventually("both are due", || (backend.inspect("due").unwrap().messages == 2).then_some(()));
     assert_eq!(backend.drain("due"), ["high", "low"]);
+}
+
+fn a_full_queue_drops_its_highest_priority_first(site: &Site) {
+    let backend = &mut site.backend();
+    backend.declare(&Queue::durable("crowded").with("x-max-priority", 5).with("x-max-length", 2)).unwrap();
+    send(backend, "crowded", &[("oldest", Some(1)), ("high", Some(5)), ("newest", Some(1))]);
+    assert_eq!(backend.drain("crowded"), ["oldest", "newest"]);
 }
 
 fn another_or_an_invalid_maximum_gives_406(site: &Site) {

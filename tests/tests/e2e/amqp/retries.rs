@@ -17,7 +17,43 @@ shared_story![
     a_dead_letter_reaches_devices_and_queues_through_the_mqtt_exchange,
     a_quorum_queue_parks_a_message_after_20_returns,
     a_hanging_consumer_loses_its_message,
+    rejections_in_a_quorum_queue_are_counted_through_a_delay_queue,
+    any_negative_delivery_limit_means_none,
 ];
+
+fn rejections_in_a_quorum_queue_are_counted_through_a_delay_queue(site: &Site) {
+    let backend = &mut site.backend();
+    for (work, delay, expected) in [
+        (Queue::quorum("counting"), Queue::durable("counting-delay"), [0, 1, 2, 3, 4]),
+        (Queue::durable("plain"), Queue::quorum("plain-delay"), [0; 5]),
+    ] {
+        let name = work.name.clone();
+        backend.declare(&dead_lettering(work, &delay.name)).unwrap();
+        backend.declare(&dead_lettering(delay.with("x-message-ttl", 10), &name)).unwrap();
+        backend.fill(&name, &["job"]);
+        for (round, count) in expected.into_iter().enumerate() {
+            let delivery = eventually("the job returns", || backend.get(&name, false).unwrap());
+            let header = delivery.message.properties.headers.get("x-delivery-count");
+            assert_eq!(header, (count > 0).then(|| count.into()).as_ref(), "{name}");
+            assert_eq!(delivery.is_redelivered, count > 0, "{name}");
+            if round < 4 { backend.reject(delivery.tag, false) } else { backend.ack(delivery.tag) }
+        }
+    }
+}
+
+fn any_negative_delivery_limit_means_none(site: &Site) {
+    check_no_delivery_limit(site, &Queue::quorum("negative").with("x-delivery-limit", -5));
+}
+
+pub fn check_no_delivery_limit(site: &Site, queue: &Queue) {
+    let backend = &mut site.backend();
+    backend.declare(queue).unwrap();
+    backend.fill(&queue.name, &["job"]);
+    for _ in 0..25 {
+        let delivery = eventually("the job returns", || backend.get(&queue.name, false).unwrap());
+        backend.reject(delivery.tag, true);
+    }
+}
 
 fn a_job_passes_28_delay_queues(site: &Site) {
     let mut backend = site.backend();

@@ -27,7 +27,10 @@ fn file() -> Value {
 fn check_orders(api: Management) {
     let queue = api.ok("GET", "queues/%2F/orders", &Value::Null);
     assert_eq!([&queue["policy"], &queue["operator_policy"]], ["cap", "guard"]);
-    assert_eq!(queue["effective_policy_definition"], json!({"max-length": 9, "message-ttl": 9000}));
+    assert_eq!(
+        queue["effective_policy_definition"],
+        json!({"max-length": 9, "message-ttl": 9000, "queue-mode": "default"})
+    );
     assert_eq!(queue["arguments"], json!({"x-max-priority": 5, "x-queue-type": "classic"}));
 }
 
