@@ -112,6 +112,10 @@ impl Node<'_> {
         if let Some(username) = &self.config.auth.anonymous_user {
             auth.allow_anonymous(username);
         }
+        if self.config.auth.accept_unknown_names {
+            auth.accept_unknown_names();
+        }
+        auth.set_loopback_users(settings::loopback_users(self.config));
         if let Some(settings) = settings::auth_http(self.config) {
             let service = ciqadamq_auth_http::register(&self.scx, settings, &self.metrics).await;
             auth.use_service_for(service.context("ciqadamq-auth-http")?, self.config.auth_http.backends);

@@ -87,7 +87,7 @@ pub(crate) struct Client {
     http: reqwest::Client,
     config: AuthHttpConfig,
     /// Logins have turns of their own, so a storm of them does not disconnect the clients that are online.
-    /// A connection waits for at most one turn, which limits both queues.
+    /// A connection takes further turns only while they are free, which limits both queues.
     login_turns: Arc<Semaphore>,
     permission_turns: Arc<Semaphore>,
     metrics: Arc<Metrics>,
@@ -108,6 +108,11 @@ impl Client {
 
     pub(crate) fn config(&self) -> &AuthHttpConfig {
         &self.config
+    }
+
+    /// How many requests for permissions could start without a wait.
+    pub(crate) fn free_permission_turns(&self) -> usize {
+        self.permission_turns.available_permits()
     }
 
     /// Returns the tags of a response that allows the request. It waits for a turn unless `turn` has one, and leaves that there.

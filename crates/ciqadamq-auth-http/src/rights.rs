@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use ciqadamq_core::{LoginService, ServiceAction, ServiceRefusal, ServiceRights};
+use ciqadamq_core::{LoginService, ServiceAction, ServiceRefusal, ServiceRights, escape_sparkplug};
 
 use crate::cache::{Allowed, Slot};
 use crate::client::{Client, SetupError, Turn};
@@ -88,10 +88,21 @@ impl LoginService for HttpLogins {
 impl ServiceRights for Rights {
     async fn check(&self, action: ServiceAction<'_>) -> Result<(), ServiceRefusal> {
         let mut turn = self.login_turn.lock().ok().and_then(|mut turn| turn.take());
+        // A Will is checked at the login, before any hook has rewritten its topic.
+        let escaped = match action {
+            ServiceAction::Publish(topic) if self.shared.client.config().sparkplug => escape_sparkplug(topic),
+            _ => None,
+        };
+        let action = escaped.as_deref().map_or(action, ServiceAction::Publish);
         for request in self.caller.requests(action).ok_or(ServiceRefusal::Denied)? {
             self.require(&request, &mut turn).await?;
         }
         Ok(())
+    }
+
+    fn concurrent_checks(&self) -> usize {
+        // The other half stays free for the clients that are online.
+        (self.shared.client.free_permission_turns() / 2).max(1)
     }
 }
 

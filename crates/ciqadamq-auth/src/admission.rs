@@ -9,8 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_core::{
     AUDIT, AccessRules, Account, Admission, AuthBackends, Claim, FilterPrefix, Identity, InternalServices, LogBudget,
-    LoginService, LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal,
-    SessionOwners, Subject, UserChange, UserObserver, excerpt,
+    LoginService, LoginVerdict, LoopbackUsers, Peers, Permissions, Principal, Principals, Revision, ServiceAction,
+    ServiceRefusal, SessionOwners, Subject, UserChange, UserObserver, excerpt,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -80,6 +80,17 @@ impl Authenticator {
     /// disabled or a superuser. All nodes need the same name. Call it once, before clients connect.
     pub fn allow_anonymous(&self, username: &str) {
         self.judge.allow_anonymous(username);
+    }
+
+    /// Has MQTT clients with a name that no built-in user has act as the anonymous user too. No other plugin or service
+    /// is then asked about such a name. Call it before clients connect.
+    pub fn accept_unknown_names(&self) {
+        self.judge.accept_unknown_names();
+    }
+
+    /// Replaces the default of the imported users who may log in only from loopback. Call it once, before clients connect.
+    pub fn set_loopback_users(&self, users: LoopbackUsers) {
+        self.judge.set_loopback_users(users);
     }
 
     /// Records a login, and returns the signal that its client has left.
@@ -187,6 +198,10 @@ impl Admission for Authenticator {
 
     fn anonymous_user(&self) -> Option<&str> {
         self.judge.anonymous_user()
+    }
+
+    async fn ignores_credentials(&self, username: Option<&str>, password: Option<&[u8]>) -> bool {
+        self.judge.ignores_credentials(username, password).await
     }
 
     fn abandon(&self, tag: u64) {

@@ -83,6 +83,11 @@ impl Brake {
         }
     }
 
+    /// Whether a key has a failure in its window.
+    pub fn has_failed(&self, key: &str) -> bool {
+        self.failed.contains_key(key)
+    }
+
     /// Forgets a key's failures: they were of another password.
     pub fn reset(&self, key: &str) {
         self.failed.invalidate(key);

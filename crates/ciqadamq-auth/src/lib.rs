@@ -19,6 +19,7 @@ mod pool;
 mod rejected;
 #[cfg(feature = "compat")]
 mod stock;
+mod throttle;
 mod upkeep;
 mod verifiers;
 

@@ -9,26 +9,25 @@ mod restore;
 mod service;
 
 use std::net::IpAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
     AUDIT, AccessRules, Account, AuthBackends, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LogBudget,
-    LoginService, PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, ServiceRights,
-    USER_PROPERTIES_MAX, User, UserDirectory, Username, excerpt, host_key,
+    LoginService, LoopbackUsers, PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret,
+    ServiceRights, USER_PROPERTIES_MAX, User, UserDirectory, Username, excerpt,
 };
 use tokio::sync::Notify;
-use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::brake::{Attempt, Brake};
 use crate::config::{AuthConfig, LoginOptions};
 use crate::fast::FastVerdicts;
 use crate::imported;
 use crate::metrics::AuthMetrics;
 use crate::phc;
 use crate::pool::HashPool;
-use crate::rejected::{Fingerprint, Rejected};
+use crate::throttle::{Permit, Throttle};
 use crate::upkeep::Upkeep;
 
 pub(crate) use external::ExternalVerdict;
@@ -141,16 +140,14 @@ pub struct Judge {
     /// `None` where the access rule is off.
     rules: Option<Arc<AccessRules>>,
     pool: Arc<HashPool>,
-    /// How long a password may wait to be hashed.
-    patience: Duration,
     fast: Arc<FastVerdicts>,
-    users: Brake,
-    addresses: Brake,
-    rejected: Rejected,
+    throttle: Throttle,
     options: LoginOptions,
     /// The service, and its share of the checks.
     service: OnceLock<(Arc<dyn LoginService>, AuthBackends)>,
     anonymous_user: OnceLock<String>,
+    accepts_unknown_names: AtomicBool,
+    loopback_users: OnceLock<LoopbackUsers>,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -175,14 +172,13 @@ impl Judge {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Ok(Self {
             time_per_login: began.elapsed().div_f64(config.hash_concurrency.clamp(1, cores) as f64),
-            patience: config.hash_deadline,
             fast: Arc::new(FastVerdicts::open(config.cache_ttl, config.pepper.clone(), &config.verifiers)),
-            users: Brake::new(config.failures_per_user, config.brake_window),
-            addresses: Brake::new(config.failures_per_address, config.brake_window),
-            rejected: Rejected::new(config.brake_window),
+            throttle: Throttle::new(config),
             options: LoginOptions::default(),
             service: OnceLock::new(),
             anonymous_user: OnceLock::new(),
+            accepts_unknown_names: AtomicBool::new(false),
+            loopback_users: OnceLock::new(),
             directory,
             rules,
             pool,
@@ -229,6 +225,7 @@ impl Judge {
                         username = excerpt(login.username.unwrap_or_default()),
                         client_id = login.client_id,
                         address = login.address.map(tracing::field::display),
+                        check = self.setting_behind(*refusal, login),
                         suppressed,
                         "login refused"
                     );
@@ -236,6 +233,20 @@ impl Judge {
             }
         }
         verdict
+    }
+
+    /// The configuration keys that an operator should look at after this refusal.
+    fn setting_behind(&self, refusal: Refusal, login: &Login<'_>) -> Option<&'static str> {
+        match refusal {
+            Refusal::Braked => Some("auth.brake_failures_per_user, auth.brake_failures_per_address"),
+            Refusal::Busy if self.service.get().is_some() => {
+                Some("auth_http.max_requests, auth_http.timeout_secs, auth.hash_queue, auth.hash_deadline_secs")
+            }
+            Refusal::Busy => Some("auth.hash_queue, auth.hash_deadline_secs"),
+            Refusal::NoVhostAccess if self.is_too_remote(login) => Some("rabbitmq.loopback_users"),
+            Refusal::Will(refusal) => refusal.limit(),
+            _ => None,
+        }
     }
 
     /// Decides on a built-in user or a service user. `is_foreign` tells whether a client id belongs to somebody other than a userid.
@@ -375,13 +386,13 @@ impl Judge {
         {
             return Ok(user.clone());
         }
-        let attempts = self.throttle(username, login).await?;
         let stored = user.as_ref().map_or(&self.decoy, |u| &u.password);
+        let permit =
+            self.permit(username, login, &[username.as_bytes(), stored.0.as_bytes(), password.expose()]).await?;
         let wrong = if user.is_some() { Refusal::WrongPassword } else { Refusal::UnknownUser };
         // After throttling, or a throttled client could search for the user's old and mistyped passwords without limit.
-        let credentials = self.rejected.fingerprint(&[username.as_bytes(), stored.0.as_bytes(), password.expose()]);
-        if self.rejected.contains(credentials) {
-            attempts.into_iter().for_each(Attempt::cancel);
+        if permit.is_repeated() {
+            permit.cancel();
             return Err(wrong);
         }
         self.metrics.hashed.inc();
@@ -389,23 +400,23 @@ impl Judge {
             verdict = self.pool.verify(stored, password) => verdict,
             // What waits in the pool without an asker is thrown away.
             () = login.gone.notified() => {
-                attempts.into_iter().for_each(|a| a.cancel());
+                permit.cancel();
                 return Err(Refusal::Gone);
             }
         };
         match verdict {
             // Whoever hits the decoy's random password is still nobody.
-            Ok(true) if user.is_some() => attempts.into_iter().for_each(|a| a.succeed()),
+            Ok(true) if user.is_some() => permit.succeed(),
             Ok(_) => {
-                self.count_failure(attempts, credentials);
+                permit.fail();
                 return Err(wrong);
             }
             Err(HashError::Busy) => {
-                attempts.into_iter().for_each(|a| a.cancel());
+                permit.cancel();
                 return Err(Refusal::Busy);
             }
             Err(HashError::Failed) => {
-                attempts.into_iter().for_each(|a| a.cancel());
+                permit.cancel();
                 if let Some(suppressed) = self.faults.spend() {
                     warn!(username, suppressed, "stored password hash cannot be verified; set the password again");
                 }
@@ -424,27 +435,12 @@ impl Judge {
         Ok(user)
     }
 
-    /// Waits for permission to try a password. The attempts count as failures unless they are ended otherwise.
-    async fn throttle(&self, name: &str, login: &Login<'_>) -> Result<[Attempt<'_>; 2], Refusal> {
+    /// Waits for permission to try a password, unless the client leaves.
+    async fn permit(&self, name: &str, login: &Login<'_>, credentials: &[&[u8]]) -> Result<Permit<'_>, Refusal> {
         tokio::select! {
-            attempts = timeout(self.patience, self.attempt(name, login.address)) => {
-                Ok(attempts.map_err(|_| Refusal::Busy)?.ok_or(Refusal::Braked)?.map(Attempt::begin))
-            }
+            permit = self.throttle.permit(name, login.address, credentials) => permit,
             () = login.gone.notified() => Err(Refusal::Gone),
         }
-    }
-
-    fn count_failure(&self, attempts: [Attempt<'_>; 2], credentials: Fingerprint) {
-        if !self.rejected.insert(credentials) {
-            attempts.into_iter().for_each(Attempt::cancel);
-        }
-    }
-
-    /// Takes a place at both brakes, always in this order: who has one of both waits for nobody who has not.
-    async fn attempt(&self, username: &str, address: Option<IpAddr>) -> Option<[Attempt<'_>; 2]> {
-        let by_name = self.users.attempt(username).await?;
-        let address = address.map(|a| host_key(a).to_string()).unwrap_or_default();
-        Some([by_name, self.addresses.attempt(&address).await?])
     }
 
     /// Stores the password under today's parameters, in the background: the client does not wait for it.
@@ -472,7 +468,7 @@ impl Judge {
     /// Drops what is remembered of a user's password once it is no longer valid; failures too, so that a new password
     /// works at once.
     pub fn forget(&self, username: &str, valid_from: Option<Revision>) {
-        self.users.reset(username);
+        self.throttle.reset(username);
         self.fast.forget(username, valid_from);
     }
 

@@ -35,14 +35,16 @@ fn retries_of_an_old_password_lock_nobody_out() {
 }
 
 #[test]
-fn a_throttled_address_gets_a_retryable_code() {
+fn a_throttled_address_accepts_a_right_password_and_checks_no_wrong_one_again() {
     let broker = start();
     let neighbour = broker.user("ub");
     for n in 0..10 {
         assert_eq!(login(&broker, &format!("device{n}"), "wrong").refused(), 0x86);
     }
     for version in Version::COMMON {
-        assert_eq!(broker.connect(&neighbour.connect(version, "phone")).refused(), version.pick(0x88, 3));
+        let repeated = Connect::new(version, Link::Tcp, "device").login("device0", "wrong");
+        assert_eq!(broker.connect(&repeated).refused(), version.pick(0x88, 3));
+        broker.connect(&neighbour.connect(version, "phone")).accepted();
     }
 }
 

@@ -3,6 +3,8 @@
 //! A stored session does not say whether its login had a password. A promotion therefore revokes all earlier logins of
 //! that user.
 
+use std::sync::atomic::Ordering;
+
 use ciqadamq_core::{Account, Principal};
 use tracing::warn;
 
@@ -12,6 +14,31 @@ impl Judge {
     /// A second call changes nothing.
     pub(crate) fn allow_anonymous(&self, username: &str) {
         self.anonymous_user.get_or_init(|| username.into());
+    }
+
+    pub(crate) fn accept_unknown_names(&self) {
+        self.accepts_unknown_names.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a client with these credentials counts as one without any.
+    pub(crate) async fn ignores_credentials(&self, username: Option<&str>, password: Option<&[u8]>) -> bool {
+        let name = username.unwrap_or_default();
+        if self.anonymous_user().is_none() {
+            return false;
+        }
+        if name.is_empty() && password.is_none_or(<[u8]>::is_empty) {
+            return true;
+        }
+        // If the directory is unavailable, the login goes on with its credentials and reports that.
+        self.accepts_unknown_names.load(Ordering::Relaxed) && self.is_unknown(name).await == Ok(true)
+    }
+
+    /// A quorum confirms the answer, because this node may not know a new user yet.
+    async fn is_unknown(&self, login_name: &str) -> Result<bool, Refusal> {
+        let seen = self.revision();
+        let (_, username) = self.split_vhost(login_name)?;
+        let (_, user) = self.look_up(username).await?;
+        Ok(user.is_none() && !self.has_changed_since(login_name, seen).await?)
     }
 
     pub(crate) fn anonymous_user(&self) -> Option<&str> {

@@ -13,7 +13,6 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{Judge, Login, Refusal};
-use crate::brake::Attempt;
 use crate::config::ExternalUserid;
 
 /// The longest wait for the other plugins.
@@ -72,19 +71,19 @@ impl Judge {
     ) -> Result<T, Refusal> {
         // No cache lets an external user past throttling, so a limit on the name alone would let anybody lock it out.
         let name = &username[..username.floor_char_boundary(Username::MAX)];
-        let attempts = self.throttle(&format!("{name}/{:?}", login.address.map(host_key)), login).await?;
+        let credentials = [username.as_bytes(), login.password.unwrap_or_default()];
+        let permit = self.permit(&format!("{name}/{:?}", login.address.map(host_key)), login, &credentials).await?;
         match timeout(PLUGIN_WAIT, check).await {
             Ok(Ok(accepted)) => {
-                attempts.into_iter().for_each(Attempt::succeed);
+                permit.succeed();
                 Ok(accepted)
             }
             Ok(Err(ServiceRefusal::Denied)) => {
-                let credentials = [username.as_bytes(), login.password.unwrap_or_default()];
-                self.count_failure(attempts, self.rejected.fingerprint(&credentials));
+                permit.fail();
                 Err(denial)
             }
             Ok(Err(ServiceRefusal::Unavailable)) | Err(_) => {
-                attempts.into_iter().for_each(Attempt::cancel);
+                permit.cancel();
                 Err(Refusal::Busy)
             }
         }

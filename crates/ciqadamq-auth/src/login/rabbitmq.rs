@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordLogins, Profile, Secret, User, UserChange,
-    UserDirectory, UserObserver, Username,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, LoopbackUsers, PasswordHash, PasswordLogins, Secret, User,
+    UserChange, UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;
 use tokio::sync::Notify;
@@ -40,7 +40,22 @@ impl Judge {
         let is_anonymous = self.stand_in_for(login).is_some();
         has_access
             && vhost.or(default).is_none_or(|vhost| vhost == profile.vhost)
-            && (is_anonymous || Profile::accepts_login(user.username.as_str(), login.address))
+            && (is_anonymous || self.loopback_users().accepts_login(user.username.as_str(), login.address))
+    }
+
+    /// Call it before the first login. A later call changes nothing.
+    pub(crate) fn set_loopback_users(&self, users: LoopbackUsers) {
+        self.loopback_users.get_or_init(|| users);
+    }
+
+    /// Whether the name of a login may be used only from loopback, and this is another address.
+    pub(super) fn is_too_remote(&self, login: &Login<'_>) -> bool {
+        let split = self.split_vhost(login.username.unwrap_or_default());
+        split.is_ok_and(|(_, username)| self.loopback_users().excludes(username, login.address))
+    }
+
+    fn loopback_users(&self) -> &LoopbackUsers {
+        self.loopback_users.get_or_init(LoopbackUsers::default)
     }
 }
 

@@ -185,7 +185,8 @@ async fn what_one_brake_refuses_unhashed_the_other_does_not_count() {
     for name in ["bob", "carol"] {
         assert_eq!(verdict(&judge, login(name, "no"), None).await.unwrap_err(), Refusal::UnknownUser);
     }
-    // This address is braked now, whatever it says about whom.
+    // This address is throttled now, so it may try these credentials only once.
+    assert_eq!(verdict(&judge, login("alice", "no"), None).await.unwrap_err(), Refusal::WrongPassword);
     for _ in 0..10 {
         assert_eq!(verdict(&judge, login("alice", "no"), None).await.unwrap_err(), Refusal::Braked);
     }
@@ -200,7 +201,7 @@ async fn a_host_is_one_address_to_the_brake_however_it_writes_itself() {
         let (judge, _) = braked_judge_of(Some(alice("pw")), false, config.clone()).await;
         let from = |address: &str, guess| Login { address: address.parse().ok(), ..login("bob", guess) };
         let mut refusals = Vec::new();
-        for (address, guess) in same.into_iter().zip(["a", "b", "c"]) {
+        for (address, guess) in same.into_iter().zip(["a", "b", "a"]) {
             refusals.push(verdict(&judge, from(address, guess), None).await.unwrap_err());
         }
         assert_eq!(refusals, [Refusal::UnknownUser, Refusal::UnknownUser, Refusal::Braked], "{same:?}");
