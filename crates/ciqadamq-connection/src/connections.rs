@@ -34,6 +34,7 @@ use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
 use crate::engine::dollar_levels::{self, EscapingRouter};
+use crate::engine::plugin_acl;
 use crate::engine::session_hooks::Reports;
 use crate::engine::stream_hooks;
 use crate::env::Env;
@@ -210,7 +211,7 @@ impl Connections {
         replica.log.change_policies(|policies| policies.delivery.affinity = affinity);
         let importer = Importer::new(self.env.clone(), replica.clone(), setup.health.clone());
         let broker = self.build(setup, admission).await?;
-        dollar_levels::add_acl_hooks(self.env.scx()).await;
+        plugin_acl::add_hooks(&self.env).await;
         self.events.add_hooks().await;
         replica.log.joined().await;
         self.env.scx().extends.hook_mgr().before_startup().await;

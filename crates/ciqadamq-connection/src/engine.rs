@@ -5,5 +5,6 @@ pub(crate) mod client_events;
 pub(crate) mod dollar_levels;
 pub(crate) mod mirror;
 pub(crate) mod official;
+pub(crate) mod plugin_acl;
 pub(crate) mod session_hooks;
 pub(crate) mod stream_hooks;

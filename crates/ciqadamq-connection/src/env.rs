@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ciqadamq_core::{AUDIT, FilterCache, LineBudgets, Principal, excerpt};
-use ciqadamq_protocol::Violation;
+use ciqadamq_protocol::{Violation, code};
 use futures::FutureExt as _;
 use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
@@ -17,6 +17,7 @@ use tracing::warn;
 use crate::accounts::Accounts;
 use crate::config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 use crate::delivery::message::Message;
+use crate::engine::plugin_acl::FileAcl;
 use crate::metrics::Metrics;
 use crate::recorder::Recorder;
 use crate::replica::failure::Failure;
@@ -43,13 +44,15 @@ pub(crate) struct Env {
     unused_hooks: OnceLock<UnusedHooks>,
     publish_check: OnceLock<PublishCheck>,
     filter_cache: OnceLock<Arc<dyn FilterCache>>,
+    /// Set if rmqtt-acl runs, or can be started.
+    file_acl: OnceLock<Arc<FileAcl>>,
     /// As `ID@HOST:PORT`. Empty unless the launcher names the nodes.
     node_names: RwLock<Vec<String>>,
 }
 
 impl_send_sync! {
     Env: scx, config, metrics, accounts, recorder, log_budget, is_v311_lenient, options,
-    unused_hooks, publish_check, filter_cache, node_names
+    unused_hooks, publish_check, filter_cache, file_acl, node_names
 }
 
 impl Env {
@@ -67,6 +70,7 @@ impl Env {
             unused_hooks: OnceLock::new(),
             publish_check: OnceLock::new(),
             filter_cache: OnceLock::new(),
+            file_acl: OnceLock::new(),
             node_names: RwLock::default(),
         }
     }
@@ -145,6 +149,14 @@ impl Env {
         self.filter_cache.get_or_init(|| cache);
     }
 
+    pub(crate) fn file_acl(&self) -> Option<&FileAcl> {
+        self.file_acl.get().map(|acl| &**acl)
+    }
+
+    pub(crate) fn set_file_acl(&self, acl: Arc<FileAcl>) {
+        self.file_acl.get_or_init(|| acl);
+    }
+
     pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {
         self.config.allow_control_characters || is_superuser || principal.is_some_and(|who| who.subject().superuser)
     }
@@ -159,6 +171,7 @@ impl Env {
                 username = id.username_ref(),
                 client_id = &*id.client_id,
                 address = id.remote_addr.map(tracing::field::display),
+                check = limit_of(violation.code),
                 suppressed,
                 "packet refused"
             );
@@ -171,6 +184,16 @@ impl Env {
             let (client_id, topic) = (&*message.from.client_id, excerpt(&message.publish.topic));
             warn!(client_id, topic, reason = %failure, check = failure.advice(), suppressed, "message could not be stored");
         }
+    }
+}
+
+/// The configuration key of the limit that a packet with this Reason Code has exceeded.
+pub(crate) fn limit_of(code: u8) -> Option<&'static str> {
+    match code {
+        code::PACKET_TOO_LARGE => Some("mqtt.max_packet_size"),
+        code::RECEIVE_MAXIMUM_EXCEEDED => Some("mqtt.max_inflight"),
+        code::TOPIC_ALIAS_INVALID => Some("mqtt.max_topic_aliases"),
+        _ => None,
     }
 }
 

@@ -24,6 +24,9 @@ pub struct Accept {
     pub shared_available: bool,
 }
 
+/// The largest Remaining Length (MQTT 5.0 §1.5.5). paho refuses a CONNACK with a higher Maximum Packet Size.
+const ANNOUNCED_PACKET_SIZE_MAX: u32 = 268_435_455;
+
 pub(crate) fn accept(
     writer: &mut Writer,
     accept: Accept,
@@ -39,7 +42,7 @@ pub(crate) fn accept(
         session_expiry_interval_secs: (expiry_secs != requested.session_expiry_secs).then_some(expiry_secs),
         server_keepalive_sec: requested.is_keep_alive_limited.then_some(requested.keep_alive_secs),
         receive_max: config.receive_max,
-        max_packet_size: Some(config.max_packet_size),
+        max_packet_size: Some(config.max_packet_size.min(ANNOUNCED_PACKET_SIZE_MAX)),
         assigned_client_id: accept.assigned_client_id,
         retain_available: accept.retain_available,
         shared_subscription_available: accept.shared_available,

@@ -119,7 +119,7 @@ impl Acl {
                 (grant != Some(Grant::Superuser), Some(HookResult::PublishAclResult(PublishAclResult::allow())))
             }
             Err(refusal) => {
-                self.metrics.publish_refused(&session.id, &publish.topic, refusal.as_str());
+                self.metrics.publish_refused(&session.id, &publish.topic, refusal.as_str(), refusal.limit());
                 // Who sends it again after the connection was closed for it would do so for ever, and get to nothing else.
                 let on_deny = if publish.dup { OnDeny::Drop } else { self.on_deny() };
                 let verdict = PublishAclResult(answer(refusal, on_deny));
@@ -130,7 +130,7 @@ impl Acl {
 
     /// Closes the connection whatever `on_deny` says, so that the client keeps the message and sends it again.
     fn publish_without_verdict(&self, session: &Session, publish: &Publish) -> ReturnType {
-        self.metrics.publish_refused(&session.id, &publish.topic, SERVICE_UNAVAILABLE);
+        self.metrics.publish_refused(&session.id, &publish.topic, SERVICE_UNAVAILABLE, None);
         let reason = ServiceRefusal::Unavailable.to_string().into();
         let verdict = PublishResult::reason_code(PublishAckReason::ImplementationSpecificError, Some(reason), true);
         (false, Some(HookResult::PublishAclResult(PublishAclResult(verdict))))
@@ -205,7 +205,7 @@ impl Acl {
                 (grant != Some(Grant::Superuser), Some(HookResult::SubscribeAclResult(verdict)))
             }
             Err(refusal) => {
-                self.metrics.subscribe_refused(&session.id, &subscribe.topic_filter, refusal.as_str());
+                self.metrics.subscribe_refused(&session.id, &subscribe.topic_filter, refusal.as_str(), refusal.limit());
                 let reason = match refusal {
                     SubscribeRefusal::Filter(_) => SubscribeAckReason::TopicFilterInvalid,
                     SubscribeRefusal::TooMany => SubscribeAckReason::QuotaExceeded,
@@ -219,7 +219,7 @@ impl Acl {
 
     /// `ciqadamq-connection` closes the connection at this Reason Code.
     fn subscribe_without_verdict(&self, session: &Session, subscribe: &Subscribe) -> ReturnType {
-        self.metrics.subscribe_refused(&session.id, &subscribe.topic_filter, SERVICE_UNAVAILABLE);
+        self.metrics.subscribe_refused(&session.id, &subscribe.topic_filter, SERVICE_UNAVAILABLE, None);
         let verdict = SubscribeAclResult::new_failure(SubscribeAckReason::ImplementationSpecificError);
         (false, Some(HookResult::SubscribeAclResult(verdict)))
     }
@@ -274,7 +274,7 @@ impl Acl {
         match self.judge_publish(principal.as_deref(), rewritten) {
             Ok(_) => (true, acc),
             Err(refusal) => {
-                self.metrics.will_refused(id, &rewritten.topic, refusal.as_str());
+                self.metrics.will_refused(id, &rewritten.topic, refusal.as_str(), refusal.limit());
                 (false, Some(HookResult::Publish(unheard(rewritten))))
             }
         }

@@ -30,22 +30,23 @@ impl AclMetrics {
         })
     }
 
-    pub(crate) fn publish_refused(&self, id: &Id, topic: &str, reason: &'static str) {
+    pub(crate) fn publish_refused(&self, id: &Id, topic: &str, reason: &'static str, limit: Option<&str>) {
         self.publish.with_label_values(&[reason]).inc();
-        self.line("publish_refused", id, topic, reason);
+        self.line("publish_refused", id, topic, reason, limit);
     }
 
-    pub(crate) fn subscribe_refused(&self, id: &Id, filter: &str, reason: &'static str) {
+    pub(crate) fn subscribe_refused(&self, id: &Id, filter: &str, reason: &'static str, limit: Option<&str>) {
         self.subscribe.with_label_values(&[reason]).inc();
-        self.line("subscribe_refused", id, filter, reason);
+        self.line("subscribe_refused", id, filter, reason, limit);
     }
 
-    pub(crate) fn will_refused(&self, id: &Id, topic: &str, reason: &'static str) {
+    pub(crate) fn will_refused(&self, id: &Id, topic: &str, reason: &'static str, limit: Option<&str>) {
         self.will.with_label_values(&[reason]).inc();
-        self.line("will_refused", id, topic, reason);
+        self.line("will_refused", id, topic, reason, limit);
     }
 
-    fn line(&self, event: &'static str, id: &Id, topic: &str, reason: &'static str) {
+    /// `limit` is the configuration key of the limit that has caused the refusal.
+    fn line(&self, event: &'static str, id: &Id, topic: &str, reason: &'static str, limit: Option<&str>) {
         if let Some(suppressed) = self.log.spend() {
             warn!(
                 target: AUDIT,
@@ -56,6 +57,7 @@ impl AclMetrics {
                 client_id = &*id.client_id,
                 address = id.remote_addr.map(tracing::field::display),
                 topic = excerpt(topic),
+                check = limit,
                 suppressed,
                 "refused"
             );

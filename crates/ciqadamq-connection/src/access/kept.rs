@@ -7,6 +7,8 @@ use ciqadamq_core::{Admission, Identity, Permissions, filter_matches, split_pref
 use ciqadamq_session_state::Claim;
 
 use crate::delivery::message::Delivery;
+use crate::engine::plugin_acl::{self, FileAcl};
+use crate::env::Env;
 use crate::sessions::session::Session;
 
 /// The permissions of a RabbitMQ user.
@@ -32,14 +34,21 @@ pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
 
 /// Whether a message may be sent.
 ///
-/// The queue of a RabbitMQ user or a service user can be older than a change that narrowed its permissions. Anybody's window can hold messages
-/// of a group that it has lost.
-pub(crate) async fn may_deliver(admission: Option<&dyn Admission>, session: &Session, delivery: &Delivery) -> bool {
+/// The queue of a RabbitMQ user or a service user can be older than a change that narrowed its permissions, and anybody's
+/// can be older than the rules of rmqtt-acl. Anybody's window can hold messages of a group that it has lost.
+pub(crate) async fn may_deliver(
+    env: &Env,
+    admission: Option<&dyn Admission>,
+    session: &Session,
+    delivery: &Delivery,
+) -> bool {
     let Some((admission, principal)) = admission.zip(session.principal.as_ref()) else { return true };
     let publish = &delivery.message.publish;
     let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
         || session.is_persistent
-            && (principal.permissions().is_some() || principal.service().is_some())
+            && (principal.permissions().is_some()
+                || principal.service().is_some()
+                || env.file_acl().is_some_and(FileAcl::is_in_force))
             && publish.target_clientid.is_none()
             && !matches!(session.engine.session_present().await, Ok(false));
     if !is_doubtful {
@@ -51,5 +60,7 @@ pub(crate) async fn may_deliver(admission: Option<&dyn Admission>, session: &Ses
         Ok(subscriptions) => subscriptions.read().await.keys().any(|name| is_match(name)),
         Err(_) => false,
     };
-    is_subscribed || admission.may_read(principal, &publish.topic)
+    is_subscribed
+        || admission.may_read(principal, &publish.topic)
+            && Box::pin(plugin_acl::may_read(env, session, &publish.topic)).await
 }

@@ -2,10 +2,8 @@
 //!
 //! MQTT gives `$` a meaning only in the first level. rmqtt cannot parse it in any other, and its wildcards do not match
 //! it. rmqtt's router and stores therefore get such topics with U+0000 in its place, which no valid topic contains.
-//! Hooks get the real topic, so the topic rules of the official plugins are applied here.
+//! Hooks get the real topic, so [`super::plugin_acl`] applies the topic rules of the official plugins.
 
-mod acl_file;
-mod hooks;
 mod router;
 mod stores;
 
@@ -13,14 +11,13 @@ use std::borrow::Cow;
 
 use rmqtt::types::TopicName;
 
-pub(crate) use self::hooks::add_acl_hooks;
 pub(crate) use self::router::EscapingRouter;
 pub(crate) use self::stores::wrap_stores;
 
 const DOLLAR: &str = "/$";
 const SUBSTITUTE: &str = "/\0";
 
-fn has_dollar_level(topic: &str) -> bool {
+pub(crate) fn has_dollar_level(topic: &str) -> bool {
     topic.contains(DOLLAR)
 }
 

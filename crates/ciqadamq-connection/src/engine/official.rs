@@ -24,3 +24,16 @@ pub(crate) async fn disconnects_at_expiry(scx: &ServerContext) -> bool {
     }
     false
 }
+
+/// Whether rmqtt-auth-jwt is told to refuse a token that has expired.
+///
+/// It reads the plugin's file, because the settings that the plugin reports lack this one.
+pub(crate) fn validates_token_expiry(scx: &ServerContext) -> bool {
+    let read = || scx.plugins.read_config_with_required::<Value>(AUTH_JWT, false, &[]).ok();
+    scx.plugins.is_active(AUTH_JWT) && read().is_none_or(|(settings, _)| settings["validate_claims"]["exp"] == true)
+}
+
+/// Whether rmqtt-auth-http asks its service about each topic.
+pub(crate) async fn asks_http_about_topics(scx: &ServerContext) -> bool {
+    settings(scx, AUTH_HTTP).await.is_some_and(|settings| !settings["http_acl_req"].is_null())
+}

@@ -412,6 +412,7 @@ impl Attempt<'_> {
                         username = who.username,
                         client_id = who.client_id,
                         address = who.address.map(tracing::field::display),
+                        check = "limits.sessions_per_user",
                         suppressed,
                         "session refused"
                     );

@@ -92,11 +92,12 @@ fn discard_will(info: &mut ConnectInfo) {
 /// rmqtt-auth-jwt accepts one for a minute or longer, and its holder could empty the session's queue.
 pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
     let Some(expire_at) = login.auth_info.as_ref().and_then(|auth| auth.expire_at) else { return Ok(None) };
-    if !official::disconnects_at_expiry(broker.scx()).await {
-        return Ok(None);
-    }
+    let disconnects = official::disconnects_at_expiry(broker.scx()).await;
     match expire_at.checked_sub(timestamp()) {
-        Some(remaining) => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
-        None => Err(Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED)),
+        Some(remaining) if disconnects => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
+        None if disconnects || official::validates_token_expiry(broker.scx()) => {
+            Err(Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
+        }
+        _ => Ok(None),
     }
 }

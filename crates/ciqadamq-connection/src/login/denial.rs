@@ -7,7 +7,7 @@ use ciqadamq_protocol::{Violation, code};
 use rmqtt::types::Id;
 use tracing::{debug, warn};
 
-use crate::env::Env;
+use crate::env::{Env, limit_of};
 
 /// A refused CONNECT.
 pub(crate) struct Denial {
@@ -54,6 +54,7 @@ impl Denial {
                 username = id.username.as_deref().map(excerpt),
                 client_id = excerpt(&id.client_id),
                 address = id.remote_addr.map(tracing::field::display),
+                check = limit_of(self.code),
                 suppressed,
                 "connection refused"
             );

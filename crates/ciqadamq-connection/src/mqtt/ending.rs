@@ -131,6 +131,7 @@ impl Client {
                 username = id.username_ref(),
                 client_id = &*id.client_id,
                 address = id.remote_addr.map(tracing::field::display),
+                check = "limits.lag_secs",
                 suppressed,
                 "connection closed: the client stopped reading"
             );

@@ -4,7 +4,7 @@ use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::task::Poll;
 
-use ciqadamq_core::USER_PROPERTIES_MAX;
+use ciqadamq_core::{Admission, USER_PROPERTIES_MAX};
 use ciqadamq_gate::{Accepted, Transport};
 use ciqadamq_protocol::{Accept, Config, Connect, Event, Violation, code, peek_client_id};
 use rmqtt::codec::{v3, v5};
@@ -49,8 +49,8 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         let username = username.map(|name| name.to_string().into());
         Id::new(broker.scx().node.id(), listener, Some(local), Some(peer), client_id.to_string().into(), username)
     };
-    let anonymous_user = broker.owners().admission().and_then(|auth| auth.anonymous_user());
-    let Request { info, is_bridge, has_assigned_id } = match read_connect(&mut socket, anonymous_user, identify) {
+    let request = read_connect(&mut socket, broker.owners().admission(), identify).await;
+    let Request { info, is_bridge, has_assigned_id } = match request {
         Ok(request) => request,
         Err(violation) => {
             broker.metrics().violations.inc();
@@ -108,10 +108,10 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     }))
 }
 
-/// Decodes the CONNECT, and gives a client without a Client Identifier a random one.
-fn read_connect(
+/// Decodes the CONNECT, and gives a client without a Client Identifier a random one. An anonymous client loses its credentials.
+async fn read_connect(
     socket: &mut Socket,
-    anonymous_user: Option<&str>,
+    admission: Option<&dyn Admission>,
     identify: impl Fn(&str, Option<&str>) -> Id,
 ) -> Result<Request, Violation> {
     // The gate hands a connection over with its whole first packet.
@@ -126,10 +126,16 @@ fn read_connect(
     if has_assigned_id {
         *client_id = format!("{:032x}", rand::random::<u128>()).into();
     }
-    let (client_id, username, password) = match &connect {
-        Connect::V3(packet) => (&packet.client_id, &packet.username, &packet.password),
-        Connect::V5(packet) => (&packet.client_id, &packet.username, &packet.password),
+    let (client_id, username, password) = match &mut connect {
+        Connect::V3(packet) => (&packet.client_id, &mut packet.username, &mut packet.password),
+        Connect::V5(packet) => (&packet.client_id, &mut packet.username, &mut packet.password),
     };
+    let anonymous_user = admission.and_then(Admission::anonymous_user);
+    if let Some(admission) = admission.filter(|_| anonymous_user.is_some())
+        && admission.ignores_credentials(username.as_deref(), password.as_deref()).await
+    {
+        (*username, *password) = (None, None);
+    }
     let id = identify(client_id, username.as_deref().or(anonymous_user.filter(|_| password.is_none())));
     let info = match connect {
         Connect::V3(packet) => ConnectInfo::V3(id, packet),

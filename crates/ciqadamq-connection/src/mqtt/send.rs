@@ -33,7 +33,7 @@ impl Client {
 
     pub(super) async fn send(&mut self, next: &Outbound, Clock { now, skew }: Clock) -> Result<(), Dropped> {
         let delivery = &next.delivery;
-        if !kept::may_deliver(self.broker.owners().admission(), &self.session, delivery).await {
+        if !kept::may_deliver(self.broker.env(), self.broker.owners().admission(), &self.session, delivery).await {
             return Err(DropCause::Forbidden.into());
         }
         if let Some(skew) = skew {

@@ -12,6 +12,7 @@ use tracing::error;
 use super::Publisher;
 use crate::access::owners::{Owners, Standing};
 use crate::delivery::message::Message;
+use crate::engine::plugin_acl;
 use crate::env::{Env, guarded};
 use crate::replica::Flush;
 use crate::replica::content;
@@ -62,6 +63,10 @@ impl Wills {
             .await
             .unwrap_or(will);
         if is_revoked() || names_event(&publish.topic) {
+            return None;
+        }
+        let principal = self.sessions.principals().get(&engine.id.client_id);
+        if !Box::pin(plugin_acl::may_publish_will(&self.env, engine, principal.as_deref(), &publish.topic)).await {
             return None;
         }
         self.publisher.prepare(engine, Arc::new(Message::new(from, publish))).await

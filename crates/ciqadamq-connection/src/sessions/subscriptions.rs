@@ -11,9 +11,10 @@ use std::sync::atomic::Ordering;
 
 use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
-use ciqadamq_core::{FilterPrefix, ServiceRefusal, is_valid_filter, split_prefix};
+use ciqadamq_core::{FilterPrefix, Principal, ServiceRefusal, is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, DiscardCause, HolderKind, Refusal, Request, SubscriptionKey, UserEvent};
+use futures::future::join_all;
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
 use rmqtt::hook::Hook;
 use rmqtt::types::{Reason, SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
@@ -27,6 +28,7 @@ use crate::cluster::Cluster;
 use crate::delivery::message::is_too_deep;
 use crate::delivery::queue::Mark;
 use crate::delivery::routing::Routing;
+use crate::engine::plugin_acl;
 use crate::env::Env;
 use crate::monitor::Holder;
 use crate::publish::retention::Retention;
@@ -197,7 +199,9 @@ impl<'a> Changes<'a> {
         let mut kept = Vec::new();
         let who = identity(&self.session.engine.id, self.session.principal.clone());
         for subscription in list(&self.session.engine).await {
-            if self.parent.owners.may_keep(&who, &to_subscription(&subscription)) {
+            let is_allowed = self.parent.owners.may_keep(&who, &to_subscription(&subscription))
+                && plugin_acl::may_keep(&self.parent.env, self.session, &subscription.topic_filter).await;
+            if is_allowed {
                 kept.push(subscription);
             } else {
                 self.session.has_lost_group.fetch_or(subscription.opts.has_shared_group(), Ordering::AcqRel);
@@ -222,12 +226,26 @@ impl<'a> Changes<'a> {
     async fn remove_denied_by_service(&mut self) -> anyhow::Result<()> {
         let Some(admission) = self.parent.owners.admission() else { return Ok(()) };
         let who = identity(&self.session.engine.id, self.session.principal.clone());
-        for Subscribe { topic_filter, opts } in list(&self.session.engine).await {
-            let prefix = FilterPrefix::of(opts.shared_group().map(|name| &**name), opts.limit_subs());
-            match admission.confirm_subscription(&who, prefix, &topic_filter, opts.qos().value()).await {
-                Err(ServiceRefusal::Denied) => self.remove(&topic_filter, opts.shared_group()).await?,
-                verdict => verdict?,
+        let service = self.session.principal.as_deref().and_then(Principal::service);
+        let subscriptions = list(&self.session.engine).await;
+        let mut unchecked = subscriptions.as_slice();
+        // The first check goes alone. It caches the permissions that all subscriptions share.
+        let mut at_once = 1;
+        while !unchecked.is_empty() {
+            let (batch, rest) = unchecked.split_at(at_once.clamp(1, unchecked.len()));
+            let checks = batch.iter().map(|Subscribe { topic_filter, opts }| {
+                let prefix = FilterPrefix::of(opts.shared_group().map(|name| &**name), opts.limit_subs());
+                admission.confirm_subscription(&who, prefix, topic_filter, opts.qos().value())
+            });
+            let verdicts = join_all(checks.collect::<Vec<_>>()).await;
+            for (Subscribe { topic_filter, opts }, verdict) in batch.iter().zip(verdicts) {
+                match verdict {
+                    Err(ServiceRefusal::Denied) => self.remove(topic_filter, opts.shared_group()).await?,
+                    verdict => verdict?,
+                }
             }
+            unchecked = rest;
+            at_once = service.map_or(1, |service| service.concurrent_checks());
         }
         Ok(())
     }

@@ -1,0 +1,46 @@
+//! Evaluates the `acl` list of a token, or of the response of rmqtt-auth-http to a login.
+
+use rmqtt::acl::{Action as RuleAction, AuthInfo, Permission, Rule};
+use rmqtt::types::Id;
+
+use super::hooks::Request;
+use super::{applies, applies_exactly, has_wildcard};
+
+/// Whether the first rule that applies allows the request. `None` if no rule applies.
+pub(super) fn decide(login: &AuthInfo, id: &Id, request: Request<'_>) -> Option<bool> {
+    if login.superuser {
+        return Some(true);
+    }
+    login.rules.iter().find(|rule| fits(rule, request) && covers(rule, id, request.topic())).map(is_allow)
+}
+
+/// The user name and the client id, if they have a wildcard.
+pub(super) fn wild_names(id: &Id) -> impl Iterator<Item = &str> {
+    [id.username.as_deref().unwrap_or_default(), &id.client_id].into_iter().filter(|name| has_wildcard(name))
+}
+
+fn is_allow(rule: &Rule) -> bool {
+    matches!(rule.permission, Permission::Allow)
+}
+
+/// Compares the action, the QoS and the RETAIN flag as rmqtt does.
+fn fits(rule: &Rule, request: Request<'_>) -> bool {
+    let has_qos = |qos| rule.qos.as_ref().is_none_or(|listed| listed.contains(&qos));
+    match request {
+        Request::Subscribe(subscribe) => !matches!(rule.action, RuleAction::Publish) && has_qos(subscribe.opts.qos()),
+        Request::Publish(publish) => {
+            let has_flag = rule.retain.is_none_or(|retain| retain == publish.retain || retain && is_allow(rule));
+            !matches!(rule.action, RuleAction::Subscribe) && has_qos(publish.qos) && has_flag
+        }
+    }
+}
+
+fn covers(rule: &Rule, id: &Id, topic: &str) -> bool {
+    // The plugin has filled in its placeholders already, so these wildcards may be the client's own.
+    let is_widened = |text: &str| is_allow(rule) && wild_names(id).any(|name| text.contains(name));
+    match (&rule.topic.eq_topic_filter, rule.topic.topic_filter.as_ref().map(ToString::to_string)) {
+        (Some(exact), _) => !is_widened(exact) && applies_exactly(exact, is_allow(rule), topic),
+        (None, Some(filter)) => !is_widened(&filter) && applies(&filter, is_allow(rule), topic),
+        (None, None) => false,
+    }
+}
