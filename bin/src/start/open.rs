@@ -29,7 +29,10 @@ impl<'a> Node<'a> {
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
-        let gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        let mut gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        if let Some((gate, bytes)) = gate.as_mut().zip(config.mqtt.tls_max_record_size) {
+            gate.limit_tls_records(bytes as usize);
+        }
         if let Some(gate) = gate.as_ref().filter(|_| config.mqtt.tcp_keepalive_secs > 0) {
             let idle = Duration::from_secs(config.mqtt.tcp_keepalive_secs.into());
             gate.set_tcp_keepalive(idle).context("mqtt.tcp_keepalive_secs")?;

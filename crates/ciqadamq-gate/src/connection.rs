@@ -23,7 +23,9 @@ pub(crate) type TcpClosed = Arc<dyn Fn(&'static str) + Send + Sync>;
 
 /// What all connections of the gate share.
 pub(crate) struct Shared {
-    config: GateConfig,
+    pub(crate) config: GateConfig,
+    /// See [`Gate::limit_tls_records`](crate::Gate::limit_tls_records).
+    pub(crate) tls_record_bytes_max: Option<usize>,
     handler: Handler,
     /// See [`Gate::divert`](crate::Gate::divert).
     diverted: Vec<(&'static str, Handler)>,
@@ -60,12 +62,14 @@ impl Shared {
         metrics: Arc<Metrics>,
         on_tcp_closed: Option<TcpClosed>,
         diverted: Vec<(&'static str, Handler)>,
+        tls_record_bytes_max: Option<usize>,
     ) -> Self {
         Self {
             pending: Pending::new(config.max_pending, config.max_pending_per_ip),
             pending_tcp: Pending::new(0, 0),
             eviction: Eviction::new(&config),
             config,
+            tls_record_bytes_max,
             handler,
             diverted,
             on_tcp_closed,
@@ -92,10 +96,15 @@ impl Shared {
 
     fn failed(&self, door: &Door, peer: SocketAddr, reason: Failure) {
         debug!(listener = door.name, %peer, %reason, "handshake failed");
+        if let Some(cause) = reason.cause() {
+            self.metrics.log_handshake(door.name, peer, reason, cause);
+        }
         match (self.on_tcp_closed.as_ref().filter(|_| self.evicts(door)), reason) {
             (Some(report), Failure::Timeout) => report("timeout"),
-            (Some(report), Failure::Refused(Refusal::Total)) => report("unauthenticated"),
-            (Some(report), Failure::Refused(Refusal::PerIp)) => report("unauthenticated_per_address"),
+            (Some(report), Failure::Refused(limit @ (Refusal::Total | Refusal::PerIp))) => {
+                report(if limit == Refusal::Total { "unauthenticated" } else { "unauthenticated_per_address" });
+                self.metrics.log_refusal(door.name, limit);
+            }
             _ => self.metrics.failed(door.name, reason),
         }
     }
@@ -108,7 +117,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, door: Arc<Door>, new: NewConnecti
     let diversion = shared.diversion(&door);
     let outcome = tokio::select! {
         biased;
-        outcome = handshake(&shared.config, &door, new, diversion.is_some(), &mut limits) => outcome,
+        outcome = handshake(&shared, &door, new, diversion.is_some(), &mut limits) => outcome,
         limit = shared.eviction.evicted(accepted_at, peer.ip()), if shared.evicts(&door) => Err(Failure::Refused(limit)),
     };
     match outcome {

@@ -96,6 +96,7 @@ pub struct Gate {
     stage: watch::Sender<Stage>,
     on_tcp_closed: Option<TcpClosed>,
     diverted: Vec<(&'static str, Handler)>,
+    tls_record_bytes_max: Option<usize>,
     #[cfg(feature = "compat")]
     peers: EnginePeers,
 }
@@ -149,6 +150,7 @@ impl Gate {
             stage,
             on_tcp_closed: None,
             diverted: Vec::new(),
+            tls_record_bytes_max: None,
             #[cfg(feature = "compat")]
             peers: EnginePeers::default(),
         })
@@ -161,6 +163,13 @@ impl Gate {
         let interval = (idle / 10).max(Duration::from_secs(1));
         let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(PROBES);
         self.listeners.iter().try_for_each(|(listener, _)| SockRef::from(listener).set_tcp_keepalive(&keepalive))
+    }
+
+    /// Sets the most data in a TLS record to a client, 32 to 16,384 bytes. A client may ask for less.
+    ///
+    /// Without a limit or a request, an MQTT client's records fit into 1 kB until it is sent a larger packet.
+    pub fn limit_tls_records(&mut self, bytes: usize) {
+        self.tls_record_bytes_max = Some(bytes);
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.
@@ -201,7 +210,14 @@ impl Gate {
     /// Starts accepting, and calls `handler` for each connection that has sent its CONNECT. The handler then owns the
     /// stream: stopping the gate does not affect it. Must be called within a tokio runtime.
     pub fn serve_with(self, handler: Handler) -> GateHandle {
-        let shared = Arc::new(Shared::new(self.config, handler, self.metrics, self.on_tcp_closed, self.diverted));
+        let shared = Arc::new(Shared::new(
+            self.config,
+            handler,
+            self.metrics,
+            self.on_tcp_closed,
+            self.diverted,
+            self.tls_record_bytes_max,
+        ));
         for (listener, door) in self.listeners {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
             tokio::spawn(accept(listener, door, shared.clone(), self.stage.subscribe()));

@@ -1,5 +1,6 @@
 //! The steps from an accepted socket to an MQTT byte stream: PROXY header, TLS, WebSocket upgrade and CONNECT.
 
+use std::io;
 use std::net::SocketAddr;
 
 use tokio::io::AsyncWriteExt;
@@ -9,14 +10,16 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
 use crate::ServerTls;
-use crate::config::GateConfig;
-use crate::connection::{Door, NewConnection};
+use crate::connection::{Door, NewConnection, Shared};
 use crate::first_packet;
 use crate::gate::{Stage, reached};
 use crate::io::{ClientIo, finish};
 use crate::metrics::{Failure, OpenGuard};
 use crate::proxy::{self, Announced, canonical};
 use crate::stream::{Accepted, CloseReason, Stream};
+use crate::tls::explain;
+use crate::tls::hello::{self, Greeting};
+use crate::tls::records::TlsIo;
 use crate::ws::{self, WebSocket, code};
 
 /// Ends a handshake at its deadline or when the gate stops.
@@ -37,12 +40,13 @@ impl Limits {
 
 /// Runs all steps. The connection counts as pending until they end.
 pub(crate) async fn handshake(
-    config: &GateConfig,
+    shared: &Shared,
     door: &Door,
     new: NewConnection,
     is_diverted: bool,
     limits: &mut Limits,
 ) -> Result<Accepted, Failure> {
+    let config = &shared.config;
     let open = OpenGuard::new(&door.metrics.connections);
     let NewConnection { mut socket, peer, mut permit, .. } = new;
     if config.nodelay || is_diverted {
@@ -54,7 +58,15 @@ pub(crate) async fn handshake(
 
     let mut io = match &door.tls {
         // Boxed so that connections without TLS do not pay for its state.
-        Some(acceptor) => limits.keep(Box::pin(secure(acceptor, socket))).await??,
+        Some(acceptor) => {
+            let securing = secure(acceptor, socket, shared.tls_record_bytes_max, !is_diverted);
+            limits.keep(Box::pin(securing)).await?.map_err(|cause| {
+                if let Some(cause) = cause {
+                    shared.metrics.log_handshake(door.name, peer, Failure::Tls, &explain(&cause));
+                }
+                Failure::Tls
+            })?
+        }
         None => ClientIo::Plain(socket),
     };
     let (websocket, mut first_bytes) = if door.transport.is_websocket() {
@@ -113,14 +125,20 @@ async fn addresses(door: &Door, stream: &mut TcpStream, peer: SocketAddr) -> Res
     Ok((canonical(source), canonical(destination)))
 }
 
-async fn secure(acceptor: &ServerTls, stream: TcpStream) -> Result<ClientIo, Failure> {
-    match acceptor.accept(stream).await {
-        Ok(tls) => Ok(ClientIo::Tls(Box::new(tls))),
-        Err(e) => {
-            debug!(error = crate::tls::explain(&e), "TLS handshake failed");
-            Err(Failure::Tls)
-        }
-    }
+/// Runs the TLS handshake. The error is `None` if the client has left without sending anything.
+async fn secure(
+    acceptor: &ServerTls,
+    socket: TcpStream,
+    configured_record_bytes: Option<usize>,
+    is_mqtt: bool,
+) -> Result<ClientIo, Option<io::Error>> {
+    let Ok(Greeting::Bytes { record_bytes_max: requested }) = hello::peek(&socket).await else { return Err(None) };
+    let limit = requested.into_iter().chain(configured_record_bytes).min();
+    let accepting = match limit {
+        Some(bytes) => acceptor.accept_limited(socket, bytes),
+        None => acceptor.accept(socket),
+    };
+    Ok(ClientIo::Tls(Box::new(TlsIo::new(accepting.await?, is_mqtt && limit.is_none()))))
 }
 
 /// Makes it a WebSocket, and returns the first bytes that came after the request.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::server::TlsStream;
 
 use crate::Duplex;
+use crate::tls::records::TlsIo;
 
 /// How long a client may take to receive the last bytes of a connection that failed before CONNECT.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const LAST_READ_BYTES_MAX: usize = 64 * 1024;
 /// A client's byte stream. TLS state is boxed: it is large, and plain connections should not carry its size.
 pub(crate) enum ClientIo {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsIo>),
     /// See [`Stream::without_socket`](crate::Stream::without_socket).
     Other(Box<dyn Duplex + Sync>),
 }
@@ -29,7 +29,7 @@ impl ClientIo {
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Plain(tcp) => Some(tcp),
-            Self::Tls(tls) => Some(tls.get_ref().0),
+            Self::Tls(tls) => Some(tls.stream.get_ref().0),
             Self::Other(_) => None,
         }
     }
@@ -103,7 +103,7 @@ impl AsyncRead for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
             Self::Other(other) => Pin::new(other).poll_read(cx, buf),
-            Self::Tls(tls) => match Pin::new(tls).poll_read(cx, buf) {
+            Self::Tls(tls) => match Pin::new(&mut tls.stream).poll_read(cx, buf) {
                 // Many clients close without a close_notify. MQTT packets carry their length, so truncation still shows.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
                 other => other,
@@ -117,7 +117,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
             Self::Other(other) => Pin::new(other).poll_write(cx, buf),
-            Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
+            Self::Tls(tls) => tls.poll_write(cx, buf),
         }
     }
 
@@ -129,7 +129,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
             Self::Other(other) => Pin::new(other).poll_write_vectored(cx, bufs),
-            Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
+            Self::Tls(tls) => tls.poll_write_vectored(cx, bufs),
         }
     }
 
@@ -141,7 +141,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
             Self::Other(other) => Pin::new(other).poll_flush(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
+            Self::Tls(tls) => Pin::new(&mut tls.stream).poll_flush(cx),
         }
     }
 
@@ -149,7 +149,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
             Self::Other(other) => Pin::new(other).poll_shutdown(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
+            Self::Tls(tls) => Pin::new(&mut tls.stream).poll_shutdown(cx),
         }
     }
 }

@@ -1,12 +1,14 @@
 //! What the gate counts, and the names it gives to the ways a connection can fail.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use ciqadamq_core::LogBudget;
 use ciqadamq_resources::Shortage;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
-use tracing::warn;
+use tracing::{info, warn};
 
 /// Why a connection was closed at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +40,16 @@ impl Refusal {
             Self::Memory => "max_pending_bytes",
             Self::OpenFiles => "open_files",
             Self::ProcessMemory => "memory",
+        }
+    }
+
+    /// The broker's configuration key for this limit.
+    fn setting(self) -> Option<&'static str> {
+        match self {
+            Self::Total => Some("limits.unauthenticated"),
+            Self::PerIp => Some("limits.unauthenticated_per_address"),
+            Self::ProcessMemory => Some("limits.memory_bytes"),
+            Self::Memory | Self::OpenFiles => None,
         }
     }
 }
@@ -102,6 +114,20 @@ impl Failure {
             Self::Refused(refusal) => refusal.as_str(),
         }
     }
+
+    /// What the log says. `None` if the gate has refused nothing, or if another line has the details.
+    pub(crate) fn cause(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Timeout => "no complete CONNECT within mqtt.connect_timeout_secs",
+            Self::ProxyHeader => "the PROXY header is missing or malformed",
+            Self::NotUpgrade => "the request is not a WebSocket upgrade",
+            Self::Subprotocol => "the client offers no MQTT subprotocol",
+            Self::WebSocket => "a WebSocket frame is invalid, or is a text frame",
+            Self::NotConnect => "the first packet is not a CONNECT; the client may expect TLS or WebSocket",
+            Self::TooLarge => "the CONNECT is larger than mqtt.max_packet_size",
+            Self::Closed | Self::Tls | Self::Engine | Self::Shutdown | Self::Refused(_) => return None,
+        })
+    }
 }
 
 impl fmt::Display for Failure {
@@ -119,6 +145,8 @@ pub(crate) struct Metrics {
     failures: IntCounterVec,
     refusal_lines: [Brake; Refusal::ALL.len()],
     engine_lines: Brake,
+    /// Each kind of failure has its own, so that a port scanner does not hide the certificate errors of devices.
+    handshake_lines: [LogBudget; Failure::ALL.len()],
 }
 
 impl Metrics {
@@ -139,6 +167,7 @@ impl Metrics {
             )?,
             refusal_lines: Default::default(),
             engine_lines: Brake::default(),
+            handshake_lines: Failure::ALL.map(|_| LogBudget::new(10, Duration::from_secs(10))),
         };
         registry.register(Box::new(metrics.connections.clone()))?;
         registry.register(Box::new(metrics.accepted.clone()))?;
@@ -161,11 +190,24 @@ impl Metrics {
         }
     }
 
-    /// Counts a refusal, and says so at most once a second for each reason.
+    /// Counts and logs a refusal.
     pub(crate) fn refused(&self, listener: &'static str, reason: Refusal) {
         self.refused.with_label_values(&[listener, reason.as_str()]).inc();
+        self.log_refusal(listener, reason);
+    }
+
+    /// Writes at most one line a second for each reason.
+    pub(crate) fn log_refusal(&self, listener: &'static str, reason: Refusal) {
         if let Some(count) = self.refusal_lines[reason as usize].count() {
-            warn!(listener, reason = reason.as_str(), count, "connections refused");
+            warn!(listener, reason = reason.as_str(), count, check = reason.setting(), "connections refused");
+        }
+    }
+
+    /// Writes at most ten lines in ten seconds for each reason.
+    pub(crate) fn log_handshake(&self, listener: &'static str, peer: SocketAddr, reason: Failure, cause: &str) {
+        let budget = Failure::ALL.iter().zip(&self.handshake_lines).find(|(kind, _)| **kind == reason);
+        if let Some(suppressed) = budget.and_then(|(_, budget)| budget.spend()) {
+            info!(listener, %peer, reason = reason.as_str(), cause, suppressed, "handshake refused");
         }
     }
 
@@ -175,7 +217,7 @@ impl Metrics {
             return self.refused(listener, refusal);
         }
         self.failures.with_label_values(&[listener, reason.as_str()]).inc();
-        // The clients' faults are theirs (and in the debug log); an engine that does not answer is ours.
+        // The clients' faults are theirs; an engine that does not answer is ours.
         if reason == Failure::Engine
             && let Some(count) = self.engine_lines.count()
         {

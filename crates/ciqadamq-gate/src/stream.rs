@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -56,6 +56,7 @@ pub enum CloseReason {
 /// A client's MQTT byte stream. It counts in `ciqadamq_gate_connections` until it is dropped.
 ///
 /// - Read and write from one task: a read answers WebSocket pings, so it also uses the socket's write waker.
+/// - Write whole packets, and offer again what a write has not taken. Their sizes decide those of the TLS records.
 /// - Flush after writing. TLS and WebSocket may accept more than the socket takes.
 /// - Read until `Pending`, also after a short read: the end of the stream may have arrived together with the data.
 /// - A WebSocket close frame reads as EOF, and an invalid or text frame as [`io::ErrorKind::InvalidData`]. Both come
@@ -156,10 +157,17 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let Self { io, websocket, .. } = self.get_mut();
-        match websocket {
-            Some(websocket) => websocket.poll_write(io, cx, buf),
-            None => Pin::new(io).poll_write(cx, buf),
+        if let ClientIo::Tls(tls) = io {
+            tls.inspect(buf);
         }
+        let written = ready!(match websocket {
+            Some(websocket) => websocket.poll_write(io, cx, buf),
+            None => Pin::new(&mut *io).poll_write(cx, buf),
+        })?;
+        if let ClientIo::Tls(tls) = io {
+            tls.advance(written);
+        }
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,6 +1,10 @@
 //! Certificate, key and client CA from PEM files, with errors that say what to do.
 
+pub(crate) mod hello;
+#[cfg(feature = "openssl")]
+mod legacy_clients;
 pub(crate) mod pinned;
+pub(crate) mod records;
 pub(crate) mod shared;
 pub(crate) mod validity;
 
@@ -130,6 +134,11 @@ pub(crate) fn explain(error: &dyn std::error::Error) -> String {
                 (`openssl x509 -req` needs `-extfile` for that)"
             .into();
     }
+    if text.contains("CaUsedAsEndEntity") {
+        return "the peer's certificate is a CA certificate; list it in the CA file, or reissue it with \
+                `-addext basicConstraints=CA:FALSE`"
+            .into();
+    }
     text
 }
 
@@ -151,12 +160,18 @@ fn client_verifier(
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, TlsError> {
     let mut roots = RootCertStore::empty();
-    for ca in read_certs("client CA", path)? {
-        roots.add(ca).map_err(|e| invalid("client CA", path, e))?;
+    let listed = read_certs("client CA", path)?;
+    for ca in &listed {
+        roots.add(ca.clone()).map_err(|e| invalid("client CA", path, e))?;
     }
-    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
-        .map_err(|e| invalid("client CA", path, e))
+        .map_err(|e| invalid("client CA", path, e))?;
+    #[cfg(feature = "openssl")]
+    let verifier = legacy_clients::LegacyClients::new(verifier, listed, provider.signature_verification_algorithms)
+        .map(Arc::new)
+        .map_err(|e| invalid("client CA", path, e))?;
+    Ok(verifier)
 }
 
 fn read_certs(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

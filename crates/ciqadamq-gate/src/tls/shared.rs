@@ -37,6 +37,14 @@ impl ServerTls {
     pub fn accept<S: Duplex>(&self, socket: S) -> Accept<S> {
         TlsAcceptor::from(self.0.read().clone()).accept(socket)
     }
+
+    /// Like [`Self::accept`], but no record carries more than `record_bytes_max` of data, not even in the handshake.
+    pub(crate) fn accept_limited<S: Duplex>(&self, socket: S, record_bytes_max: usize) -> Accept<S> {
+        const HEADER_BYTES: usize = 5;
+        let mut config = ServerConfig::clone(&self.0.read());
+        config.max_fragment_size = Some(record_bytes_max.clamp(32, 16_384) + HEADER_BYTES);
+        TlsAcceptor::from(Arc::new(config)).accept(socket)
+    }
 }
 
 /// The connecting side. Clones share their settings.
