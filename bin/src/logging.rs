@@ -6,6 +6,7 @@
 //! suppressed at every level.
 
 mod journal;
+mod jwt;
 mod kafka;
 
 use std::io::{IsTerminal, Write};
@@ -95,7 +96,8 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> anyhow::Result<()> {
         }
     }
     .context("logger cannot be installed")?;
-    log::set_boxed_logger(Box::new(kafka::Redacting(LogTracer::new()))).context("logger cannot be installed")?;
+    log::set_boxed_logger(Box::new(kafka::Redacting(jwt::Explaining(LogTracer::new()))))
+        .context("logger cannot be installed")?;
     log::set_max_level(LevelFilter::current().as_log());
     Ok(())
 }

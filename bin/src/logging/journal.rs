@@ -4,6 +4,7 @@
 
 use std::io::{self, Write};
 
+use ciqadamq_cli::is_journal;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -20,9 +21,7 @@ pub(super) struct Line {
 
 impl<W> Output<W> {
     pub(super) fn new(wrap: fn(Line) -> W) -> Self {
-        // A child of a service inherits the variable even if its output goes elsewhere.
-        let is_journal = std::env::var("JOURNAL_STREAM").is_ok_and(|stream| Some(stream) == identity_of_stdout());
-        Self { is_journal, wrap }
+        Self { is_journal: is_journal(io::stdout()), wrap }
     }
 }
 
@@ -56,20 +55,4 @@ impl Write for Line {
     fn flush(&mut self) -> io::Result<()> {
         io::stdout().flush()
     }
-}
-
-/// The device and the inode, as systemd writes them.
-#[cfg(unix)]
-fn identity_of_stdout() -> Option<String> {
-    use std::os::fd::AsFd as _;
-    use std::os::unix::fs::MetadataExt as _;
-
-    let stdout = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
-    let metadata = stdout.metadata().ok()?;
-    Some(format!("{}:{}", metadata.dev(), metadata.ino()))
-}
-
-#[cfg(not(unix))]
-fn identity_of_stdout() -> Option<String> {
-    None
 }

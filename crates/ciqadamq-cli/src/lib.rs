@@ -5,6 +5,7 @@
 
 mod args;
 mod check_config;
+mod journal;
 mod manual;
 mod print;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use args::{Cli, Command, SecretsCommand, StoreAction};
 pub use args::{Global, LogFormat};
+pub use journal::is_journal;
 pub use print::failed;
 pub use remote::local_url;
 pub use secrets_check::NO_SECRET;

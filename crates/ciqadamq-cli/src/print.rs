@@ -24,6 +24,8 @@ pub fn said(text: &str) -> ExitCode {
 
 /// Prints an error and returns exit code 1.
 pub fn failed(what: &dyn std::fmt::Display) -> ExitCode {
-    eprintln!("error: {what}");
+    let priority = if crate::is_journal(std::io::stderr()) { "<3>" } else { "" };
+    // The journal makes an entry of each line.
+    eprintln!("{priority}error: {}", what.to_string().replace('\n', &format!("\n{priority}")));
     ExitCode::FAILURE
 }

@@ -26,3 +26,19 @@ fn lines_have_a_priority_only_if_the_journal_reads_them() {
     child.wait().unwrap();
     assert!(has_warning && log().contains("<6>"), "{}", log());
 }
+
+#[test]
+fn each_line_of_a_configuration_error_has_a_priority() {
+    let dir = tempfile::tempdir().unwrap();
+    // The pepper is the sample's placeholder.
+    fs::write(dir.path().join("config.toml"), "[auth]\npepper = 'openssl rand -hex 32'\nhash_queue = 0\n").unwrap();
+    let path = dir.path().join("journal");
+    let journal = File::create(&path).unwrap();
+    let metadata = journal.metadata().unwrap();
+    let mut serve = command(dir.path());
+    serve.env("JOURNAL_STREAM", format!("{}:{}", metadata.dev(), metadata.ino())).stderr(journal);
+    assert!(!serve.status().unwrap().success());
+    let log = fs::read_to_string(&path).unwrap();
+    assert!(log.contains("auth.pepper") && log.contains("auth.hash_queue"), "{log}");
+    assert!(log.lines().all(|line| line.starts_with("<3>")), "{log}");
+}

@@ -7,7 +7,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Outcome, Rest, Version, free_addresses};
 use serde_json::{Value, json};
 
-use super::access::jwt;
+use super::access::{jwt, now};
 use super::web_service::WebService;
 use super::{backend, shipped, start_sample};
 
@@ -151,6 +151,42 @@ fn retained_messages_of_external_users_are_limited_and_kept() {
     let mut backend = backend(&broker);
     backend.subscribe(&["updates"]);
     backend.expect("updates", "kept");
+}
+
+#[test]
+fn the_sample_ends_a_login_with_its_token_and_the_log_gives_the_cause() {
+    let broker = start(BrokerOptions::new());
+    let expiring = |at: u64| with_claims("phone", &json!({"sub": "ua", "exp": at}));
+    assert_eq!(broker.connect(&expiring(now() + 3)).accepted().0.expect_closed(), Some(0x87));
+    let forged = jwt("another key", &json!({"sub": "ua"}));
+    for (connect, cause) in [
+        (expiring(now() - 30), "reason=\"expired\""),
+        (expiring(now() - 3600), "token refused: it has expired"),
+        (device("phone").login("ua", &forged), "token refused: its signature is wrong"),
+    ] {
+        assert!(!broker.log().contains(cause));
+        assert_eq!(broker.connect(&connect).refused(), 0x87);
+        assert!(broker.log().contains(cause), "{cause}");
+    }
+    assert!(!broker.log().contains(&forged));
+
+    let lasting = [("disconnect_if_expiry = true", "disconnect_if_expiry = false")];
+    let broker = start_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &lasting);
+    assert_eq!(broker.connect(&expiring(now() - 30)).refused(), 0x87);
+}
+
+#[test]
+fn the_list_of_a_token_grants_only_filters_that_it_covers() {
+    let broker = start(BrokerOptions::new().set("acl.enabled", false));
+    let rule = |permission: &str, topic: &str| json!({"permission": permission, "action": "all", "topic": topic});
+    let rules = [rule("allow", "a/+"), rule("allow", "c/${clientid}"), rule("deny", "b/secret"), rule("allow", "b/#")];
+    let connect = |client_id| broker.connect(&with_claims(client_id, &json!({"sub": "ua", "acl": rules}))).accepted().0;
+    let mut phone = connect("phone");
+    let granted = ["a/+", "a/#", "b/open", "b/+", "c/phone"].map(|filter| phone.may_subscribe(filter));
+    assert_eq!(granted, [true, false, true, false, true]);
+    let mut wild = connect("+");
+    assert!(!wild.may_subscribe("c/phone"));
+    assert!(matches!(wild.publish(&Publish::new("c/phone", "forged", 1)), Outcome::Closed(_)));
 }
 
 #[test]
