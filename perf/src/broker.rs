@@ -200,6 +200,7 @@ impl Broker {
             version: version(kind, &program),
             listeners: Listeners {
                 tcp: places.iter().map(|place| place.mqtt).collect(),
+                tls: places.iter().map(|place| place.tls).collect(),
                 websocket: places.iter().map(|place| place.ws).collect(),
             },
             users: Rc::new(Users::anonymous(setup.devices_per_user)),
@@ -388,7 +389,7 @@ mod tests {
             let broker = Broker {
                 kind,
                 version: String::new(),
-                listeners: Listeners { tcp: vec![addr], websocket: Vec::new() },
+                listeners: Listeners { tcp: vec![addr], tls: Vec::new(), websocket: Vec::new() },
                 users: users.clone(),
                 apis: Vec::new(),
                 places: Vec::new(),

@@ -17,6 +17,7 @@ use crate::{rabbitmq, users};
 pub struct Place {
     pub mqtt: SocketAddr,
     pub ws: SocketAddr,
+    pub tls: SocketAddr,
     pub api: SocketAddr,
     pub grpc: SocketAddr,
     pub raft: SocketAddr,
@@ -29,15 +30,15 @@ impl Place {
         let ips: Vec<IpAddr> = (1..=nodes).map(|node| Ipv4Addr::new(127, 0, 0, node).into()).collect();
         let ports = free_ports(&ips)?;
         let place = |ip: &IpAddr| {
-            let [mqtt, ws, api, grpc, raft, amqp] = ports.map(|port| SocketAddr::new(*ip, port));
-            Self { mqtt, ws, api, grpc, raft, amqp }
+            let [mqtt, ws, tls, api, grpc, raft, amqp] = ports.map(|port| SocketAddr::new(*ip, port));
+            Self { mqtt, ws, tls, api, grpc, raft, amqp }
         };
         Ok(ips.iter().map(place).collect())
     }
 
     #[cfg(test)]
     pub fn at(addr: SocketAddr) -> Self {
-        Self { mqtt: addr, ws: addr, api: addr, grpc: addr, raft: addr, amqp: addr }
+        Self { mqtt: addr, ws: addr, tls: addr, api: addr, grpc: addr, raft: addr, amqp: addr }
     }
 }
 
@@ -74,7 +75,7 @@ pub fn configure(
     token: &str,
     command: &mut Command,
 ) -> anyhow::Result<()> {
-    let Place { mqtt, ws, api, grpc, amqp, .. } = places[node];
+    let Place { mqtt, ws, tls, api, grpc, amqp, .. } = places[node];
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         fs::write(&path, text).map(|()| path)
@@ -88,7 +89,11 @@ pub fn configure(
             let (scheme, db) = if kind.is_own() { ("sled", "data/users") } else { ("redb", "users.db") };
             let db = dir.join(db);
             let nodelay = if kind == Kind::OwnNodelay { "tcp_nodelay = true\n" } else { "" };
-            let more = if kind.is_own() { &*setup.mqtt } else { "" };
+            let mut more = if kind.is_own() { setup.mqtt.clone() } else { String::new() };
+            if setup.transport == Transport::Tls {
+                crate::tls::write_identity(dir, "tls.pem")?;
+                more += &format!("tls_addr = \"{tls}\"\ntls_cert = \"tls.pem\"\ntls_key = \"tls.pem\"\n");
+            }
             let mut text = format!(
                 "[mqtt]\ntcp_addr = \"{mqtt}\"\nws_addr = \"{ws}\"\n{nodelay}{more}[api]\naddr = \"{api}\"\n[db]\nurl = \"{scheme}://{}\"\n",
                 db.display()

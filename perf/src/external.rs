@@ -65,13 +65,14 @@ impl ExternalArgs {
         if self.external.is_empty() {
             return Ok(None);
         }
+        ensure!(transport != Transport::Tls, "--tls is not supported with --external");
         ensure!(transport == Transport::Tcp || !self.external_ws.is_empty(), "--websocket needs --external-ws");
         for pid in &self.external_pid {
             ensure!(process::cpu(&[*pid]).is_some(), "--external-pid: cannot read the CPU time of process {pid}");
         }
         Ok(Some(External {
             name: self.external_name.clone(),
-            listeners: Listeners { tcp: self.external.clone(), websocket: self.external_ws.clone() },
+            listeners: Listeners { tcp: self.external.clone(), tls: Vec::new(), websocket: self.external_ws.clone() },
             pids: self.external_pid.clone(),
             access: self.access()?,
         }))

@@ -21,6 +21,7 @@ mod storms;
 mod sweep;
 mod table;
 mod target;
+mod tls;
 mod transport;
 mod users;
 
@@ -94,6 +95,9 @@ struct Common {
     /// Subscribers connect over WebSocket; publishers stay on TCP
     #[arg(long, env = "PERF_WEBSOCKET", value_parser = BoolishValueParser::new())]
     websocket: bool,
+    /// Subscribers connect over TLS 1.3; publishers stay on TCP. Only for our broker
+    #[arg(long, conflicts_with = "websocket")]
+    tls: bool,
     /// Limit on each publisher's unacknowledged QoS 1 and 2 messages
     #[arg(long, env = "PERF_WINDOW", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     window: u16,
@@ -109,10 +113,17 @@ impl Common {
     }
 
     fn transport(&self) -> Transport {
-        if self.websocket { Transport::WebSocket } else { Transport::Tcp }
+        match (self.tls, self.websocket) {
+            (true, _) => Transport::Tls,
+            (_, true) => Transport::WebSocket,
+            _ => Transport::Tcp,
+        }
     }
 
     fn check_transport(&self, kinds: &[Kind]) -> anyhow::Result<()> {
+        if let Some(kind) = kinds.iter().find(|kind| self.tls && !kind.is_own()) {
+            bail!("--tls is not supported with --peer {}", kind.name());
+        }
         if let Some(kind) = kinds.iter().find(|kind| self.websocket && !kind.has_websocket()) {
             bail!(
                 "--websocket is not supported with --peer {}; start it yourself and use `perf --external`",

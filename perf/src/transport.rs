@@ -1,4 +1,4 @@
-//! The byte stream under an MQTT connection: TCP or WebSocket.
+//! The byte stream under an MQTT connection: TCP, TLS or WebSocket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use futures_util::{SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Message};
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
@@ -17,6 +18,7 @@ const READ_BUFFER_BYTES: usize = 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     Tcp,
+    Tls,
     WebSocket,
 }
 
@@ -24,6 +26,7 @@ pub enum Transport {
 #[derive(Debug, Clone)]
 pub struct Listeners {
     pub tcp: Vec<SocketAddr>,
+    pub tls: Vec<SocketAddr>,
     pub websocket: Vec<SocketAddr>,
 }
 
@@ -32,6 +35,7 @@ impl Listeners {
     pub fn for_client(&self, transport: Transport, client: usize) -> io::Result<SocketAddr> {
         let addrs = match transport {
             Transport::Tcp => &self.tcp,
+            Transport::Tls => &self.tls,
             Transport::WebSocket => &self.websocket,
         };
         let addr = client.checked_rem(addrs.len()).map(|node| addrs[node]);
@@ -42,6 +46,7 @@ impl Listeners {
 /// An open connection.
 pub enum Stream {
     Tcp(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
     WebSocket(Box<WebSocketStream<TcpStream>>),
 }
 
@@ -50,8 +55,10 @@ impl Stream {
     pub async fn connect(addr: SocketAddr, transport: Transport) -> io::Result<Self> {
         let socket = TcpStream::connect(addr).await?;
         socket.set_nodelay(true)?;
-        if transport == Transport::Tcp {
-            return Ok(Self::Tcp(socket));
+        match transport {
+            Transport::Tcp => return Ok(Self::Tcp(socket)),
+            Transport::Tls => return Ok(Self::Tls(Box::new(crate::tls::connect(socket).await?))),
+            Transport::WebSocket => {}
         }
         let uri = format!("ws://{addr}/mqtt").parse().map_err(io::Error::other)?;
         let request = ClientRequestBuilder::new(uri).with_sub_protocol("mqtt");
@@ -64,6 +71,10 @@ impl Stream {
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Tcp(socket) => socket.write_all(bytes).await,
+            Self::Tls(stream) => {
+                stream.write_all(bytes).await?;
+                stream.flush().await
+            }
             Self::WebSocket(stream) => stream.send(Message::binary(bytes.to_vec())).await.map_err(io::Error::other),
         }
     }
@@ -73,6 +84,11 @@ impl Stream {
         match self {
             Self::Tcp(socket) => {
                 if socket.read_buf(input).await? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+            Self::Tls(stream) => {
+                if stream.read_buf(input).await? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }

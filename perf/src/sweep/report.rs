@@ -5,6 +5,7 @@ use crate::chart::{Chart, Line, Panel, machine};
 use crate::mqtt::Session;
 use crate::table;
 use crate::target::Target;
+use crate::transport::Transport;
 
 /// The CSV columns.
 pub const HEAD: [&str; 25] = [
@@ -76,7 +77,11 @@ fn session(session: Session) -> &'static str {
 }
 
 fn transport(args: &Args) -> &'static str {
-    if args.common.websocket { "websocket" } else { "tcp" }
+    match args.common.transport() {
+        Transport::Tcp => "tcp",
+        Transport::Tls => "tls",
+        Transport::WebSocket => "websocket",
+    }
 }
 
 /// Draws four panels for each QoS.
