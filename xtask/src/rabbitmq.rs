@@ -17,6 +17,9 @@ const DEBIAN_SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 pub struct Compare {
     #[command(flatten)]
     server: Server,
+    /// The rabbitmq-server script of RabbitMQ 3.13, for the cases of that version. Without it they are skipped
+    #[arg(long, value_name = "FILE")]
+    server_3: Option<PathBuf>,
     /// Selects the generated users and topics; a run prints its own
     #[arg(long)]
     seed: Option<u64>,
@@ -63,6 +66,10 @@ pub fn compare(args: &Compare) -> anyhow::Result<()> {
     locate("php").context("install php-cli, php-amqp and php-symfony-amqp-messenger from Debian")?;
     let mut tests = e2e_tests(&["rabbitmq::live::", "amqp::libraries::"], false)?;
     tests.env("CIQADAMQ_RABBITMQ", server);
+    match &args.server_3 {
+        Some(script) => tests.env("CIQADAMQ_RABBITMQ_3", path::absolute(script)?),
+        None => tests.args(["--skip", "live::settings::version_3_"]),
+    };
     tests.envs(args.seed.map(|seed| ("CIQADAMQ_RABBITMQ_SEED", seed.to_string())));
     let clients =
         [tools::AMQP_PYTHON, tools::AMQP_MODULES, tools::FRAMEWORK_PYTHON, tools::CELERY_5_5, tools::NEST_MODULES];

@@ -32,7 +32,11 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["curl"]), &["rabbitmq::listener::the_management_api_serves_https"]),
     (Requirement::Tool(tools::MOSQUITTO_PASSWD), &["other_brokers::mosquitto_passwd_"]),
     (Requirement::Programs(&["mosquitto_ctrl"]), &["other_brokers::mosquitto_ctrl_"]),
-    (Requirement::Programs(&["mosquitto"]), &["bridge::mosquitto_"]),
+    (
+        Requirement::Programs(&["mosquitto"]),
+        &["bridge::mosquitto_", "fleets::mosquitto_", "acl_file::mosquitto_", "devices::tls::mosquitto_"],
+    ),
+    (Requirement::Probe(bearssl), &["devices::tls::bearssl_", "mosquitto_serves_bearssl_"]),
     (
         Requirement::Programs(&["mosquitto_sub", "mosquitto_pub"]),
         &[
@@ -55,7 +59,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         ],
     ),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_", "dashboard::promtool_"]),
-    (Requirement::Programs(&["openssl"]), &["tls_files::", "amqp::listener::tls_"]),
+    (Requirement::Programs(&["openssl"]), &["tls_files::", "devices::tls::", "amqp::listener::tls_"]),
     (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_"]),
     (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
@@ -202,6 +206,12 @@ fn change_owner() -> anyhow::Result<()> {
     let is_allowed = is_there(program("chown")?.arg("10001").arg(&file));
     fs::remove_file(&file).with_context(|| file.display().to_string())?;
     ensure!(is_allowed, "cannot give a file to another user (needs root)");
+    Ok(())
+}
+
+fn bearssl() -> anyhow::Result<()> {
+    let has_header = is_there(program("cc")?.args(["-E", "-include", "bearssl.h", "-x", "c", "/dev/null"]));
+    ensure!(has_header, "BearSSL is not installed (Debian's libbearssl-dev)");
     Ok(())
 }
 

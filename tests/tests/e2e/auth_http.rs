@@ -2,6 +2,7 @@
 
 mod amqp;
 pub mod chains;
+pub mod crowds;
 mod failures;
 mod logins;
 pub mod requests;

@@ -9,6 +9,7 @@
 //! | `protocol` | requirements of the MQTT standards, with and without logins, ACL and session store |
 //! | `flow_control` | bursts, backlogs, slow clients and pipelined publishing |
 //! | `leniency`, `dollar_levels`, `slow_links`, `latest_state` | real clients: odd flags, Homie topics, slow networks, and the order of state |
+//! | `devices` | small devices and fleets that come from Mosquitto, on both brokers |
 //! | `durable`, `resumed`, `crash`, `disk`, `size` | what survives the end of the process, and what that costs |
 //! | `rest`, `rest_misuse`, `metrics`, `plugins` | what operators and backends use |
 //! | `operations` | diagnosis, traces, publishing over REST, the read-only token and the console |
@@ -60,6 +61,8 @@ mod dashboard;
 mod data_directory;
 mod delayed;
 mod deployment;
+#[cfg(unix)]
+mod devices;
 mod disk;
 mod dollar_levels;
 mod durable;

@@ -15,4 +15,5 @@ mod provisioning;
 mod queues;
 mod recordings;
 mod sessions;
+mod settings;
 pub mod support;

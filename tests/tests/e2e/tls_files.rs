@@ -13,15 +13,15 @@ use tempfile::TempDir;
 
 use crate::secrets::text;
 
-const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+pub const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const OK: &str = "configuration OK";
 
-fn openssl(dir: &Path, args: &str) -> bool {
+pub fn openssl(dir: &Path, args: &str) -> bool {
     programs::find("openssl").args(args.split(' ')).current_dir(dir).output().unwrap().status.success()
 }
 
 /// A directory with the files `cert` and `key`.
-fn issue(key_type: &str) -> TempDir {
+pub fn issue(key_type: &str) -> TempDir {
     let dir = TempDir::new().unwrap();
     let args = "req -x509 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout key -out cert";
     assert!(openssl(dir.path(), &format!("{args} -newkey {key_type}")));

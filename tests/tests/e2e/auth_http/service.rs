@@ -39,6 +39,7 @@ struct State {
     requests: Vec<Request>,
     rule: Option<Override>,
     time_per_request: Duration,
+    latency: Duration,
     /// When the latest request gets its response.
     busy_until: Option<Instant>,
 }
@@ -112,6 +113,11 @@ impl Service {
         self.shared.state.lock().unwrap().time_per_request = Duration::from_secs(1) / requests_per_sec;
     }
 
+    /// Delays each response, however many requests are open.
+    pub fn set_latency(&self, latency: Duration) {
+        self.shared.state.lock().unwrap().latency = latency;
+    }
+
     pub fn allow_all(&self) {
         self.respond(|_| Some(Response::ok("allow")));
     }
@@ -150,8 +156,9 @@ fn serve(mut socket: &TcpStream, shared: &Shared) -> io::Result<()> {
     let now = Instant::now();
     let due = state.busy_until.map_or(now, |until| until.max(now)) + state.time_per_request;
     state.busy_until = Some(due);
+    let latency = state.latency;
     drop(state);
-    thread::sleep(due - now);
+    thread::sleep(due - now + latency);
     // `Location` matters only to a client that follows redirects.
     let head = format!("HTTP/1.1 {status} Status\r\nConnection: close\r\nLocation: /moved");
     socket.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())

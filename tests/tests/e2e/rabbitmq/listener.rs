@@ -69,7 +69,7 @@ fn a_proxy_header_names_the_caller_of_the_management_api() {
         .set("rabbitmq.management_addr", addr.to_string())
         .set("rabbitmq.management_proxy_protocol_from", ["127.0.0.0/8"])
         .set("rabbitmq.management_max_connections_per_address", 1);
-    let broker = Broker::start(options);
+    let mut broker = Broker::start(options);
     import_admin(&broker);
     let mut guest = definitions([("guest", "^a$", "^a$")]);
     guest["users"][0]["tags"] = "management".into();
@@ -83,4 +83,8 @@ fn a_proxy_header_names_the_caller_of_the_management_api() {
     assert_eq!(status, Some(200));
     assert_eq!(whoami(addr, Some("203.0.113.7"), ADMIN).1, None);
     assert_eq!(whoami(addr, Some("203.0.113.8"), ADMIN).1, Some(200));
+
+    broker.set("rabbitmq.loopback_users", []);
+    broker.restart();
+    assert_eq!(whoami(addr, Some("203.0.113.6"), "guest").1, Some(200));
 }

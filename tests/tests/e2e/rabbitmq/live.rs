@@ -5,5 +5,6 @@ pub mod auth_http;
 mod frameworks;
 mod rabbitmqadmin;
 pub mod server;
+mod settings;
 mod tools;
 mod verdicts;

@@ -7,6 +7,7 @@ use tempfile::TempDir;
 use super::server::RabbitMq;
 use crate::amqp::site::Site;
 use crate::auth_http::chains;
+use crate::auth_http::crowds::{check_expired_tokens, check_resumption};
 use crate::auth_http::requests::{check_amqp, check_mqtt};
 use crate::auth_http::responses::{check_login_cache, check_unusual_responses};
 use crate::auth_http::service::Service;
@@ -68,4 +69,13 @@ fn rabbitmq_asks_about_permissions() {
 #[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
 fn rabbitmq_asks_about_passwords() {
     run("auth_backends.1.authn = http\nauth_backends.1.authz = internal", chains::check_service_passwords);
+}
+
+#[test]
+#[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
+fn rabbitmq_serves_crowds_alike() {
+    run("auth_backends.1 = http", |site, service| {
+        check_resumption(service, site.mqtt);
+        check_expired_tokens(site.mqtt);
+    });
 }

@@ -30,7 +30,16 @@ impl RabbitMq {
 
     /// Adds lines to `rabbitmq.conf`, and enables more plugins.
     pub fn start_with(more_config: &str, more_plugins: &[&str]) -> Self {
-        let script = PathBuf::from(env::var_os("CIQADAMQ_RABBITMQ").expect("run `cargo xtask rabbitmq`"));
+        Self::start_script("CIQADAMQ_RABBITMQ", more_config, more_plugins)
+    }
+
+    pub fn start_version_3() -> Self {
+        Self::start_script("CIQADAMQ_RABBITMQ_3", "", &[])
+    }
+
+    /// Runs the script that this environment variable names.
+    fn start_script(variable: &str, more_config: &str, more_plugins: &[&str]) -> Self {
+        let script = PathBuf::from(env::var_os(variable).expect("run `cargo xtask rabbitmq`"));
         // conda-forge installs Erlang beside the script.
         let path = format!("{}:{}", script.parent().unwrap().display(), env::var("PATH").unwrap());
         let [mqtt, amqp, api, epmd, distribution] = free_addresses();

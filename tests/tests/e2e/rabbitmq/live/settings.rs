@@ -1,0 +1,28 @@
+//! Shows that RabbitMQ 3, and RabbitMQ with other settings, behave as the tests of our keys expect.
+
+use super::server::RabbitMq;
+use crate::amqp::rabbitmq_3;
+use crate::rabbitmq::settings::{check_sparkplug, remote_logins};
+
+#[test]
+#[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
+fn rabbitmq_maps_sparkplug_topics_alike() {
+    check_sparkplug(&RabbitMq::start_with("mqtt.sparkplug = true\n", &[]).site());
+}
+
+#[test]
+#[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
+fn rabbitmq_applies_its_loopback_users_alike() {
+    let config = "mqtt.proxy_protocol = true\nloopback_users.guest = false\nloopback_users.local = true\n";
+    assert_eq!(remote_logins(&RabbitMq::start_with(config, &[]).site()), [true, false]);
+}
+
+#[test]
+#[ignore = "needs RabbitMQ 3; run `cargo xtask rabbitmq --server-3 FILE`"]
+fn version_3_passes_its_cases() {
+    let rabbit = RabbitMq::start_version_3();
+    for (name, case) in rabbitmq_3::CASES {
+        println!("{name}");
+        case(&rabbit.site());
+    }
+}
