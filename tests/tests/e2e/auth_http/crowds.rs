@@ -30,10 +30,14 @@ pub fn check_resumption(service: &Service, addr: SocketAddr) {
 
 pub fn check_expired_tokens(addr: SocketAddr) {
     for _ in 0..2 {
-        for number in 0..100 {
-            let name = format!("user{number}");
-            assert!(!Client::connect(&login(&name, &name).login(&name, "expired"), addr).is_accepted());
-        }
+        // RabbitMQ delays each refusal by seconds.
+        thread::scope(|scope| {
+            for number in 0..100 {
+                let name = format!("user{number}");
+                let expired = login(&name, &name).login(&name, "expired");
+                scope.spawn(move || assert!(!Client::connect(&expired, addr).is_accepted()));
+            }
+        });
         Client::connect(&login("bob", "bob"), addr).accepted();
     }
     // This phone has renewed its token.

@@ -4,7 +4,7 @@ use ciqadamq_tests::amqp::{self, Closed, Login, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Client, Version};
 
-use super::support::{ADMIN, PASSWORD, login};
+use super::support::{PASSWORD, login};
 use crate::amqp::site::Site;
 
 fn proxy_header(source: &str) -> String {
@@ -12,7 +12,7 @@ fn proxy_header(source: &str) -> String {
 }
 
 /// The site's MQTT listener needs a PROXY header. Returns whether `guest` and `local` may log in from another host.
-pub(super) fn remote_logins(site: &Site) -> [bool; 2] {
+fn remote_logins(site: &Site) -> [bool; 2] {
     ["guest", "local"].map(|name| {
         site.create_user(name, [".*"; 3]);
         let is_accepted = |source: &str| {
@@ -46,17 +46,18 @@ pub(super) fn check_sparkplug(site: &Site) {
     host.expect("spBv1.0/plant/NCMD/n1", "rebirth");
     node.cut();
     host.expect("spBv1.0/plant/NDEATH/n1", "gone");
-
-    host.publish_burst([Publish::new("spBv1.0/STATE/host", "online", 1).retained()]);
-    let mut late = site.connect(&login(ADMIN, "late"));
-    late.subscribe(&["spBv1.0/STATE/host"]);
-    late.expect("spBv1.0/STATE/host", "online");
 }
 
 #[test]
 fn sparkplug_topics_keep_their_dot() {
     let (_broker, site) = Site::start(BrokerOptions::new().set("rabbitmq.sparkplug", true));
     check_sparkplug(&site);
+
+    // RabbitMQ loses the dot of a retained message.
+    site.device("host").publish_burst([Publish::new("spBv1.0/STATE/host", "online", 1).retained()]);
+    let mut late = site.device("late");
+    late.subscribe(&["spBv1.0/STATE/host"]);
+    late.expect("spBv1.0/STATE/host", "online");
 }
 
 #[test]

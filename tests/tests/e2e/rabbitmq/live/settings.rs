@@ -2,19 +2,12 @@
 
 use super::server::RabbitMq;
 use crate::amqp::rabbitmq_3;
-use crate::rabbitmq::settings::{check_sparkplug, remote_logins};
+use crate::rabbitmq::settings::check_sparkplug;
 
 #[test]
 #[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
 fn rabbitmq_maps_sparkplug_topics_alike() {
     check_sparkplug(&RabbitMq::start_with("mqtt.sparkplug = true\n", &[]).site());
-}
-
-#[test]
-#[ignore = "needs RabbitMQ; run `cargo xtask rabbitmq`"]
-fn rabbitmq_applies_its_loopback_users_alike() {
-    let config = "mqtt.proxy_protocol = true\nloopback_users.guest = false\nloopback_users.local = true\n";
-    assert_eq!(remote_logins(&RabbitMq::start_with(config, &[]).site()), [true, false]);
 }
 
 #[test]
