@@ -8,6 +8,7 @@ use rcgen::{CertifiedKey, KeyPair};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 const NAME: &str = "localhost";
@@ -25,7 +26,8 @@ impl Identity {
         let issued = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
         let mut roots = RootCertStore::empty();
         roots.add(issued.cert.der().clone())?;
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         Ok(Self { issued, connector: Arc::new(config).into() })
     }
 
