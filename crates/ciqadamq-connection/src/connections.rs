@@ -248,6 +248,11 @@ impl Connections {
         Arc::new(Connector(self.restored.clone()))
     }
 
+    /// Gives queues and publishers to the plugins that bridge to other systems. Call it once.
+    pub fn bridges(&self) -> crate::Bridges {
+        crate::Bridges::new(self.restored.clone())
+    }
+
     /// Closes the connections with the largest queues in memory, with DISCONNECT 0x97 in MQTT 5, and returns their number.
     ///
     /// It stops once they free `excess_bytes`, or the other queues take at most `kept_bytes`. Stored messages stay.

@@ -19,6 +19,7 @@
 mod access;
 mod accounts;
 mod amqp;
+mod bridges;
 mod broker;
 mod cluster;
 mod config;
@@ -40,6 +41,9 @@ mod sessions;
 mod store;
 
 pub use accounts::AccountOptions;
+pub use bridges::{
+    BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
+};
 pub use config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
 pub use connections::{ConnectionDeps, Connections};
 pub use plugin::register;

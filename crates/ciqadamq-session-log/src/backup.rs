@@ -22,6 +22,12 @@ pub trait Commits: Send + Sync {
     async fn commit_operations(&self, _operations: Vec<Operation>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+
+    /// Ends the sessions that bridges have made for their queues, if the state has no others and those queues are empty.
+    /// A restore has a second to begin before they return.
+    async fn end_idle_bridges(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The content that a copy of the replica refers to.

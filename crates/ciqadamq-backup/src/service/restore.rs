@@ -35,6 +35,9 @@ impl Upload {
         deps.commits.catch_up().await?;
         deps.directory.up_to_date().await?;
         let users = deps.directory.status().users;
+        if users == 0 {
+            deps.commits.end_idle_bridges().await?;
+        }
         let restored = {
             let state = deps.log.state();
             match state.restore_progress().filter(|progress| progress.backup == backup) {

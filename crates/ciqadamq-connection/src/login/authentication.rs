@@ -41,6 +41,10 @@ pub(crate) async fn authenticate(
         let detail = "the client id is longer than mqtt.max_clientid_len";
         return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "client_id_too_long", detail));
     }
+    if info.client_id().starts_with(crate::bridges::CLIENT_ID_PREFIX) {
+        let detail = "client ids that start with $bridge/ are reserved for the queues of bridges";
+        return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "foreign_client_id", detail));
+    }
     let (admission, tag) = (broker.owners().admission(), login_tag(info.id()));
     // In a storm of logins, no password is hashed for a client that has left.
     let watch_socket = async {

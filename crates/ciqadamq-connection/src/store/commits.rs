@@ -32,6 +32,10 @@ impl Commits for Connections {
         }
         all_durable(commits).await
     }
+
+    async fn end_idle_bridges(&self) -> io::Result<()> {
+        crate::bridges::end_if_idle(self.started().map_err(io::Error::other)?).await.map_err(io::Error::other)
+    }
 }
 
 async fn all_durable(commits: Vec<Commit>) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The plugin in one process with the engine.
 #![allow(clippy::unwrap_used)]
 
+mod bridges;
 mod hook_order;
 mod start_up;
 mod support;

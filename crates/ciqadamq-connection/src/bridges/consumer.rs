@@ -1,0 +1,176 @@
+//! Takes the messages of a bridge's queue, and acknowledges them.
+
+use std::future::poll_fn;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::task::Poll;
+
+use ciqadamq_session_state::{ConnectionId, Detach, Outbound, QoS};
+use rmqtt::types::{From, Publish};
+
+use super::BridgeError;
+use super::queue::{WINDOW, WINDOW_BYTES};
+use crate::broker::Broker;
+use crate::delivery::mailbox::Mailbox;
+use crate::delivery::message::{Delivery, Message};
+use crate::replica::content::Stored;
+use crate::replica::failure::Failure;
+
+/// This node's hold on a queue. When it is dropped, the unacknowledged messages return to their places.
+///
+/// It hands out at most 4,096 stored messages or 16 MiB before they are acknowledged. QoS 0 messages bypass the log, and it
+/// pauses once it has handed out the same amount of those. Further ones wait in a mailbox, which drops them as that of a slow
+/// client does.
+pub struct BridgeConsumer {
+    broker: Arc<Broker>,
+    mailbox: Arc<Mailbox>,
+    connection: ConnectionId,
+    /// The QoS 0 messages that are handed out and not acknowledged.
+    unstored_messages: usize,
+    unstored_bytes: u64,
+}
+
+/// A message as its publisher sent it, after the hooks.
+pub struct BridgeMessage {
+    message: Arc<Message>,
+    receipt: BridgeReceipt,
+}
+
+/// Acknowledges one message to the consumer that it came from.
+#[derive(Clone, Copy)]
+pub struct BridgeReceipt(Receipt);
+
+#[derive(Clone, Copy)]
+enum Receipt {
+    Stored(NonZeroU16),
+    Unstored { bytes: u32 },
+}
+
+impl BridgeMessage {
+    /// Its publisher.
+    pub fn from(&self) -> &From {
+        &self.message.from
+    }
+
+    /// Its topic, flags and content.
+    pub fn publish(&self) -> &Publish {
+        &self.message.publish
+    }
+
+    /// For [`BridgeConsumer::acknowledge`].
+    pub fn receipt(&self) -> BridgeReceipt {
+        self.receipt
+    }
+}
+
+impl BridgeConsumer {
+    pub(super) fn new(broker: Arc<Broker>, mailbox: Arc<Mailbox>, connection: ConnectionId) -> Self {
+        // A resumed session has messages already.
+        mailbox.signal();
+        Self { broker, mailbox, connection, unstored_messages: 0, unstored_bytes: 0 }
+    }
+
+    /// Waits until [`Self::take`] may have messages. It may be cancelled, and does not end for the loss of the quorum.
+    pub async fn ready(&self) {
+        poll_fn(|cx| {
+            self.mailbox.with(|state| {
+                state.waker = Some(cx.waker().clone());
+                let has_messages = self.has_room() && (state.is_signalled || state.queue.front().is_some());
+                if has_messages || state.close.is_some() { Poll::Ready(()) } else { Poll::Pending }
+            })
+        })
+        .await
+    }
+
+    /// Fails once the queue may have passed to another node.
+    pub fn check(&self) -> Result<(), BridgeError> {
+        if self.broker.replica().is_cut_off() {
+            return Err(BridgeError(Failure::NoQuorum));
+        }
+        let close = self.mailbox.with(|state| state.close.clone());
+        close.map_or(Ok(()), |close| Err(BridgeError(Failure::other(close.reason))))
+    }
+
+    /// The messages that have arrived, oldest first. After an error, or if the call is cancelled, drop the consumer.
+    pub async fn take(&mut self) -> Result<Vec<BridgeMessage>, BridgeError> {
+        self.check()?;
+        if !self.has_room() {
+            return Ok(Vec::new());
+        }
+        // These go first, so that the window has every stored message that they follow.
+        let direct = self.mailbox.with(|state| {
+            state.is_signalled = false;
+            state.queue.drain()
+        });
+        let (packet_ids, stored) = self.take_window();
+        let loaded = self.broker.sessions().contents().load(&stored).await.map_err(BridgeError)?;
+        let mut messages = Vec::with_capacity(direct.len() + loaded.len());
+        let mut direct = direct.into_iter().peekable();
+        for ((packet_id, stored), delivery) in packet_ids.into_iter().zip(&stored).zip(loaded) {
+            while let Some(earlier) = direct.next_if(|direct| direct.follows < stored.delivery.payload.0) {
+                messages.push(self.hand_out(earlier, None));
+            }
+            messages.push(self.hand_out(delivery, packet_id));
+        }
+        messages.extend(direct.map(|delivery| self.hand_out(delivery, None)));
+        self.broker.metrics().sent.inc_by(messages.len() as u64);
+        Ok(messages)
+    }
+
+    /// Removes messages from the queue. A crash before the next commit repeats them.
+    pub fn acknowledge(&mut self, receipts: &[BridgeReceipt]) {
+        self.broker.replica().with_outbox(&self.mailbox, |mut outbox| {
+            for BridgeReceipt(receipt) in receipts {
+                match (*receipt, outbox.as_mut()) {
+                    (Receipt::Stored(packet_id), Some(outbox)) => drop(outbox.settled(packet_id, QoS::AtLeastOnce)),
+                    // The next consumer gets the message again.
+                    (Receipt::Stored(_), None) => {}
+                    (Receipt::Unstored { bytes }, _) => {
+                        self.unstored_messages = self.unstored_messages.saturating_sub(1);
+                        self.unstored_bytes = self.unstored_bytes.saturating_sub(bytes.into());
+                    }
+                }
+            }
+        });
+    }
+
+    fn has_room(&self) -> bool {
+        self.unstored_messages < WINDOW.get().into() && self.unstored_bytes < WINDOW_BYTES
+    }
+
+    /// The log has a QoS 0 message only if it came while the queue had no consumer. It has no Packet Identifier.
+    fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>) {
+        let replica = self.broker.replica();
+        let (mut packet_ids, mut stored) = (Vec::new(), Vec::new());
+        replica.with_outbox(&self.mailbox, |outbox| {
+            let Some(outbox) = outbox else { return };
+            while let Some(next) = outbox.poll_send(true) {
+                let Outbound::Publish { delivery, packet_id, .. } = next else { continue };
+                if delivery.is_shared() {
+                    packet_ids.push(packet_id);
+                    stored.push(Stored::new(&replica.log, delivery));
+                } else if let Some(packet_id) = packet_id {
+                    // A plugin has addressed it to the session, past the filter.
+                    outbox.settled(packet_id, delivery.qos);
+                }
+            }
+        });
+        (packet_ids, stored)
+    }
+
+    fn hand_out(&mut self, delivery: Delivery, packet_id: Option<NonZeroU16>) -> BridgeMessage {
+        let receipt = packet_id.map_or(Receipt::Unstored { bytes: delivery.size }, Receipt::Stored);
+        if packet_id.is_none() {
+            self.unstored_messages += 1;
+            self.unstored_bytes += u64::from(delivery.size);
+        }
+        BridgeMessage { message: delivery.message, receipt: BridgeReceipt(receipt) }
+    }
+}
+
+impl Drop for BridgeConsumer {
+    fn drop(&mut self) {
+        self.mailbox.with(|state| state.has_ended = true);
+        self.broker.replica().detach(self.connection, Detach::default());
+    }
+}

@@ -1,0 +1,160 @@
+//! A bridge's queue, and how a node becomes its consumer.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_codec::encode_details;
+use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::{
+    self as state, Attach, Claim, Client, Options, Owner, QoS, Refusal, Request, State, Subscription, SubscriptionKey,
+};
+use rmqtt::codec::v5;
+use rmqtt::types::{ConnectInfo, Id};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{BridgeConsumer, BridgeError, CLIENT_ID_PREFIX, Phase};
+use crate::broker::{Broker, Restored};
+use crate::delivery::mailbox::Mailbox;
+use crate::replica::failure::Failure;
+use crate::replica::{Flush, Replica};
+
+/// The most unacknowledged messages of a consumer. The loss of its node can repeat that many.
+pub(super) const WINDOW: NonZeroU16 = NonZeroU16::new(4096).unwrap();
+pub(super) const WINDOW_BYTES: u64 = 16 << 20;
+/// A session that has been ended stays away this long, so that a restore can begin. Its group waits two seconds for it.
+const RETURN_DELAY: Duration = Duration::from_secs(1);
+
+/// A durable queue that at most one node consumes at a time.
+pub struct BridgeQueue {
+    name: QueueName,
+    restored: Restored,
+    phase: watch::Receiver<Phase>,
+    presence: Presence,
+}
+
+/// Names a queue's session and group.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueueName {
+    pub(super) client_id: Box<str>,
+    group: SubscriptionKey,
+}
+
+/// What this node has seen of the session.
+#[derive(Clone, Copy)]
+enum Presence {
+    Never,
+    Exists,
+    MissingSince(Instant),
+}
+
+impl QueueName {
+    pub(super) fn new(kind: &str, name: &str, filter: &str) -> Self {
+        // MQTT forbids `+` in a Share Name, so no client can join the group and take its messages.
+        let share = format!("{kind}+{name}");
+        Self {
+            client_id: format!("{CLIENT_ID_PREFIX}{share}/{filter}").into(),
+            group: SubscriptionKey { filter: filter.into(), share: Some(share.into()) },
+        }
+    }
+
+    pub(super) fn exists(&self, state: &State) -> bool {
+        state.session(&self.client_id).is_some_and(|session| self.is_subscribed(session))
+    }
+
+    fn is_subscribed(&self, session: &state::Session) -> bool {
+        session.subscriptions.iter().any(|subscription| subscription.key == self.group)
+    }
+}
+
+impl BridgeQueue {
+    pub(super) fn new(name: QueueName, restored: Restored, phase: watch::Receiver<Phase>) -> Self {
+        Self { name, restored, phase, presence: Presence::Never }
+    }
+
+    /// Whether the node is shutting down. It then waits a few seconds for this queue to be dropped.
+    pub fn is_draining(&self) -> bool {
+        *self.phase.borrow() == Phase::Draining
+    }
+
+    /// Makes this node the consumer, and creates the queue if necessary. Do not cancel the call.
+    ///
+    /// Returns `None` while another node consumes, or while this one starts or has no quorum. Call it several times a second.
+    pub async fn try_consume(&mut self) -> Result<Option<BridgeConsumer>, BridgeError> {
+        let Ok(broker) = self.restored.get().cloned() else { return Ok(None) };
+        if broker.replica().log.availability() != Availability::Leased || !self.is_vacant(broker.replica()) {
+            return Ok(None);
+        }
+        match self.attach(broker).await {
+            // Another node was faster.
+            Err(Failure::Refused(Refusal::Conflict)) => Ok(None),
+            outcome => outcome.map_err(BridgeError),
+        }
+    }
+
+    fn is_vacant(&mut self, replica: &Replica) -> bool {
+        let (is_online, is_restoring) = replica.read(|state| {
+            (state.session(&self.name.client_id).map(|session| session.connection().is_some()), state.is_restoring())
+        });
+        self.presence = match (is_online, self.presence) {
+            (Some(_), _) => Presence::Exists,
+            (None, Presence::Exists) => Presence::MissingSince(Instant::now()),
+            (None, unchanged) => unchanged,
+        };
+        let must_wait = matches!(self.presence, Presence::MissingSince(since) if since.elapsed() < RETURN_DELAY);
+        is_online != Some(true) && !is_restoring && !must_wait
+    }
+
+    async fn attach(&mut self, broker: Arc<Broker>) -> Result<Option<BridgeConsumer>, Failure> {
+        let replica = broker.replica();
+        let id = Id::from(broker.scx().node.id(), (*self.name.client_id).into());
+        let mut attach = self.command(&id)?;
+        let mut holder = None;
+        let is_taken = replica.read(|state| {
+            let Some(session) = state.session(&self.name.client_id) else { return false };
+            // An earlier release may have given this Client Identifier to a client.
+            let is_ours = session.owner == attach.owner && self.name.is_subscribed(session);
+            attach.claim = Some((session.attach_epoch, if is_ours { Claim::Resume } else { Claim::Replace }));
+            holder = Some(session.identity());
+            session.connection().is_some()
+        });
+        if is_taken {
+            return Ok(None);
+        }
+        let mailbox = Arc::new(Mailbox::new(broker.scx().clone(), id));
+        let attached = replica.attach(attach, holder, Client::new(WINDOW, true), mailbox.clone(), Flush::Now).await?;
+        self.presence = Presence::Exists;
+        // From here on, dropping it detaches.
+        let consumer = BridgeConsumer::new(broker.clone(), mailbox, attached.connection);
+        if !attached.is_present {
+            // At QoS 1, every unacknowledged message returns to the group with the end of the connection.
+            let options = Options { qos: QoS::AtLeastOnce, is_v5: true, ..Options::default() };
+            let request = Request::Subscribe(Subscription { key: self.name.group.clone(), options });
+            replica.request(attached.connection, request, Flush::Now).await?.done().await?;
+        }
+        Ok(Some(consumer))
+    }
+
+    fn command(&self, id: &Id) -> Result<Attach, Failure> {
+        let connect = v5::Connect {
+            client_id: id.client_id.clone(),
+            session_expiry_interval_secs: u32::MAX,
+            ..v5::Connect::default()
+        };
+        let details = encode_details(&ConnectInfo::V5(id.clone(), Box::new(connect))).map_err(Failure::other)?;
+        Ok(Attach {
+            client_id: self.name.client_id.clone(),
+            // No user has the empty name, so no revocation or ACL applies.
+            owner: Owner::default(),
+            claim: None,
+            clean_start: false,
+            expiry_secs: u32::MAX,
+            will: None,
+            details: details[..].into(),
+            window: WINDOW,
+            window_bytes: WINDOW_BYTES,
+            sessions_max: 0,
+        })
+    }
+}
