@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
 use ciqadamq_cluster::Cluster;
-use ciqadamq_connection::Connections;
+use ciqadamq_connection::{Bridges, Connections};
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
 use ciqadamq_rest::RestHandle;
@@ -25,6 +25,8 @@ const CLIENTS: Duration = Duration::from_secs(5);
 const PER_CLIENT: Duration = Duration::from_micros(50);
 /// Leaves time to close the logs within the 90 s that the files in `deploy/` allow.
 const CLIENTS_MAX: Duration = Duration::from_secs(60);
+/// How long bridges may take to finish what they have sent, and to leave their consumer groups.
+const BRIDGES: Duration = Duration::from_secs(5);
 /// How long the gate may take to forward what is on its way.
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.
@@ -34,6 +36,7 @@ const RETAINER_FLUSH: Duration = Duration::from_millis(600);
 pub struct Running {
     pub health: Arc<Health>,
     pub connections: Arc<Connections>,
+    pub bridges: Arc<Bridges>,
     pub auth: Option<Arc<Authenticator>>,
     pub gate: Option<GateHandle>,
     pub rest: Option<RestHandle>,
@@ -54,6 +57,9 @@ impl Running {
     pub async fn drain(self) -> anyhow::Result<()> {
         // `/ready` says no from here on; a load balancer sends nobody any more.
         self.health.set("running", Condition::Unmet("shutting down".into()));
+        if !self.bridges.drain(BRIDGES).await {
+            warn!("a bridge did not stop in time, and may repeat messages");
+        }
         self.log.hand_over().await;
         if let Some(cluster) = &self.cluster {
             cluster.leave();

@@ -7,7 +7,6 @@
 
 mod journal;
 mod jwt;
-mod kafka;
 
 use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
@@ -42,11 +41,6 @@ const TELLTALE: &[&str] = &[
     "password:",
     "password\"",
     "secret\"",
-    // The Kafka bridges log each librdkafka property as `name=value`.
-    "password=",
-    "secret=",
-    "key.pem=",
-    "config=",
 ];
 
 /// What both rafts say of each message to a node that does not answer, and of each answer for which nobody waits any more, by target and
@@ -96,8 +90,7 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> anyhow::Result<()> {
         }
     }
     .context("logger cannot be installed")?;
-    log::set_boxed_logger(Box::new(kafka::Redacting(jwt::Explaining(LogTracer::new()))))
-        .context("logger cannot be installed")?;
+    log::set_boxed_logger(Box::new(jwt::Explaining(LogTracer::new()))).context("logger cannot be installed")?;
     log::set_max_level(LevelFilter::current().as_log());
     Ok(())
 }

@@ -423,6 +423,27 @@ tests:
           - {labels: '{alertname="CiqadamqGuessing"}', value: 1}
           - {labels: '{alertname="CiqadamqClientsGone"}', value: 1}
 
+  - name: a Kafka egress fails on two nodes in turn, and an ingress fails once and later skips a record
+    interval: 1m
+    input_series:
+      - series: ciqadamq_kafka_errors_total{job="ciqadamq",instance="a",direction="egress",bridge="out"}
+        values: 0 1 1 2 2 3 3 4 4
+      - series: ciqadamq_kafka_errors_total{job="ciqadamq",instance="b",direction="egress",bridge="out"}
+        values: 0 0 1 1 2 2 3 3 4
+      - series: ciqadamq_kafka_errors_total{job="ciqadamq",instance="a",direction="ingress",bridge="in"}
+        values: 0 5+0x7
+      - series: ciqadamq_kafka_skipped_total{job="ciqadamq",instance="a",direction="ingress",bridge="in"}
+        values: 0+0x5 1+0x2
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqKafkaBridgeFailing"}', value: 1}
+          - {labels: '{alertname="CiqadamqKafkaRecordsSkipped"}', value: 1}
+
   - name: a certificate of 90 days enters its last 14 after 10 minutes
     interval: 15s
     input_series:

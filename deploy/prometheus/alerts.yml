@@ -252,6 +252,16 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot renew its vault token; /ready has the reason"
+      - alert: CiqadamqKafkaBridgeFailing
+        # An egress moves between the nodes while it fails.
+        expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_errors_total[2m])) > 0
+        for: 4m
+        annotations:
+          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; the nodes' logs have the reason"
+      - alert: CiqadamqKafkaRecordsSkipped
+        expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_skipped_total[5m])) > 0
+        annotations:
+          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} skips records; the nodes' logs name them"
       - alert: CiqadamqReloadFailed
         expr: ciqadamq_config_reload_failed == 1
         for: 5m

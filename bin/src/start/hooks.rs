@@ -23,6 +23,8 @@ const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "ciqadamq-session-store",
     "ciqadamq-topic-acl",
     "ciqadamq-user-store",
+    "rmqtt-bridge-egress-kafka",
+    "rmqtt-bridge-ingress-kafka",
     "rmqtt-cluster-raft",
     "rmqtt-shared-subscription",
 ];

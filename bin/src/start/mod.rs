@@ -6,6 +6,8 @@ mod backup;
 mod cluster;
 pub mod data_directory;
 mod hooks;
+#[cfg(feature = "bridge-kafka")]
+mod kafka;
 mod open;
 mod plugins;
 mod rabbitmq;
@@ -73,6 +75,9 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     node.secrets.watch();
     let frames = if let Some(cluster) = &cluster { Some(node.join(cluster, &connections).await?) } else { None };
     let plugins = node.register_plugins(&connections).await?;
+    let bridges = Arc::new(connections.bridges());
+    #[cfg(feature = "bridge-kafka")]
+    node.register_kafka(&bridges).await?;
     // A node without an AMQP listener may lead too.
     connections.route_dead_letters_with(Box::new(ciqadamq_amqp::StoredMessages));
     if let Some(gate) = &mut gate {
@@ -97,6 +102,9 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
             cluster.works().await;
             cluster.start_forwarding(frames).await;
         }
+        if !bridges.start().await {
+            tracing::warn!("the queue of a bridge does not exist yet; the bridge misses messages until it does");
+        }
         anyhow::Ok(())
     };
     unless(lost(cluster.as_ref()), restored).await??;
@@ -107,6 +115,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     Ok(Running {
         health,
         connections,
+        bridges,
         auth: plugins.auth,
         gate,
         rest,

@@ -50,6 +50,10 @@ fn inspect(config: &Config, plugin: &Official) -> Findings {
         Some((Ok(settings), path)) => {
             findings = validate(&schema::of(name), &settings);
             findings.errors.extend(unsafe_setting(config, name, &settings));
+            #[cfg(feature = "bridge-kafka")]
+            if findings.errors.is_empty() {
+                findings.errors.extend(kafka_problem(name, &settings));
+            }
             if settings["bridges"].as_array().is_some_and(|all| !all.iter().any(|bridge| is_true(&bridge["enable"]))) {
                 findings.warnings.push("no bridge has enable = true".into());
             }
@@ -79,6 +83,13 @@ fn unsafe_setting(config: &Config, name: &str, settings: &Value) -> Option<Strin
         }
         _ => None,
     }
+}
+
+/// rmqtt reads a plugin's file through a [`config::Value`], which converts between text, numbers and flags.
+#[cfg(feature = "bridge-kafka")]
+fn kafka_problem(name: &str, settings: &Value) -> Option<String> {
+    let settings = serde_json::from_value::<config::Value>(settings.clone()).ok()?;
+    ciqadamq_kafka::check(name, settings).err()
 }
 
 /// Why a plugin did not start with its file. `stem` is the file's path without `.toml`.

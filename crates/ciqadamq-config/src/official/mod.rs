@@ -73,6 +73,14 @@ macro_rules! official {
     (@ built_in) => { false };
 }
 
+/// Stands for a plugin of ours that has an official name and file. It needs the connections, so the launcher registers it.
+#[cfg(feature = "bridge-kafka")]
+mod by_launcher {
+    pub(super) async fn register(_: &super::ServerContext, _start: bool, _immutable: bool) -> rmqtt::Result<()> {
+        Ok(())
+    }
+}
+
 official! {
     "rmqtt-counter"              rmqtt_counter              off built_in;
     "rmqtt-retainer"             rmqtt_retainer             on  built_in;
@@ -91,9 +99,9 @@ official! {
     "rmqtt-bridge-egress-mqtt"   rmqtt_bridge_egress_mqtt   off file;
     "rmqtt-bridge-ingress-mqtt"  rmqtt_bridge_ingress_mqtt  off file;
     #[cfg(feature = "bridge-kafka")]
-    "rmqtt-bridge-egress-kafka"  rmqtt_bridge_egress_kafka  off file;
+    "rmqtt-bridge-egress-kafka"  by_launcher                off file;
     #[cfg(feature = "bridge-kafka")]
-    "rmqtt-bridge-ingress-kafka" rmqtt_bridge_ingress_kafka off file;
+    "rmqtt-bridge-ingress-kafka" by_launcher                off file;
     #[cfg(feature = "bridge-nats")]
     "rmqtt-bridge-egress-nats"   rmqtt_bridge_egress_nats   off file;
     #[cfg(feature = "bridge-nats")]
@@ -122,6 +130,7 @@ const WITHOUT_EGRESS: &[&str] = &[
     "rmqtt-auto-subscription",
     "rmqtt-sys-topic",
     "rmqtt-bridge-ingress-mqtt",
+    "rmqtt-bridge-egress-kafka",
     "rmqtt-bridge-ingress-kafka",
     "rmqtt-bridge-ingress-nats",
     "rmqtt-bridge-ingress-pulsar",

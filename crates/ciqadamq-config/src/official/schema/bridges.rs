@@ -86,7 +86,7 @@ fn remote(name: &str) -> Fields {
     match name {
         "egress-mqtt" => vec![("topic", Text), ("qos", QOS), ("retain", Bool)],
         "ingress-mqtt" => vec![("topic", Text), ("qos", QOS)],
-        "egress-kafka" => vec![("topic", Text), ("queue_timeout", Time), ("partition", PARTITION)],
+        "egress-kafka" => vec![("topic key", Text), ("queue_timeout", Time), ("partition", PARTITION)],
         "ingress-kafka" => vec![("topic! group_id! offset", Text), ("start_partition stop_partition", PARTITION)],
         "egress-nats" => vec![("topic!", Text)],
         "ingress-nats" => vec![("topic! group", Text)],

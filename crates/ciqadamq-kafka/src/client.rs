@@ -1,0 +1,84 @@
+//! The workers that run librdkafka's clients.
+
+pub(crate) mod consumer;
+mod group;
+pub(crate) mod producer;
+mod writer;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ciqadamq_core::LogBudget;
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
+use rdkafka::error::KafkaError;
+use rdkafka::{ClientConfig, ClientContext};
+use tracing::{debug, warn};
+
+use crate::metrics::Counters;
+use crate::properties::Effective;
+
+/// How soon a worker notices a drain, the loss of the quorum, or a queue without a consumer.
+const TICK: Duration = Duration::from_millis(100);
+/// The pause before a client that has failed is replaced.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const LOG_LINES_PER_MINUTE: u32 = 10;
+
+/// What the workers of both directions have.
+pub(crate) struct Worker {
+    bridge: String,
+    node: u64,
+    counters: Counters,
+    is_stopped: Arc<AtomicBool>,
+    failure_log: LogBudget,
+    skip_log: LogBudget,
+}
+
+impl Worker {
+    pub(crate) fn new(bridge: &str, node: u64, counters: Counters, is_stopped: Arc<AtomicBool>) -> Self {
+        let budget = || LogBudget::new(LOG_LINES_PER_MINUTE, Duration::from_secs(60));
+        Self { bridge: bridge.into(), node, counters, is_stopped, failure_log: budget(), skip_log: budget() }
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+
+    fn report_ignored(&self, properties: &Effective) {
+        if !properties.ignored.is_empty() {
+            let properties = properties.ignored.join(", ");
+            warn!(bridge = self.bridge, properties, "the Kafka bridge sets these properties itself; remove them");
+        }
+    }
+
+    /// Logs a line of librdkafka. A failed connection is also an error, and the gapless guarantee is not the operator's choice.
+    fn relay(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        let is_minor = matches!(level, RDKafkaLogLevel::Notice | RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug);
+        if is_minor || facility == "FAIL" || facility == "CONFWARN" && text.contains("enable.gapless.guarantee") {
+            debug!(bridge = self.bridge, facility, text, "librdkafka reports");
+        } else if let Some(suppressed) = self.failure_log.spend() {
+            warn!(bridge = self.bridge, facility, text, suppressed, "librdkafka reports");
+        }
+    }
+
+    /// For a failure that loses nothing.
+    fn report_failure(&self, reason: impl Display) {
+        self.counters.errors.inc();
+        if let Some(suppressed) = self.failure_log.spend() {
+            warn!(bridge = self.bridge, %reason, suppressed, "the Kafka bridge will try again");
+        }
+    }
+}
+
+/// The error names a property, but never its value.
+fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(properties: &Effective, context: C) -> Result<T, String> {
+    let mut config = ClientConfig::new();
+    for (name, value) in properties.iter() {
+        config.set(name, value);
+    }
+    config.set_log_level(RDKafkaLogLevel::Info).create_with_context(context).map_err(|error| match error {
+        KafkaError::ClientConfig(_, _, name, _) => format!("unknown or invalid Kafka property `{name}`"),
+        other => other.to_string(),
+    })
+}

@@ -1,0 +1,175 @@
+//! The worker of one ingress source. It has a thread, because librdkafka's calls for a group wait for the network.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use ciqadamq_connection::{BridgePublisher, Unpublishable};
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Headers as _};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
+use rmqtt::types::{From, Publish};
+use tokio::runtime::Handle;
+use tracing::{debug, info, warn};
+
+use super::group::Member;
+use super::{RETRY_DELAY, TICK, Worker, create};
+use crate::ingress::{Pending, Place, Record, Skip, Source, Start};
+
+/// The pause after the broker has refused a message.
+const REFUSAL_DELAY: Duration = Duration::from_millis(500);
+
+/// The thread ends when the plugin stops or the node drains.
+pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublisher) -> io::Result<()> {
+    worker.report_ignored(&source.properties(worker.node));
+    let reader = Reader {
+        client_id: source.client_id(worker.node).unwrap_or_default(),
+        worker,
+        source: Arc::new(source),
+        publisher,
+        pending: Pending::default(),
+    };
+    let runtime = Handle::current();
+    let work = move || {
+        // Dropping the publisher needs the runtime too.
+        let _context = runtime.enter();
+        reader.run();
+    };
+    thread::Builder::new().name("kafka-ingress".into()).spawn(work).map(drop)
+}
+
+struct Reader {
+    worker: Arc<Worker>,
+    source: Arc<Source>,
+    client_id: String,
+    publisher: BridgePublisher,
+    pending: Pending<(From, Publish)>,
+}
+
+impl Reader {
+    fn run(mut self) {
+        let mut retry_at = Instant::now();
+        while !self.worker.is_stopped() && !self.publisher.is_draining() {
+            if self.publisher.is_available()
+                && retry_at <= Instant::now()
+                && let Err(problem) = self.join()
+            {
+                self.worker.report_failure(problem);
+                retry_at = Instant::now() + RETRY_DELAY;
+            }
+            thread::sleep(TICK);
+        }
+    }
+
+    /// Stays in the group for as long as this node can publish.
+    fn join(&mut self) -> Result<(), String> {
+        let properties = self.source.properties(self.worker.node);
+        let default_start = Start::of_reset(properties.get("auto.offset.reset"));
+        let member = Member::new(self.worker.clone(), self.source.clone(), default_start);
+        let consumer: BaseConsumer<Member> = create(&properties, member)?;
+        let outcome = self.consume(&consumer);
+        self.pending = Pending::default();
+        // This commits the stored offsets, and leaves the group.
+        drop(consumer);
+        info!(bridge = self.worker.bridge, topic = self.source.topic, "this node has left the Kafka consumer group");
+        outcome.map_err(|error| error.to_string())
+    }
+
+    fn consume(&mut self, consumer: &BaseConsumer<Member>) -> KafkaResult<()> {
+        consumer.subscribe(&[&self.source.topic])?;
+        let mut refused_at: Option<Instant> = None;
+        while !self.worker.is_stopped() && self.publisher.is_available() {
+            // A paused consumer goes on polling, or it would hold up the group's next rebalance.
+            let is_waiting = refused_at.is_some_and(|at| at.elapsed() < REFUSAL_DELAY);
+            let fetched =
+                self.fetch(consumer, if is_waiting || self.pending.is_empty() { TICK } else { Duration::ZERO });
+            if is_waiting || !self.publish(consumer) {
+                consumer.pause(&consumer.assignment()?)?;
+                refused_at = refused_at.filter(|_| is_waiting).or_else(|| Some(Instant::now()));
+            } else if refused_at.take().is_some() {
+                consumer.resume(&consumer.assignment()?)?;
+            }
+            fetched?;
+        }
+        Ok(())
+    }
+
+    /// Polls at least once, and then takes the records that are ready, up to one batch.
+    fn fetch(&mut self, consumer: &BaseConsumer<Member>, mut wait: Duration) -> KafkaResult<()> {
+        loop {
+            match consumer.poll(std::mem::take(&mut wait)) {
+                Some(Ok(record)) => self.add(&record),
+                Some(Err(error)) if loses_records(&error) => return Err(error),
+                // The member has logged it, and librdkafka tries again.
+                Some(Err(_)) => return Ok(()),
+                None => {
+                    let changes = consumer.context().take_changes();
+                    changes.revoked.iter().for_each(|(topic, partition)| self.pending.revoke(topic, *partition));
+                    return changes.failure.map_or(Ok(()), Err);
+                }
+            }
+            if self.pending.is_full() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn add(&mut self, fetched: &BorrowedMessage<'_>) {
+        let Some(target) = self.source.target(fetched.partition()) else { return };
+        let record = Record {
+            key: fetched.key(),
+            value: fetched.payload().unwrap_or_default(),
+            headers: fetched.headers().map(headers).unwrap_or_default(),
+        };
+        let message = target.message(&record, self.worker.node, &self.client_id).and_then(|(from, publish)| {
+            let skip = |reason| if reason == Unpublishable::Size { Skip::Size } else { Skip::Topic };
+            Ok((from, self.publisher.prepare(publish).map_err(skip)?))
+        });
+        let header_bytes: usize = record.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let place = Place { topic: fetched.topic().into(), partition: fetched.partition(), offset: fetched.offset() };
+        self.pending.push(place, fetched.key_len() + fetched.payload_len() + header_bytes, message);
+    }
+
+    /// Publishes the pending records, and stores the offsets of the durable ones. Returns whether that was all of them.
+    fn publish(&mut self, consumer: &BaseConsumer<Member>) -> bool {
+        if self.pending.is_empty() {
+            return true;
+        }
+        let (durable, outcome) = Handle::current().block_on(self.publisher.publish(self.pending.messages()));
+        self.worker.counters.records.inc_by(durable as u64);
+        for place in self.pending.advance(durable, |place, skip| report_skip(&self.worker, place, skip)) {
+            let mut offsets = TopicPartitionList::new();
+            let added = offsets.add_partition_offset(&place.topic, place.partition, Offset::Offset(place.offset));
+            if let Err(error) = added.and_then(|()| consumer.store_offsets(&offsets)) {
+                debug!(bridge = self.worker.bridge, %error, "an offset was not stored, so records will repeat");
+            }
+        }
+        outcome.inspect_err(|error| self.worker.report_failure(format_args!("cannot publish: {error}"))).is_ok()
+    }
+}
+
+/// librdkafka would go on behind records that it cannot decode, or has stopped for good.
+fn loses_records(error: &KafkaError) -> bool {
+    use Code::{BadCompression, BadMessage, Fatal, NotImplemented};
+    matches!(error, KafkaError::MessageConsumptionFatal(_))
+        || matches!(error.rdkafka_error_code(), Some(BadCompression | BadMessage | NotImplemented | Fatal))
+}
+
+fn headers(all: &BorrowedHeaders) -> Vec<(&str, &[u8])> {
+    // The crate panics at a name that is not UTF-8, which MQTT could not carry either.
+    let read = |index| catch_unwind(AssertUnwindSafe(|| all.try_get(index))).ok()?;
+    (0..all.count()).filter_map(read).filter_map(|header| Some((header.key, header.value?))).collect()
+}
+
+fn report_skip(worker: &Worker, Place { topic, partition, offset }: &Place, skip: Skip) {
+    worker.counters.skipped.inc();
+    let reason = match skip {
+        Skip::Topic => "its key makes no valid topic, or one under $",
+        Skip::Size => "it is larger than mqtt.max_packet_size",
+    };
+    if let Some(suppressed) = worker.skip_log.spend() {
+        warn!(bridge = worker.bridge, topic, partition, offset, reason, suppressed, "a Kafka record is skipped");
+    }
+}

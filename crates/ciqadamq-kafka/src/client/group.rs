@@ -1,0 +1,127 @@
+//! A consumer's part in its group: which partitions it takes, and where it begins to read them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext, RebalanceProtocol};
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::types::RDKafkaRespErr;
+use rdkafka::{ClientContext, Offset, TopicPartitionList};
+use tracing::info;
+
+use super::Worker;
+use crate::ingress::{Source, Start};
+
+/// The longest wait for an offset.
+const QUERY_WAIT: Duration = Duration::from_secs(10);
+
+/// librdkafka calls it from `poll`.
+pub(super) struct Member {
+    worker: Arc<Worker>,
+    source: Arc<Source>,
+    /// By `auto.offset.reset`.
+    default_start: Option<Start>,
+    changes: Mutex<Changes>,
+}
+
+/// What the rebalances have done since the worker last asked.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) revoked: Vec<(String, i32)>,
+    /// The consumer has partitions that it does not read, and must be replaced.
+    pub(super) failure: Option<KafkaError>,
+}
+
+impl Member {
+    pub(super) fn new(worker: Arc<Worker>, source: Arc<Source>, default_start: Option<Start>) -> Self {
+        Self { worker, source, default_start, changes: Mutex::default() }
+    }
+
+    pub(super) fn take_changes(&self) -> Changes {
+        std::mem::take(&mut self.changes.lock())
+    }
+
+    fn assign(&self, consumer: &BaseConsumer<Self>, partitions: &TopicPartitionList) -> KafkaResult<()> {
+        match consumer.rebalance_protocol() {
+            RebalanceProtocol::Cooperative => consumer.incremental_assign(partitions),
+            _ => consumer.assign(partitions),
+        }
+    }
+
+    fn take(&self, consumer: &BaseConsumer<Self>, mut partitions: TopicPartitionList) -> KafkaResult<()> {
+        let starts = self.first_offsets(consumer, &partitions).inspect_err(|_| {
+            // librdkafka waits for an assignment. The first error is the one to report.
+            self.assign(consumer, &TopicPartitionList::new()).ok();
+        })?;
+        for start in starts.elements() {
+            partitions.set_partition_offset(start.topic(), start.partition(), start.offset())?;
+        }
+        self.assign(consumer, &partitions)?;
+        // A partition remembers its pause from an earlier assignment.
+        consumer.resume(&partitions)?;
+        if starts.count() > 0 {
+            // The next consumer would otherwise begin at a later end, and miss the records in between.
+            consumer.store_offsets(&starts)?;
+            consumer.commit(&starts, CommitMode::Async)?;
+        }
+        let numbers: Vec<_> = partitions.elements().iter().map(|one| one.partition()).collect();
+        info!(bridge = self.worker.bridge, topic = self.source.topic, partitions = ?numbers, "this node reads from Kafka");
+        Ok(())
+    }
+
+    /// The offsets for the partitions that the group has never read.
+    fn first_offsets(&self, consumer: &BaseConsumer<Self>, of: &TopicPartitionList) -> KafkaResult<TopicPartitionList> {
+        let mut starts = TopicPartitionList::new();
+        if of.count() == 0 {
+            return Ok(starts);
+        }
+        for committed in consumer.committed_offsets(of.clone(), QUERY_WAIT)?.elements() {
+            committed.error()?;
+            let (topic, partition) = (committed.topic(), committed.partition());
+            let start = self.source.target(partition).and_then(|target| target.start).or(self.default_start);
+            if let Some(start) = start.filter(|_| !matches!(committed.offset(), Offset::Offset(_))) {
+                let (low, high) = consumer.fetch_watermarks(topic, partition, QUERY_WAIT)?;
+                starts.add_partition_offset(topic, partition, Offset::Offset(start.offset(low, high)))?;
+            }
+        }
+        Ok(starts)
+    }
+
+    fn give_up(&self, consumer: &BaseConsumer<Self>, partitions: &TopicPartitionList) -> KafkaResult<()> {
+        let all = partitions.elements();
+        self.changes.lock().revoked.extend(all.iter().map(|one| (one.topic().to_owned(), one.partition())));
+        match consumer.rebalance_protocol() {
+            RebalanceProtocol::Cooperative => consumer.incremental_unassign(partitions),
+            _ => consumer.unassign(),
+        }
+    }
+}
+
+impl ClientContext for Member {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.worker.relay(level, facility, text);
+    }
+
+    fn error(&self, _: KafkaError, reason: &str) {
+        self.worker.report_failure(reason);
+    }
+}
+
+impl ConsumerContext for Member {
+    /// The group shares out all partitions of the topic, and each member reads those of its share that an entry names.
+    fn rebalance(&self, consumer: &BaseConsumer<Self>, event: RDKafkaRespErr, share: &mut TopicPartitionList) {
+        let mut partitions = TopicPartitionList::new();
+        for one in share.elements().iter().filter(|one| self.source.target(one.partition()).is_some()) {
+            partitions.add_partition(one.topic(), one.partition());
+        }
+        let outcome = match event {
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS => self.take(consumer, partitions),
+            _ => self.give_up(consumer, &partitions),
+        };
+        if let Err(error) = outcome {
+            self.changes.lock().failure = Some(error);
+        }
+    }
+}

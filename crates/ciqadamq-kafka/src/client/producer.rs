@@ -1,0 +1,188 @@
+//! The worker of one egress entry. While this node consumes the entry's queue, it writes the messages to Kafka.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_connection::{BridgeConsumer, BridgeError, BridgeMessage, BridgeQueue};
+use ciqadamq_core::excerpt;
+use rdkafka::error::RDKafkaErrorCode as Code;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::writer::{Report, Writer, fault_of};
+use super::{RETRY_DELAY, TICK, Worker};
+use crate::egress::{Outbox, Route, Verdict};
+
+/// How long a worker that stops waits for Kafka's confirmations. The next consumer repeats the other records.
+const FLUSH_WAIT: Duration = Duration::from_secs(2);
+/// A node that can write nothing for this long offers the queue to the others.
+const STALL_WAIT: Duration = Duration::from_secs(60);
+const REPORTS_MAX: usize = 4096;
+
+/// Ends when the plugin stops or the node drains.
+pub(crate) async fn run(worker: Arc<Worker>, route: Route, mut queue: BridgeQueue) {
+    worker.report_ignored(&route.properties(worker.node));
+    while !worker.is_stopped() && !queue.is_draining() {
+        match queue.try_consume().await {
+            Ok(Some(consumer)) => {
+                info!(bridge = worker.bridge, filter = route.filter, "this node writes to Kafka");
+                let (outbox, progress_at) = (Outbox::default(), Instant::now());
+                let forwarder =
+                    Forwarder { worker: &worker, route: &route, queue: &queue, consumer, outbox, progress_at };
+                if let Err(reason) = forwarder.run().await {
+                    worker.report_failure(&reason);
+                    if matches!(reason, Handover::Stalled) {
+                        // Another node may reach Kafka.
+                        sleep(RETRY_DELAY).await;
+                    }
+                }
+            }
+            Ok(None) => {}
+            Err(error) => worker.report_failure(error),
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// Why a node stops consuming a queue.
+#[derive(Debug, Error)]
+enum Handover {
+    #[error(transparent)]
+    Lost(#[from] BridgeError),
+    #[error("Kafka has confirmed no record for {} s", STALL_WAIT.as_secs())]
+    Stalled,
+}
+
+struct Forwarder<'a> {
+    worker: &'a Arc<Worker>,
+    route: &'a Route,
+    queue: &'a BridgeQueue,
+    consumer: BridgeConsumer,
+    outbox: Outbox<BridgeMessage>,
+    /// When a producer last settled a message, or had none.
+    progress_at: Instant,
+}
+
+impl Forwarder<'_> {
+    async fn run(mut self) -> Result<(), Handover> {
+        while !self.must_stop() {
+            let progress_before = self.progress_at;
+            match Writer::new(self.worker, self.route) {
+                Ok(mut writer) => {
+                    let outcome = self.forward(&mut writer).await;
+                    self.settle(writer.close().await);
+                    self.outbox.rewind();
+                    outcome?;
+                }
+                Err(problem) => self.worker.report_failure(problem),
+            }
+            let retry_at = Instant::now() + RETRY_DELAY;
+            while self.progress_at == progress_before && Instant::now() < retry_at && !self.must_stop() {
+                self.check()?;
+                sleep(TICK).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), Handover> {
+        self.consumer.check()?;
+        if self.progress_at.elapsed() < STALL_WAIT { Ok(()) } else { Err(Handover::Stalled) }
+    }
+
+    fn must_stop(&self) -> bool {
+        self.worker.is_stopped() || self.queue.is_draining()
+    }
+
+    /// Ends when the producer must be replaced, or when the worker stops.
+    async fn forward(&mut self, writer: &mut Writer) -> Result<(), Handover> {
+        let mut stop_at = None;
+        let mut reports = Vec::new();
+        loop {
+            if stop_at.is_none() {
+                // A worker that stops takes once more, because no other consumer gets the QoS 0 messages in its mailbox.
+                stop_at = self.must_stop().then(|| Instant::now() + FLUSH_WAIT);
+                self.consumer.take().await?.into_iter().for_each(|message| self.outbox.push(message));
+            }
+            if self.outbox.is_empty() {
+                self.progress_at = Instant::now();
+            }
+            self.check()?;
+            self.send(writer);
+            let has_stopped = stop_at.is_some_and(|at| self.outbox.is_empty() || at <= Instant::now());
+            if has_stopped || self.outbox.needs_new_producer() {
+                return Ok(());
+            }
+            tokio::select! {
+                biased;
+                _ = writer.reports.recv_many(&mut reports, REPORTS_MAX) => self.settle(reports.drain(..)),
+                () = self.consumer.ready(), if stop_at.is_none() => {}
+                () = sleep(TICK) => {}
+            }
+        }
+    }
+
+    fn send(&mut self, writer: &Writer) {
+        while let Some((id, message)) = self.outbox.peek() {
+            let result = writer.send(self.route, id, message);
+            if result == Err(Code::QueueFull) && self.outbox.has_in_flight() {
+                return;
+            }
+            self.outbox.mark_sent(id);
+            if result.is_err()
+                && let Some(refused) = self.conclude((id, result), true)
+            {
+                self.consumer.acknowledge(&[refused.receipt()]);
+            }
+        }
+    }
+
+    fn settle(&mut self, reports: impl IntoIterator<Item = Report>) {
+        let settled = reports.into_iter().filter_map(|report| self.conclude(report, false));
+        let receipts: Vec<_> = settled.map(|message| message.receipt()).collect();
+        self.consumer.acknowledge(&receipts);
+    }
+
+    /// Returns the message if it is to leave its queue.
+    fn conclude(&mut self, (id, result): Report, is_local: bool) -> Option<BridgeMessage> {
+        let is_first_failure = !self.outbox.needs_new_producer();
+        let verdict = self.outbox.report(id, result.map_err(|code| fault_of(code, is_local, self.route)));
+        let reason = result.err().unwrap_or(Code::NoError);
+        let message = match verdict {
+            Verdict::Written(message) => {
+                self.worker.counters.records.inc();
+                message
+            }
+            Verdict::Refused(message) => {
+                self.report_refusal(&message, reason);
+                message
+            }
+            Verdict::Kept => {
+                // A producer that is closed or has failed purges its other records.
+                if is_first_failure && !matches!(reason, Code::PurgeQueue | Code::PurgeInflight) {
+                    self.worker
+                        .report_failure(format_args!("cannot write the messages of `{}`: {reason}", self.route.filter));
+                }
+                return None;
+            }
+        };
+        self.progress_at = Instant::now();
+        Some(message)
+    }
+
+    fn report_refusal(&self, message: &BridgeMessage, reason: Code) {
+        self.worker.counters.skipped.inc();
+        if let Some(suppressed) = self.worker.skip_log.spend() {
+            warn!(
+                bridge = self.worker.bridge,
+                topic = excerpt(&message.publish().topic),
+                client_id = excerpt(&message.from().client_id),
+                bytes = message.publish().payload.len(),
+                %reason,
+                suppressed,
+                "Kafka refuses a record for good; the message is dropped"
+            );
+        }
+    }
+}

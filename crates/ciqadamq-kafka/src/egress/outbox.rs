@@ -1,0 +1,121 @@
+//! The messages that Kafka has not confirmed, and the order in which producers get them.
+//!
+//! A producer writes its records in order until one fails. It is then replaced, and the next one begins with the oldest
+//! unconfirmed record. Records can therefore repeat, but none overtakes an earlier one.
+//!
+//! Kafka refuses a whole batch for one bad record. Each record of such a batch is a *suspect*, and is sent again by itself.
+//! It is given up only if Kafka then refuses it again.
+
+use std::collections::BTreeMap;
+
+/// Its size is limited by the queue's consumer, which hands out only so many unacknowledged messages.
+pub struct Outbox<T> {
+    waiting: BTreeMap<usize, Waiting<T>>,
+    next_id: usize,
+    /// The current producer has had the messages before this one.
+    unsent: usize,
+    in_flight: usize,
+    /// The one record in flight is a suspect.
+    is_isolating: bool,
+    needs_new_producer: bool,
+}
+
+struct Waiting<T> {
+    message: T,
+    is_suspect: bool,
+}
+
+/// Why a record was not written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// This very record can never be written.
+    Record,
+    /// A record of its batch can never be written.
+    Batch,
+    /// It can be written later.
+    Passing,
+}
+
+/// What became of a message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict<T> {
+    /// Kafka has it.
+    Written(T),
+    /// Kafka will never take it.
+    Refused(T),
+    /// It waits for the next producer.
+    Kept,
+}
+
+impl<T> Default for Outbox<T> {
+    fn default() -> Self {
+        Self {
+            waiting: BTreeMap::new(),
+            next_id: 0,
+            unsent: 0,
+            in_flight: 0,
+            is_isolating: false,
+            needs_new_producer: false,
+        }
+    }
+}
+
+impl<T> Outbox<T> {
+    /// Adds a message behind the others.
+    pub fn push(&mut self, message: T) {
+        self.waiting.insert(self.next_id, Waiting { message, is_suspect: false });
+        self.next_id += 1;
+    }
+
+    /// Whether every message is written or refused.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Whether the producer has records without a report.
+    pub fn has_in_flight(&self) -> bool {
+        self.in_flight > 0
+    }
+
+    /// The message that the producer may get now, with its id.
+    pub fn peek(&self) -> Option<(usize, &T)> {
+        let (id, next) = self.waiting.range(self.unsent..).next()?;
+        let must_wait = self.needs_new_producer || self.in_flight > 0 && (self.is_isolating || next.is_suspect);
+        (!must_wait).then_some((*id, &next.message))
+    }
+
+    /// Notes that the producer has the message from [`Self::peek`]. A report must follow, unless the producer is replaced.
+    pub fn mark_sent(&mut self, id: usize) {
+        self.is_isolating = self.waiting.get(&id).is_some_and(|sent| sent.is_suspect);
+        self.unsent = id + 1;
+        self.in_flight += 1;
+    }
+
+    /// Takes the current producer's report on a message.
+    pub fn report(&mut self, id: usize, result: Result<(), Fault>) -> Verdict<T> {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let Some(Waiting { message, is_suspect }) = self.waiting.remove(&id) else { return Verdict::Kept };
+        let fault = match result {
+            Ok(()) => return Verdict::Written(message),
+            Err(Fault::Record) => return Verdict::Refused(message),
+            Err(Fault::Batch) if self.is_isolating => return Verdict::Refused(message),
+            Err(fault) => fault,
+        };
+        self.waiting.insert(id, Waiting { message, is_suspect: is_suspect || fault == Fault::Batch });
+        self.needs_new_producer = true;
+        Verdict::Kept
+    }
+
+    /// Whether the producer must be replaced before anything more is sent.
+    pub fn needs_new_producer(&self) -> bool {
+        self.needs_new_producer
+    }
+
+    /// Starts again with the oldest message. The old producer must be gone, and its reports taken.
+    pub fn rewind(&mut self) {
+        self.unsent = 0;
+        self.in_flight = 0;
+        self.is_isolating = false;
+        self.needs_new_producer = false;
+    }
+}

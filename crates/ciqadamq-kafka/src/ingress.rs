@@ -1,0 +1,11 @@
+//! From Kafka to MQTT: the settings, the messages, and the offsets.
+
+mod message;
+mod offsets;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use self::message::{Record, Skip};
+pub use self::offsets::{Pending, Place, Start};
+pub use self::settings::{Settings, Source, Target};

@@ -1,0 +1,42 @@
+//! The counters of both plugins.
+
+use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+
+pub(crate) struct Metrics {
+    records: IntCounterVec,
+    skipped: IntCounterVec,
+    errors: IntCounterVec,
+}
+
+/// Those of one bridge.
+#[derive(Clone)]
+pub(crate) struct Counters {
+    pub(crate) records: IntCounter,
+    pub(crate) skipped: IntCounter,
+    pub(crate) errors: IntCounter,
+}
+
+impl Metrics {
+    pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounterVec> {
+            let options = Opts::new(name, help);
+            let counter = IntCounterVec::new(options, &["direction", "bridge"])?;
+            registry.register(Box::new(counter.clone()))?;
+            Ok(counter)
+        };
+        Ok(Self {
+            records: counter("ciqadamq_kafka_records_total", "Records that were written to Kafka, or published")?,
+            skipped: counter("ciqadamq_kafka_skipped_total", "Records that can never be bridged")?,
+            errors: counter("ciqadamq_kafka_errors_total", "Failures after which a Kafka bridge tries again")?,
+        })
+    }
+
+    pub(crate) fn of(&self, direction: &str, bridge: &str) -> Counters {
+        let labels = [direction, bridge];
+        Counters {
+            records: self.records.with_label_values(&labels),
+            skipped: self.skipped.with_label_values(&labels),
+            errors: self.errors.with_label_values(&labels),
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The two plugins. Each runs one worker for each of its queues or consumers, and handles no hook.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::anyhow;
+use async_trait::async_trait;
+use ciqadamq_connection::Bridges;
+use prometheus::Registry;
+use rmqtt::context::ServerContext;
+use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
+use serde_json::{Value, json};
+
+use crate::client::{Worker, consumer, producer};
+use crate::metrics::Metrics;
+use crate::{EGRESS, INGRESS, egress, ingress};
+
+/// Registers both plugins, and starts those for whose name `starts` is true. Call it before [`Bridges::start`].
+///
+/// Their workers begin when the node has started, and end when the plugin is stopped or the bridges are drained.
+pub async fn register(
+    scx: &ServerContext,
+    bridges: Arc<Bridges>,
+    registry: &Registry,
+    starts: impl Fn(&str) -> bool,
+) -> rmqtt::Result<()> {
+    let shared = Arc::new(Shared { scx: scx.clone(), bridges, metrics: Metrics::register(registry)? });
+    for name in [EGRESS, INGRESS] {
+        let shared = shared.clone();
+        let factory = move || -> DynPluginResult {
+            let (settings, workers) = (Value::Null, Vec::new());
+            let plugin = Bridge { name, shared: shared.clone(), is_stopped: Arc::default(), settings, workers };
+            Box::pin(async { Ok(Box::new(plugin) as DynPlugin) })
+        };
+        scx.plugins.register(name, starts(name), false, factory).await?;
+    }
+    Ok(())
+}
+
+struct Shared {
+    scx: ServerContext,
+    bridges: Arc<Bridges>,
+    metrics: Metrics,
+}
+
+struct Bridge {
+    name: &'static str,
+    shared: Arc<Shared>,
+    /// Ends the workers of the latest start.
+    is_stopped: Arc<AtomicBool>,
+    /// For rmqtt-http-api: the file without its properties, and a description of each worker.
+    settings: Value,
+    workers: Vec<Value>,
+}
+
+impl Bridge {
+    fn start_egress(&mut self) -> rmqtt::Result<()> {
+        let settings: egress::Settings = self.shared.scx.plugins.read_config(self.name)?;
+        self.settings = serde_json::to_value(&settings)?;
+        for route in settings.routes().map_err(|problem| anyhow!(problem))? {
+            let node = self.shared.scx.node.id();
+            let worker = self.add_worker("egress", route.bridge(), route.index, route.client_id(node));
+            let queue = self.shared.bridges.queue("kafka", &route.queue_name, &route.filter);
+            tokio::spawn(producer::run(worker, route, queue));
+        }
+        Ok(())
+    }
+
+    fn start_ingress(&mut self) -> rmqtt::Result<()> {
+        let settings: ingress::Settings = self.shared.scx.plugins.read_config(self.name)?;
+        self.settings = serde_json::to_value(&settings)?;
+        for source in settings.sources().map_err(|problem| anyhow!(problem))? {
+            let node = self.shared.scx.node.id();
+            let worker = self.add_worker("ingress", source.bridge(), source.index, source.client_id(node));
+            let publisher = self.shared.bridges.publisher(source.stored_expiry());
+            consumer::spawn(worker, source, publisher)?;
+        }
+        Ok(())
+    }
+
+    fn add_worker(&mut self, direction: &str, bridge: &str, index: usize, client_id: Option<String>) -> Arc<Worker> {
+        self.workers.push(json!({"name": bridge, "entry_idx": index, "client_id": client_id}));
+        let counters = self.shared.metrics.of(direction, bridge);
+        Arc::new(Worker::new(bridge, self.shared.scx.node.id(), counters, self.is_stopped.clone()))
+    }
+}
+
+impl PackageInfo for Bridge {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn descr(&self) -> Option<&str> {
+        Some(env!("CARGO_PKG_DESCRIPTION"))
+    }
+}
+
+#[async_trait]
+impl Plugin for Bridge {
+    async fn start(&mut self) -> rmqtt::Result<()> {
+        self.is_stopped = Arc::default();
+        if self.name == EGRESS { self.start_egress() } else { self.start_ingress() }
+    }
+
+    /// The queues of the egress stay, and go on filling.
+    async fn stop(&mut self) -> rmqtt::Result<bool> {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.workers.clear();
+        Ok(true)
+    }
+
+    async fn get_config(&self) -> rmqtt::Result<Value> {
+        Ok(self.settings.clone())
+    }
+
+    /// The file is read at each start.
+    async fn load_config(&mut self) -> rmqtt::Result<()> {
+        Ok(())
+    }
+
+    async fn attrs(&self) -> Value {
+        json!({"bridges": self.workers})
+    }
+}

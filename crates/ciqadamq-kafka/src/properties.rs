@@ -1,0 +1,145 @@
+//! The properties that librdkafka gets: our defaults, then the operator's, then those that the guarantees need.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+/// A producer retries for ever and in order, because a record that it gave up would be overtaken by the next.
+const PRODUCER_FIXED: &[(&str, &str)] =
+    &[("acks", "all"), ("message.timeout.ms", "0"), ("retries", "2147483647"), ("delivery.report.only.error", "false")];
+/// Other names of fixed properties, and properties that cannot be used.
+const PRODUCER_REMOVED: &[&str] = &[
+    "request.required.acks",
+    "delivery.timeout.ms",
+    "message.send.max.retries",
+    "max.in.flight.requests.per.connection",
+    "queuing.strategy",
+    "transactional.id",
+];
+/// With the gapless guarantee, the producer stops at a batch that Kafka refuses, and writes no later one.
+const IDEMPOTENT: &[(&str, &str)] =
+    &[("enable.idempotence", "true"), ("enable.gapless.guarantee", "true"), ("max.in.flight", "5")];
+const NOT_IDEMPOTENT: &[(&str, &str)] = &[("enable.gapless.guarantee", "false"), ("max.in.flight", "1")];
+
+/// librdkafka commits the offsets that we store, and no others.
+const CONSUMER_FIXED: &[(&str, &str)] =
+    &[("enable.auto.commit", "true"), ("enable.auto.offset.store", "false"), ("enable.partition.eof", "false")];
+const CONSUMER_DEFAULTS: &[(&str, &str)] = &[
+    // A crash repeats the records of this time.
+    ("auto.commit.interval.ms", "200"),
+    // The partitions of a lost node wait this long.
+    ("session.timeout.ms", "10000"),
+    ("queued.max.messages.kbytes", "16384"),
+    ("fetch.queue.backoff.ms", "10"),
+];
+
+/// A bridge's table `properties`. It cannot be printed, because any value may be a secret.
+#[derive(Clone, Default, Deserialize)]
+pub struct Properties(BTreeMap<String, String>);
+
+/// The properties of one client.
+pub struct Effective {
+    values: BTreeMap<String, String>,
+    /// The operator's properties that have no effect.
+    pub ignored: Vec<String>,
+}
+
+impl Properties {
+    /// For a producer. It is idempotent unless the operator has turned that off, for a server that cannot do it.
+    pub fn of_producer(&self, servers: &str, client_id: Option<&str>) -> Effective {
+        let mut effective = self.over(&[], servers, client_id);
+        let is_off = |value: &str| ["false", "f", "0"].iter().any(|off| value.eq_ignore_ascii_case(off));
+        let is_idempotent = !effective.get("enable.idempotence").is_some_and(is_off);
+        effective.fix(PRODUCER_FIXED);
+        effective.fix(if is_idempotent { IDEMPOTENT } else { NOT_IDEMPOTENT });
+        for name in PRODUCER_REMOVED {
+            effective.ignored.extend(effective.values.remove_entry(*name).map(|(name, _)| name));
+        }
+        effective
+    }
+
+    /// For a consumer in this group.
+    pub fn of_consumer(&self, servers: &str, client_id: Option<&str>, group_id: &str) -> Effective {
+        let mut effective = self.over(CONSUMER_DEFAULTS, servers, client_id);
+        effective.fix(CONSUMER_FIXED);
+        effective.fix(&[("group.id", group_id)]);
+        if effective.get("auto.commit.interval.ms") == Some("0") {
+            // It would turn the commits off.
+            effective.fix(&CONSUMER_DEFAULTS[..1]);
+        }
+        effective
+    }
+
+    fn over(&self, defaults: &[(&str, &str)], servers: &str, client_id: Option<&str>) -> Effective {
+        let connection = [("bootstrap.servers", servers)].into_iter().chain(client_id.map(|id| ("client.id", id)));
+        // A name that starts with `#` is a comment.
+        let own = self.0.iter().filter(|(name, _)| !name.trim_start().starts_with('#'));
+        let all = defaults.iter().copied().chain(connection).chain(own.map(|(name, value)| (&**name, &**value)));
+        Effective { values: all.map(|(name, value)| (name.into(), value.into())).collect(), ignored: Vec::new() }
+    }
+}
+
+impl Effective {
+    /// The value of one property.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// All names and values.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    fn fix(&mut self, properties: &[(&str, &str)]) {
+        for (name, value) in properties {
+            if self.values.insert((*name).into(), (*value).into()).is_some_and(|earlier| earlier != *value) {
+                self.ignored.push((*name).into());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn properties(pairs: &[(&str, &str)]) -> Properties {
+        Properties(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect())
+    }
+
+    #[test]
+    fn no_property_lets_a_producer_give_a_record_up() {
+        let own = [("message.timeout.ms", "5000"), ("request.required.acks", "1"), ("linger.ms", "1"), (" #x", "y")];
+        let effective = properties(&own).of_producer("kafka:9092", Some("me"));
+        assert_eq!(effective.ignored, ["message.timeout.ms", "request.required.acks"]);
+        for (name, value) in [
+            ("message.timeout.ms", Some("0")),
+            ("acks", Some("all")),
+            ("request.required.acks", None),
+            ("enable.idempotence", Some("true")),
+            ("linger.ms", Some("1")),
+            ("bootstrap.servers", Some("kafka:9092")),
+            ("client.id", Some("me")),
+            (" #x", None),
+        ] {
+            assert_eq!(effective.get(name), value, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_producer_without_idempotence_sends_one_request_at_a_time() {
+        let effective = properties(&[("enable.idempotence", "false")]).of_producer("kafka:9092", None);
+        assert_eq!((effective.get("enable.idempotence"), effective.get("max.in.flight")), (Some("false"), Some("1")));
+        assert!(effective.ignored.is_empty());
+    }
+
+    #[test]
+    fn a_consumer_commits_only_the_offsets_that_the_bridge_stores() {
+        let own = [("enable.auto.offset.store", "true"), ("auto.commit.interval.ms", "0"), ("session.timeout.ms", "7")];
+        let effective = properties(&own).of_consumer("kafka:9092", None, "group");
+        assert_eq!(effective.ignored, ["enable.auto.offset.store", "auto.commit.interval.ms"]);
+        assert_eq!(effective.get("enable.auto.offset.store"), Some("false"));
+        assert_eq!(effective.get("auto.commit.interval.ms"), Some("200"));
+        assert_eq!((effective.get("session.timeout.ms"), effective.get("group.id")), (Some("7"), Some("group")));
+    }
+}

@@ -1,0 +1,85 @@
+"""Usage: kafka_server.py TOPIC [ADDRESS [PID]]
+
+Runs librdkafka's mock cluster, or stands for the server at ADDRESS. Creates TOPIC with four partitions, and prints the address.
+Then it obeys these lines until standard input closes, and prints an empty line after each:
+
+    topic NAME       creates another such topic
+    down, up         ends and resumes the service; another server is paused by its PID
+    fail CODE...     the mock responds to the next Produce requests with these error codes
+    deny NAME CODE   the mock gives this error code for a topic, or none for 0
+"""
+
+import ctypes
+import os
+import signal
+import sys
+
+from confluent_kafka import cimpl
+from confluent_kafka.admin import AdminClient, NewTopic
+
+PARTITIONS = 4
+BROKER_ID = 1
+PRODUCE = 0
+
+
+class Mock:
+    """The Python package does not wrap the mock's controls, but it loads the library that has them."""
+
+    def __init__(self) -> None:
+        self.library = ctypes.CDLL(cimpl.__file__)
+        self.library.rd_kafka_new.restype = self.library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
+        self.library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
+        self.library.rd_kafka_conf_new.restype = ctypes.c_void_p
+        settings, error = ctypes.c_void_p(self.library.rd_kafka_conf_new()), ctypes.create_string_buffer(512)
+        # The client that owns the mock would warn that it has no server.
+        self.library.rd_kafka_conf_set(settings, b"log_level", b"3", error, ctypes.c_size_t(len(error)))
+        owner = self.library.rd_kafka_new(0, settings, error, ctypes.c_size_t(len(error)))
+        self.cluster = ctypes.c_void_p(self.library.rd_kafka_mock_cluster_new(ctypes.c_void_p(owner), 1))
+        self.address = self.library.rd_kafka_mock_cluster_bootstraps(self.cluster).decode()
+
+    def topic(self, name: str) -> None:
+        assert self.library.rd_kafka_mock_topic_create(self.cluster, name.encode(), PARTITIONS, 1) == 0
+
+    def down(self) -> None:
+        assert self.library.rd_kafka_mock_broker_set_down(self.cluster, BROKER_ID) == 0
+
+    def up(self) -> None:
+        assert self.library.rd_kafka_mock_broker_set_up(self.cluster, BROKER_ID) == 0
+
+    def fail(self, *codes: str) -> None:
+        errors = (ctypes.c_int * len(codes))(*map(int, codes))
+        self.library.rd_kafka_mock_push_request_errors_array(self.cluster, PRODUCE, ctypes.c_size_t(len(codes)), errors)
+
+    def deny(self, name: str, code: str) -> None:
+        self.library.rd_kafka_mock_topic_set_error(self.cluster, name.encode(), int(code))
+
+
+class External:
+    def __init__(self, address: str, pid: str = "") -> None:
+        self.address, self.pid, self.is_paused = address, pid, False
+
+    def topic(self, name: str) -> None:
+        admin = AdminClient({"bootstrap.servers": self.address})
+        admin.create_topics([NewTopic(name, PARTITIONS, 1)])[name].result(30)
+
+    def down(self) -> None:
+        assert self.pid.isdigit() and int(self.pid) > 1, "set CIQADAMQ_KAFKA_PID to the process of your server"
+        os.kill(int(self.pid), signal.SIGSTOP)
+        self.is_paused = True
+
+    def up(self) -> None:
+        if self.is_paused:
+            os.kill(int(self.pid), signal.SIGCONT)
+        self.is_paused = False
+
+
+topic, *external = sys.argv[1:]
+server = External(*external) if external else Mock()
+server.topic(topic)
+print(server.address, flush=True)
+for line in sys.stdin:
+    command, *args = line.split()
+    getattr(server, command)(*args)
+    print(flush=True)
+if external:
+    server.up()
