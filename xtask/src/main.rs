@@ -16,6 +16,7 @@ mod features;
 mod fuzz;
 mod haproxy;
 mod image;
+mod kafka;
 mod licences;
 mod lint;
 mod notices;
@@ -93,6 +94,8 @@ enum Task {
     PerfAmqp(rabbitmq::MeasureAmqp),
     /// Measure 1,000 logins through a slow HTTP authentication service, beside a real RabbitMQ
     PerfAuthHttp(rabbitmq::Server),
+    /// Measure both Kafka bridges on librdkafka's mock, alone or beside those of another binary
+    PerfKafka(kafka::Measure),
     /// The same as `test --with-checks`
     Ci {
         /// Run the API check, the simulations and the fuzzers even if their code is that of the last release
@@ -167,6 +170,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
         Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
         Task::PerfAuthHttp(server) => rabbitmq::measure_auth_http(&server),
+        Task::PerfKafka(args) => kafka::measure(&args),
         Task::Ci { everything } => test::run(&test::Args::ci(everything)),
         Task::Perf(args) => perf::run("perf", &args),
         Task::PerfResources(args) => perf::run("perf-resources", &args),

@@ -106,6 +106,11 @@ fn e2e_tests(filters: &[&str], is_benchmark: bool) -> anyhow::Result<Command> {
         None if is_benchmark => build_benchmark_broker()?,
         None => build_broker()?,
     };
+    e2e_tests_of(broker, filters)
+}
+
+/// Runs end-to-end tests, also ignored ones, against this broker, and shows their output.
+pub fn e2e_tests_of(broker: PathBuf, filters: &[&str]) -> anyhow::Result<Command> {
     let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "e2e"])?;
     tests.args(SHIPPED_FEATURES).arg("--");
     tests.args(filters).args(["--include-ignored", "--nocapture", "--test-threads=1"]).env("CIQADAMQ_BIN", broker);

@@ -14,7 +14,8 @@ use crate::requirements::Setup;
 use crate::targets::Selection;
 
 /// Ignored tests that check nothing: entry points of child processes, and benchmarks.
-const NOT_CHECKS: [&str; 6] = [
+const NOT_CHECKS: [&str; 7] = [
+    "kafka::benchmark::",
     "rabbitmq::live::",
     "rabbitmq::benchmark::",
     "::process_that_",

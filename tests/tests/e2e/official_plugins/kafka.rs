@@ -1,5 +1,6 @@
 //! The Kafka bridges with their sample files. The server is librdkafka's mock cluster, unless `CIQADAMQ_KAFKA_SERVER` names one.
 
+mod benchmark;
 mod egress;
 mod failover;
 mod ingress;
