@@ -486,8 +486,10 @@ tests:
   - name: a node nears its limits of memory and open files after 10 minutes
     interval: 1m
     input_series:
-      - series: ciqadamq_memory_bytes
+      - series: ciqadamq_memory_used_bytes
         values: 500+0x10 950+0x10
+      - series: ciqadamq_memory_alarm
+        values: 0+0x17 1 0+0x2
       - series: ciqadamq_memory_limit_bytes
         values: 1000+0x21
       - series: ciqadamq_open_files
@@ -506,6 +508,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="CiqadamqMemoryHigh"}', value: 1}
+          - {labels: '{alertname="CiqadamqMemoryAlarm"}', value: 1}
           - {labels: '{alertname="CiqadamqOpenFilesHigh"}', value: 1}
           - {labels: '{alertname="CiqadamqQueuesShed"}', value: 1}
           - {labels: '{alertname="CiqadamqNodeAtLimit"}', value: 1}

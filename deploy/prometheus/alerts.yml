@@ -106,11 +106,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a user change"
       - alert: CiqadamqMemoryHigh
-        # Queues are shed from 0.75 on, and clients are refused from 0.9 on.
-        expr: ciqadamq_memory_bytes / (ciqadamq_memory_limit_bytes > 0) > 0.7
+        # Queues are shed from 0.75 on, and publishers are paused from 0.9 on.
+        expr: ciqadamq_memory_used_bytes / (ciqadamq_memory_limit_bytes > 0) > 0.7
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+      - alert: CiqadamqMemoryAlarm
+        # The alarm comes and goes while consumers are only a little too slow.
+        expr: max_over_time(ciqadamq_memory_alarm[5m]) == 1
+        annotations:
+          summary: "{{ $labels.instance }} pauses its publishers for lack of memory; start the consumers or purge queues"
       - alert: CiqadamqOpenFilesHigh
         expr: ciqadamq_open_files / (ciqadamq_open_files_limit > 0) > 0.8
         for: 5m

@@ -168,8 +168,12 @@ impl Broker {
 
     /// Resident memory, where the system tells it in a file.
     pub fn resident_kb(&self) -> Option<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
+        self.status_kb("VmRSS:")
+    }
+
+    /// The highest resident memory so far.
+    pub fn peak_kb(&self) -> Option<u64> {
+        self.status_kb("VmHWM:")
     }
 
     /// Where a link leads.
@@ -318,6 +322,11 @@ impl Broker {
         command(self.dir.path()).args(args).envs(env).stdin(Stdio::null()).output().unwrap()
     }
 
+    fn status_kb(&self, label: &str) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
+        status.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+    }
+
     fn log_path(&self) -> PathBuf {
         self.dir.path().join("broker.log")
     }
@@ -355,6 +364,10 @@ impl Broker {
         #[cfg(unix)]
         if let Some(limit) = self.options.open_files {
             limit_open_files(&mut command, limit);
+        }
+        #[cfg(unix)]
+        if let Some(members) = &self.options.cgroup_members {
+            join_cgroup(&mut command, members);
         }
         self.child = Some(command.spawn().map_err(|e| format!("the broker cannot be started: {e}"))?);
         Ok(from)
@@ -484,6 +497,16 @@ fn limit_open_files(command: &mut Command, limit: u64) {
     let lower = move || Ok(setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum: Some(limit) })?);
     // SAFETY: the closure makes one system call, and neither allocates nor locks.
     unsafe { command.pre_exec(lower) };
+}
+
+#[cfg(unix)]
+fn join_cgroup(command: &mut Command, members: &Path) {
+    use std::io::Write as _;
+    use std::os::unix::process::CommandExt as _;
+
+    let mut members = File::options().write(true).open(members).unwrap();
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(move || members.write_all(b"0")) };
 }
 
 fn command_for(binary: PathBuf, dir: &Path) -> Command {

@@ -12,6 +12,7 @@
 //! | [`Detour`] | a way to a port that can be closed without a word |
 //! | [`slow_link`] | a way to a port with a limited rate |
 //! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
+//! | [`Cgroup`] | a memory limit that the kernel enforces |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
@@ -24,6 +25,7 @@
 
 pub mod amqp;
 mod broker;
+mod cgroup;
 mod cluster;
 #[cfg(unix)]
 pub mod damage;
@@ -49,6 +51,7 @@ mod wait;
 mod watcher;
 
 pub use broker::{Account, Broker, Exit, Signal, command, random_token};
+pub use cgroup::Cgroup;
 pub use cluster::{Cluster, Partition, Role};
 pub use detour::Detour;
 pub use haproxy::{Front, Haproxy, SOURCE as HAPROXY_SOURCE};

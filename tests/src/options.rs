@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use crate::Cgroup;
 
 /// A value as it stands in TOML.
 #[derive(Debug, Clone)]
@@ -51,6 +54,7 @@ pub struct BrokerOptions {
     pub(crate) own_token: bool,
     pub(crate) outside_token: Option<String>,
     pub(crate) uid: Option<u32>,
+    pub(crate) cgroup_members: Option<PathBuf>,
     #[cfg(unix)]
     pub(crate) open_files: Option<u64>,
 }
@@ -108,6 +112,13 @@ impl BrokerOptions {
     #[must_use]
     pub fn open_files(mut self, limit: u64) -> Self {
         self.open_files = Some(limit);
+        self
+    }
+
+    /// Starts the process in this cgroup.
+    #[must_use]
+    pub fn cgroup(mut self, cgroup: &Cgroup) -> Self {
+        self.cgroup_members = Some(cgroup.members_file());
         self
     }
 

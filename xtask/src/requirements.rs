@@ -98,6 +98,9 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         &[
             "shares::what_is_too_large_for_a_member_leaves_nothing",
             "wills::a_client_that_comes_and_goes_leaves_nothing_",
+            "memory::alarm::",
+            "memory::receivers::",
+            "memory::stalled::",
         ],
     ),
 ];
@@ -110,6 +113,7 @@ const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::KAFKA_CLIENT), &[KAFKA_TESTS]),
     (Requirement::Programs(&["cmake", "openssl"]), &[KAFKA_TESTS]),
     (Requirement::Probe(procfs), &["listings::page_cost_"]),
+    (Requirement::Probe(memory_cgroup), &["in_a_cgroup"]),
 ];
 
 enum Requirement {
@@ -213,6 +217,15 @@ fn bearssl() -> anyhow::Result<()> {
     let has_header = is_there(program("cc")?.args(["-E", "-include", "bearssl.h", "-x", "c", "/dev/null"]));
     ensure!(has_header, "BearSSL is not installed (Debian's libbearssl-dev)");
     Ok(())
+}
+
+/// Version 2 lets no cgroup with processes give its children a memory limit.
+fn memory_cgroup() -> anyhow::Result<()> {
+    const NEEDS: &str = "cannot create a memory cgroup (needs root and cgroup v1)";
+    let groups = fs::read_to_string("/proc/self/cgroup").context(NEEDS)?;
+    let (_, own) = groups.lines().find_map(|line| line.split_once(":memory:")).context(NEEDS)?;
+    let dir = format!("/sys/fs/cgroup/memory{own}/ciqadamq-probe-{}", std::process::id());
+    fs::create_dir(&dir).and_then(|()| fs::remove_dir(&dir)).context(NEEDS)
 }
 
 fn procfs() -> anyhow::Result<()> {

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use ciqadamq_config::{Config, settings};
 use ciqadamq_connection::Connections;
 use ciqadamq_core::{Condition, Health};
-use ciqadamq_resources::memory::{MemoryLimit, resident_bytes};
+use ciqadamq_resources::memory::{Limits, MemoryLimit};
 use ciqadamq_resources::{Usage, files};
 use ciqadamq_session_log::LogConfig;
 use prometheus::{IntCounter, Registry};
 use tracing::{info, warn};
 
-use super::pressure::{Pressure, Verdict};
+use super::pressure::{Pressure, Sample};
 
-/// The period of all measurements but that of the resident memory.
+/// The period of all measurements but that of the used memory.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 /// Counting many files is slow on older kernels. The period then grows to this multiple of a survey's time.
 const SURVEY_COST_RATIO: u32 = 100;
@@ -32,6 +32,8 @@ struct Monitor {
     health: Arc<Health>,
     store: LogConfig,
     memory_limit: MemoryLimit,
+    /// As of the last survey.
+    limits: Limits,
     pressure: Pressure,
     shed: IntCounter,
     next_survey: Instant,
@@ -49,6 +51,7 @@ pub fn start(
         health,
         store: settings::session_log(config),
         memory_limit: MemoryLimit::find(config.limits.memory_bytes),
+        limits: Limits::default(),
         pressure: Pressure::default(),
         shed: super::metrics::register(registry)?,
         next_survey: Instant::now(),
@@ -74,15 +77,28 @@ impl Monitor {
             self.survey(&mut usage);
             self.next_survey = now + (now.elapsed() * SURVEY_COST_RATIO).clamp(SURVEY_EVERY, SURVEY_EVERY_MAX);
         }
-        usage.memory_bytes = resident_bytes().unwrap_or(usage.memory_bytes);
-        let verdict: Verdict = self.pressure.review(usage.memory_bytes, usage.memory_bytes_max, now);
-        usage.has_memory_alarm = verdict.refuses_clients;
+        usage.memory_bytes = self.limits.used_bytes(usage.open_files).unwrap_or(usage.memory_bytes);
+        let sample = Sample {
+            used_bytes: usage.memory_bytes,
+            limit_bytes: usage.memory_bytes_max,
+            buffered_bytes: self.connections.buffered_bytes() as u64,
+            connections: self.connections.count() as u64,
+        };
+        let verdict = self.pressure.review(sample, now);
+        usage.has_memory_alarm = verdict.has_alarm;
+        usage.refuses_clients = verdict.refuses_clients;
+        self.connections.set_memory_alarm(verdict.has_alarm);
         usage.publish();
+        let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
+        self.shed.inc_by(self.connections.limit_buffers(buffered_bytes_max) as u64);
         if let Some(excess_bytes) = verdict.excess_bytes {
             self.shed.inc_by(self.connections.shed_queues(excess_bytes as usize, verdict.kept_bytes as usize) as u64);
         }
         if usage.has_memory_alarm != before.has_memory_alarm {
-            self.report("memory", usage.has_memory_alarm, usage.memory_bytes, usage.memory_bytes_max);
+            self.report_alarm(usage);
+        }
+        if usage.refuses_clients != before.refuses_clients {
+            self.report("memory", usage.refuses_clients, usage.memory_bytes, usage.memory_bytes_max);
         }
         if usage.has_file_alarm() != before.has_file_alarm() {
             self.report("open-files", usage.has_file_alarm(), usage.open_files, usage.open_files_max);
@@ -91,14 +107,27 @@ impl Monitor {
     }
 
     /// A figure that cannot be read keeps its value.
-    fn survey(&self, usage: &mut Usage) {
-        usage.memory_bytes_max = self.memory_limit.bytes().unwrap_or(usage.memory_bytes_max);
+    fn survey(&mut self, usage: &mut Usage) {
+        self.limits = self.memory_limit.read();
+        usage.memory_bytes_max = self.limits.lowest_bytes().unwrap_or(usage.memory_bytes_max);
         usage.open_files = files::count().unwrap_or(usage.open_files);
         usage.open_files_max = files::limits().map_or(usage.open_files_max, |limits| limits.soft);
         // In memory mode, only the data directory above the store's exists.
         if let Some(free) = self.store.path.ancestors().find_map(|dir| fs2::available_space(dir).ok()) {
             usage.disk_free_bytes = free;
             usage.disk_reserve_bytes = self.store.reserve_bytes;
+        }
+    }
+
+    /// The node stays ready, because its consumers must reach it.
+    fn report_alarm(&self, usage: Usage) {
+        let (used, limit) = (usage.memory_bytes, usage.memory_bytes_max);
+        if usage.has_memory_alarm {
+            warn!(used, limit, "memory alarm: publishers are paused; consume or purge queues, or add memory");
+            self.health.set("memory-alarm", Condition::Degraded("near the limit; publishers are paused".into()));
+        } else {
+            info!(used, limit, "the memory alarm has ended; publishers continue");
+            self.health.remove("memory-alarm");
         }
     }
 

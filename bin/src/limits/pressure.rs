@@ -1,13 +1,25 @@
-//! Decides from the resident memory when to shed queues and when to refuse clients. It reads no clock.
+//! Decides from the used memory when to shed queues, pause publishers and refuse clients. It reads no clock.
 
 use std::time::{Duration, Instant};
+
+use ciqadamq_resources::memory::CONNECTION_BYTES;
 
 const SHED_FROM_PERCENT: u64 = 75;
 const SHED_TO_PERCENT: u64 = 60;
 /// Queues may always take this much. Memory that something else holds must not cost every client its connection.
 const KEPT_PERCENT: u64 = 6;
-const REFUSE_FROM_PERCENT: u64 = 90;
-const REFUSE_TO_PERCENT: u64 = 85;
+/// The connections' buffers may fill the memory up to here, within the next two limits on their own size.
+const BUFFER_TO_PERCENT: u64 = 80;
+const BUFFERS_MIN_PERCENT: u64 = 4;
+const BUFFERS_MAX_PERCENT: u64 = 25;
+/// From here on, further connections get only [`LATE_CLIENTS_PERCENT`]. That lets the consumers in, and keeps a flood of
+/// connections from raising the alarm.
+const CAP_CLIENTS_FROM_PERCENT: u64 = 85;
+const LATE_CLIENTS_PERCENT: u64 = 1;
+const ALARM_FROM_PERCENT: u64 = 90;
+/// Above the memory that connections alone can take, so that they cannot keep the alarm on.
+const ALARM_TO_PERCENT: u64 = 88;
+const REFUSE_ALL_FROM_PERCENT: u64 = 97;
 /// The allocator takes this long to return freed memory. Until then, only further growth is a reason to shed again.
 const RELEASE_TIME: Duration = Duration::from_secs(2);
 /// The fastest growth that the measurements must keep up with.
@@ -15,13 +27,27 @@ const GROWTH_BYTES_PER_MILLI: u64 = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Pressure {
-    refuses_clients: bool,
-    /// The time and the resident memory of the last shedding.
+    has_alarm: bool,
+    connections_max: Option<u64>,
+    /// The time and the used memory of the last shedding.
     last_shed: Option<(Instant, u64)>,
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct Sample {
+    pub(super) used_bytes: u64,
+    /// 0 is no limit.
+    pub(super) limit_bytes: u64,
+    /// The part of the used memory that is in the connections' buffers.
+    pub(super) buffered_bytes: u64,
+    pub(super) connections: u64,
+}
+
 pub(super) struct Verdict {
+    /// Publishers must pause.
+    pub(super) has_alarm: bool,
     pub(super) refuses_clients: bool,
+    pub(super) buffered_bytes_max: u64,
     /// The memory that queues must free now.
     pub(super) excess_bytes: Option<u64>,
     /// The memory that they may keep in any case.
@@ -31,23 +57,34 @@ pub(super) struct Verdict {
 }
 
 impl Pressure {
-    /// A `limit` of 0 is no limit.
-    pub(super) fn review(&mut self, resident: u64, limit: u64, now: Instant) -> Verdict {
-        let limit: u64 = if limit == 0 { u64::MAX } else { limit };
-        let percent: u64 = limit / 100;
-        let refuse_at: u64 = if self.refuses_clients { REFUSE_TO_PERCENT } else { REFUSE_FROM_PERCENT };
-        self.refuses_clients = resident > refuse_at * percent;
-        let awaits_release: bool =
-            self.last_shed.is_some_and(|(at, before)| now - at < RELEASE_TIME && resident <= before + percent);
-        let sheds: bool = resident > SHED_FROM_PERCENT * percent && !awaits_release;
+    pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Verdict {
+        let Sample { used_bytes: used, limit_bytes, buffered_bytes, connections } = sample;
+        let limit = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
+        let percent = limit / 100;
+
+        let alarm_percent = if self.has_alarm { ALARM_TO_PERCENT } else { ALARM_FROM_PERCENT };
+        self.has_alarm = used > alarm_percent * percent;
+
+        let late_clients = LATE_CLIENTS_PERCENT * percent / CONNECTION_BYTES;
+        let caps_clients = used > CAP_CLIENTS_FROM_PERCENT * percent;
+        self.connections_max = caps_clients.then(|| self.connections_max.unwrap_or(connections + late_clients));
+        let is_at_cap = self.connections_max.is_some_and(|max| connections >= max);
+
+        let awaits_release =
+            self.last_shed.is_some_and(|(at, before)| now - at < RELEASE_TIME && used <= before + percent);
+        let sheds = used > SHED_FROM_PERCENT * percent && !awaits_release;
         if sheds {
-            self.last_shed = Some((now, resident));
+            self.last_shed = Some((now, used));
         }
+
+        let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(buffered_bytes));
         Verdict {
-            refuses_clients: self.refuses_clients,
-            excess_bytes: sheds.then(|| resident - SHED_TO_PERCENT * percent),
+            has_alarm: self.has_alarm,
+            refuses_clients: is_at_cap || used > REFUSE_ALL_FROM_PERCENT * percent,
+            buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
+            excess_bytes: sheds.then(|| used - SHED_TO_PERCENT * percent),
             kept_bytes: KEPT_PERCENT * percent,
-            pause: Duration::from_millis((limit.saturating_sub(resident) / GROWTH_BYTES_PER_MILLI).clamp(10, 1000)),
+            pause: Duration::from_millis((limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI).clamp(10, 1000)),
         }
     }
 }
@@ -56,20 +93,52 @@ impl Pressure {
 mod tests {
     use super::*;
 
+    const MB: u64 = 1_000_000;
+
+    /// A node with a limit of 1,000 MB.
+    fn using(megabytes: u64) -> Sample {
+        Sample { used_bytes: megabytes * MB, limit_bytes: 1000 * MB, buffered_bytes: 0, connections: 0 }
+    }
+
     #[test]
     fn queues_are_shed_again_only_after_growth_or_a_pause() {
         let mut pressure = Pressure::default();
         let start = Instant::now();
         let excess = [(0, 750), (0, 760), (1, 765), (1, 780), (2, 780), (3, 780)]
-            .map(|(secs, resident)| pressure.review(resident, 1000, start + Duration::from_secs(secs)).excess_bytes);
-        assert_eq!(excess, [None, Some(160), None, Some(180), None, Some(180)]);
+            .map(|(secs, used)| pressure.review(using(used), start + Duration::from_secs(secs)).excess_bytes);
+        assert_eq!(excess, [None, Some(160 * MB), None, Some(180 * MB), None, Some(180 * MB)]);
     }
 
     #[test]
-    fn clients_are_refused_until_the_memory_has_clearly_fallen() {
+    fn the_alarm_lasts_until_the_memory_has_clearly_fallen_and_lets_clients_in() {
         let mut pressure = Pressure::default();
-        let refuses = [890, 910, 860, 840].map(|bytes| pressure.review(bytes, 1000, Instant::now()).refuses_clients);
-        assert_eq!(refuses, [false, true, true, false]);
-        assert!(!pressure.review(1 << 40, 0, Instant::now()).refuses_clients);
+        let verdicts = [890, 910, 890, 870].map(|used| pressure.review(using(used), Instant::now()));
+        assert!(verdicts.iter().all(|verdict| !verdict.refuses_clients));
+        assert_eq!(verdicts.map(|verdict| verdict.has_alarm), [false, true, true, false]);
+        assert!(pressure.review(using(980), Instant::now()).refuses_clients);
+        let unlimited = pressure.review(Sample { limit_bytes: 0, ..using(1 << 20) }, Instant::now());
+        assert!(!unlimited.has_alarm && !unlimited.refuses_clients);
+    }
+
+    #[test]
+    fn a_flood_of_connections_is_refused_before_it_raises_the_alarm() {
+        let mut pressure = Pressure::default();
+        let mut sample = using(100);
+        while !pressure.review(sample, Instant::now()).refuses_clients {
+            sample.connections += 1;
+            sample.used_bytes += CONNECTION_BYTES;
+        }
+        assert_eq!(sample.used_bytes / MB, 860);
+        sample.connections -= 1;
+        assert!(!pressure.review(sample, Instant::now()).refuses_clients);
+    }
+
+    #[test]
+    fn buffers_get_the_memory_that_is_left_within_their_limits() {
+        let budgets = [(100, 0), (700, 0), (750, 50), (950, 10)].map(|(used, buffered)| {
+            let sample = Sample { buffered_bytes: buffered * MB, ..using(used) };
+            Pressure::default().review(sample, Instant::now()).buffered_bytes_max / MB
+        });
+        assert_eq!(budgets, [250, 100, 100, 40]);
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn unused(running: impl IntoIterator<Item: AsRef<str>>, rewrites_topi
         Some(plugin) => info!(plugin = plugin.as_ref(), "all hooks fire for each message"),
         None => unused.delivery = true,
     }
+    unused.undelivered = unused.delivery;
     unused.publish = unused.delivery && !rewrites_topics;
     unused
 }
@@ -48,6 +49,7 @@ mod tests {
     fn a_plugin_that_is_not_listed_gets_every_hook() {
         let skipped = |running: &[&str], rewrites_topics| {
             let unused = unused(running, rewrites_topics);
+            assert_eq!(unused.undelivered, unused.delivery);
             (unused.delivery, unused.publish)
         };
         assert_eq!(skipped(&["ciqadamq-auth", "ciqadamq-rabbitmq"], false), (true, true));

@@ -33,6 +33,8 @@ use crate::{mapping, socket};
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// Events after which the task sees to its output and lets other tasks run.
 const TURN: usize = 256;
+/// The kernel would otherwise queue megabytes for a consumer that has stopped reading.
+const KERNEL_BYTES_MAX: usize = 256 * 1024;
 const UNAVAILABLE: &str =
     "logins are throttled, or the broker or its authentication service is not ready; try again later";
 
@@ -52,6 +54,10 @@ struct Client {
     timeout_check: Option<Pin<Box<Sleep>>>,
     /// The state machine may have further events.
     has_input: bool,
+    /// The socket has not taken all output.
+    is_full: bool,
+    /// A message that waits for the end of a memory alarm. No input is taken meanwhile.
+    blocked: Option<Box<Published>>,
 }
 
 /// How the loop of a connection ends.
@@ -71,6 +77,8 @@ struct Work {
 }
 
 pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .. }: Accepted) {
+    // Without the limit, a slow consumer only takes more memory.
+    stream.limit_unsent_bytes(KERNEL_BYTES_MAX).ok();
     let config = &server.config;
     let name_prefix = format!("amq.gen-{:024x}", rand::random::<u128>() >> 32);
     let reply_prefix = format!("{DIRECT_REPLY_TO}.{:032x}-", rand::random::<u128>());
@@ -94,6 +102,8 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         session: None,
         timeout_check: None,
         has_input: false,
+        is_full: false,
+        blocked: None,
     };
     // A hook that panics must not leave the session attached.
     let end = AssertUnwindSafe(client.run()).catch_unwind().await;
@@ -120,6 +130,12 @@ impl Client {
         if work.has_progress {
             self.progress().await;
         }
+        if self.can_unblock()
+            && let Some(published) = self.blocked.take()
+        {
+            self.amqp.announce_blocked(false);
+            self.publish(*published).await;
+        }
         let mut events = 0;
         while self.has_input && self.may_take_input() && events < TURN {
             match self.amqp.poll_event() {
@@ -128,7 +144,7 @@ impl Client {
             }
             events += 1;
         }
-        if self.amqp.may_deliver() {
+        if self.may_deliver() {
             let deliveries = self.amqp.next_deliveries();
             self.deliver(deliveries).await;
         }
@@ -148,15 +164,18 @@ impl Client {
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Work>> {
         // What has arrived is still handled after a failed write, and the end of the input follows.
-        let write_error = match socket::poll_write(&mut self.stream, &mut self.amqp, cx) {
+        let written = socket::poll_write(&mut self.stream, &mut self.amqp, cx);
+        self.is_full = written.is_pending();
+        let write_error = match written {
             Poll::Ready(Err(error)) => Some(error),
             _ => None,
         };
+        self.count_buffers();
         let may_read = self.may_take_input();
         if may_read && !self.has_input {
             self.has_input = socket::poll_read(&mut self.stream, &mut self.amqp, cx)?.is_ready();
         }
-        if let Some(error) = write_error.filter(|_| !self.amqp.has_room()) {
+        if let Some(error) = write_error.filter(|_| !self.amqp.has_room() || self.blocked.is_some()) {
             return Poll::Ready(Err(error));
         }
         let work = Work {
@@ -165,8 +184,31 @@ impl Client {
             is_timeout_check_due: self.timeout_check.take_if(|timer| timer.poll_unpin(cx).is_ready()).is_some(),
         };
         let is_due = work.is_timer_due || work.is_timeout_check_due;
-        let has_work = work.has_progress || is_due || (may_read && self.has_input) || self.amqp.may_deliver();
+        let has_input = (may_read && self.has_input) || self.can_unblock();
+        let has_work = work.has_progress || is_due || has_input || self.may_deliver();
         if has_work { Poll::Ready(Ok(work)) } else { Poll::Pending }
+    }
+
+    fn count_buffers(&mut self) {
+        let Some(session) = &mut self.session else { return };
+        let in_kernel = if self.is_full { self.stream.unsent_bytes().unwrap_or(0) } else { 0 };
+        let blocked = self.blocked.as_ref().map_or(0, |published| published.body.len());
+        session.set_buffered(self.amqp.buffer_bytes() + in_kernel + blocked);
+    }
+
+    /// A message is read from the store only when the socket and the node's memory have room for it.
+    fn may_deliver(&mut self) -> bool {
+        let Some(session) = self.session.as_ref().filter(|_| !self.is_full) else { return false };
+        self.amqp.limit_deliveries(session.read_bytes_max());
+        self.amqp.may_deliver()
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.is_blocked())
+    }
+
+    fn can_unblock(&self) -> bool {
+        self.blocked.is_some() && self.amqp.is_running() && !self.is_blocked()
     }
 
     fn may_take_input(&self) -> bool {
@@ -174,7 +216,7 @@ impl Client {
     }
 
     fn is_held_back(&self) -> bool {
-        self.session.as_ref().is_some_and(|session| !session.can_publish())
+        self.blocked.is_some() || self.session.as_ref().is_some_and(|session| !session.can_publish())
     }
 
     fn on_timer(&mut self) -> Result<(), End> {
@@ -190,7 +232,7 @@ impl Client {
 
     /// The time does not count while the broker reads no acknowledgements.
     fn check_timeouts(&mut self) {
-        let Some(session) = self.session.as_ref().filter(|session| session.can_publish()) else { return };
+        let Some(session) = self.session.as_ref().filter(|_| !self.is_held_back()) else { return };
         let default: Option<u64> = self.server.config.consumer_timeout_millis;
         self.amqp.check_timeouts(|queue| session.consumer_timeout_millis(queue).or(default));
         // Closing a channel leaves work for the broker.
@@ -207,6 +249,10 @@ impl Client {
             Event::Open { vhost } => self.open(&vhost),
             Event::Exchange(call) => self.exchange_call(*call).await,
             Event::Request(request) => self.request(request).await,
+            Event::Publish(published) if self.is_blocked() => {
+                self.amqp.announce_blocked(true);
+                self.blocked = Some(published);
+            }
             Event::Publish(published) => self.publish(*published).await,
             Event::Close => return Err(End::Requested),
         }
@@ -456,7 +502,10 @@ impl Client {
             End::Lost(_) => return,
         }
         // The client may be gone, or may never respond.
-        let _ = timeout(CLOSE_WAIT, self.complete_close()).await;
+        if timeout(CLOSE_WAIT, self.complete_close()).await.is_err() && !self.amqp.output().is_empty() {
+            // Without the reset, the kernel only frees its queue later.
+            self.stream.reset_on_drop().ok();
+        }
     }
 
     async fn complete_close(&mut self) -> io::Result<()> {

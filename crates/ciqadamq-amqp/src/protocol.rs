@@ -103,6 +103,10 @@ pub(crate) struct Connection {
     silent_ticks: u32,
     /// The client understands a `basic.cancel` from the server.
     takes_cancel: bool,
+    /// The same for `connection.blocked`.
+    takes_blocked: bool,
+    /// A larger message is not delivered now.
+    delivery_bytes_max: u32,
     channels: BTreeMap<u16, Channel>,
     /// Numbers channels, consumers and generated names.
     serial: u64,
@@ -127,6 +131,8 @@ impl Connection {
             heartbeat_secs: 0,
             silent_ticks: 0,
             takes_cancel: false,
+            takes_blocked: false,
+            delivery_bytes_max: u32::MAX,
             channels: BTreeMap::new(),
             serial: 0,
             tasks: VecDeque::new(),
@@ -185,6 +191,21 @@ impl Connection {
 
     pub(crate) fn written(&mut self, len: usize) {
         self.output.advance(len);
+    }
+
+    /// The memory of the input, the output and the incomplete messages.
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.input.capacity() + self.output.capacity() + self.partial_bytes
+    }
+
+    /// Tells the client that the broker has stopped reading for lack of memory, or reads again.
+    pub(crate) fn announce_blocked(&mut self, is_blocked: bool) {
+        if self.takes_blocked && self.is_running() {
+            self.send_connection(match is_blocked {
+                true => connection::AMQPMethod::Blocked(connection::Blocked { reason: "low on memory".into() }),
+                false => connection::AMQPMethod::Unblocked(connection::Unblocked {}),
+            });
+        }
     }
 
     /// Takes the broker's news.

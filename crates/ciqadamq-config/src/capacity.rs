@@ -1,5 +1,6 @@
 //! The memory and the disk space that a full session store takes. `docs/operating/sizing.md` explains the figures.
 
+use ciqadamq_resources::memory::CONNECTION_BYTES;
 use ciqadamq_session_log::{Durability, LogConfig};
 
 /// The memory of a stored message, and of each queue's entry for it. Both allow for messages that wait far apart.
@@ -29,9 +30,10 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
     let mut text = format!(
         "store: up to {messages:.0} messages{cause}\n  \
          peak memory: {} if each message waits for three devices, and up to {} with more devices\n  \
-         add 100 MB for the node, 3 kB for each session, and 8 kB for each connection",
+         add 100 MB for the node, 3 kB for each session, and {} kB for each connection",
         show_bytes(store.memory(usual_entries)),
         show_bytes(store.memory(most_entries)),
+        CONNECTION_BYTES / 1000,
     );
     if log.durability != Durability::Memory {
         // Files may be half garbage, and a node that catches up receives all messages beside its own.
@@ -93,6 +95,7 @@ mod tests {
         let text = describe(&log, true).unwrap();
         assert!(text.starts_with("store: up to 10000000 messages\n"), "{text}");
         assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 2.8 GB with"), "{text}");
+        assert!(text.contains("and 12 kB for each connection"), "{text}");
         assert!(text.contains("disk: up to 12.1 GB on a single node"), "{text}");
 
         log.durability = Durability::Memory;

@@ -1,6 +1,6 @@
 //! Warns of settings that do not fit the process's limits of memory and open files.
 
-use ciqadamq_resources::memory::MemoryLimit;
+use ciqadamq_resources::memory::{CONNECTION_BYTES, MemoryLimit};
 use ciqadamq_resources::{Caller, files};
 
 use crate::capacity::{show_bytes, usual_memory};
@@ -9,7 +9,6 @@ use crate::{Config, settings};
 /// A lower limit is worth a warning even without `mqtt.max_connections`.
 const OPEN_FILES_LOW: u64 = 4096;
 const NODE_MEMORY: f64 = 100e6;
-const CONNECTION_MEMORY: f64 = 8e3;
 
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let memory: Option<u64> = MemoryLimit::find(config.limits.memory_bytes).bytes();
@@ -25,7 +24,7 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
     if config.limits.memory_bytes > limit {
         warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
     }
-    let connections: f64 = config.mqtt.max_connections as f64 * CONNECTION_MEMORY;
+    let connections: f64 = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
     let needed: f64 = NODE_MEMORY + connections + usual_memory(&settings::session_log(config));
     if needed > limit as f64 {
         warnings.push(format!(
@@ -65,6 +64,7 @@ mod tests {
         config.mqtt.max_connections = 100_000;
         config.limits.memory_bytes = 2 << 30;
         assert_eq!(memory_warnings(&config, 1 << 30).len(), 2);
+        assert!(memory_warnings(&config, 1 << 30)[1].contains("needs about 1.6 GB"));
         assert!(file_warning(&config, 100_000).is_some() && file_warning(&config, 101_000).is_none());
     }
 }

@@ -21,7 +21,7 @@ use ciqadamq_core::{
     QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement, StoredMessage, excerpt,
 };
 use ciqadamq_protocol::code;
-use ciqadamq_session_state::ShareId;
+use ciqadamq_session_state::{Delivery, ShareId};
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::{Publish, QoS, Subscribe};
@@ -37,7 +37,6 @@ use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
 use crate::publish::{Envelope, Pipeline};
 use crate::replica::Flush;
-use crate::replica::content::Stored;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
@@ -49,8 +48,8 @@ struct QueueClient {
     is_superuser: bool,
     /// The messages that have no outcome yet.
     pipeline: Pipeline<()>,
-    /// The content of assigned messages that have not been read, by position.
-    unread: BTreeMap<u64, Stored>,
+    /// The assigned messages that have not been read, by position. The log has their content.
+    unread: BTreeMap<u64, Delivery>,
     /// The queues whose deletion it must be told of.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,
@@ -189,7 +188,24 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn provenance(&self, position: u64) -> Provenance {
-        self.unread.get(&position).map(|stored| stored.delivery.provenance()).unwrap_or_default()
+        self.unread.get(&position).map(Delivery::provenance).unwrap_or_default()
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.broker.env().memory().pauses(&self.session.mailbox)
+    }
+
+    fn read_bytes_max(&self) -> u32 {
+        let memory = self.broker.env().memory();
+        let bytes_max = memory.message_bytes_max();
+        if !self.unread.is_empty() && bytes_max < u32::MAX {
+            memory.signal_when_there_is_room(&self.session.mailbox);
+        }
+        bytes_max
+    }
+
+    fn set_buffered(&mut self, bytes: usize) {
+        self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
     }
 
     fn set_credit(&mut self, queue: u64, limit: u64) {

@@ -89,7 +89,7 @@ impl Broker {
             changed_users,
         ));
         let logins = Logins::new(env.clone(), sessions.clone(), owners.clone(), events.clone());
-        let replay = Replay::new(env.clone(), cluster.clone(), dispatcher.clone());
+        let replay = Replay::new(env.clone(), cluster.clone(), dispatcher.clone(), replica.clone(), retention.clone());
         let subscriptions = Subscriptions::new(
             env.clone(),
             replica.clone(),

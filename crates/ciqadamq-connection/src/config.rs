@@ -48,4 +48,6 @@ pub struct UnusedHooks {
     pub delivery: bool,
     /// MessagePublish for a client's PUBLISH.
     pub publish: bool,
+    /// OfflineInflightMessages, and the message in MessageDropped. That hook still fires, but may get an empty message.
+    pub undelivered: bool,
 }

@@ -29,7 +29,8 @@ use crate::cluster::Cluster;
 use crate::cluster::calls::{self, Calls};
 use crate::cluster::handover::HandoverService;
 use crate::cluster::surveys::{self, Surveys};
-use crate::delivery::{shedding, turns};
+use crate::delivery::shedding::{self, Scope};
+use crate::delivery::turns;
 use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
@@ -253,11 +254,33 @@ impl Connections {
         crate::Bridges::new(self.restored.clone())
     }
 
-    /// Closes the connections with the largest queues in memory, with DISCONNECT 0x97 in MQTT 5, and returns their number.
+    /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
+    /// their number.
     ///
-    /// It stops once they free `excess_bytes`, or the other queues take at most `kept_bytes`. Stored messages stay.
+    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
-        shedding::shed(&self.env, self.sessions.table().all(), excess_bytes, kept_bytes)
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
+    }
+
+    /// The memory in the connections' buffers, including the kernel's send queues of the sockets that are full.
+    pub fn buffered_bytes(&self) -> usize {
+        self.env.memory().buffered_bytes()
+    }
+
+    /// Makes messages above 16 KiB wait while the buffers take more than `bytes_max`. If one waits, this closes slow
+    /// receivers as [`Self::shed_queues`] does, and returns their number.
+    ///
+    /// Call it at least once a second after the first call, because waiting messages continue only here.
+    pub fn limit_buffers(&self, bytes_max: usize) -> usize {
+        let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::Buffers, excess_bytes, 0)
+    }
+
+    /// Pauses the messages of this node's clients, and refuses those of the API. Logins and deliveries go on.
+    ///
+    /// Call it at least once a second after the first call, because paused clients continue only here.
+    pub fn set_memory_alarm(&self, has_alarm: bool) {
+        self.env.memory().set_alarm(has_alarm);
     }
 
     /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.

@@ -2,8 +2,10 @@
 
 pub(crate) mod backlog;
 pub(crate) mod mailbox;
+pub(crate) mod memory;
 pub(crate) mod message;
 pub(crate) mod queue;
+pub(crate) mod retained;
 pub(crate) mod routing;
 pub(crate) mod shedding;
 pub(crate) mod turns;
@@ -24,11 +26,13 @@ use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::message::{Delivery, DropCause, Message, seconds};
 use crate::delivery::queue::{BATCH, Mark};
+use crate::delivery::retained::Cursor;
 use crate::delivery::routing::{Plan, Routed, Routing, Target};
 use crate::env::{Env, guarded};
 use crate::replica::content;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush, Published, Replica};
+use crate::sessions::close::Close;
 
 /// Takes messages to this node's mailboxes and to the other nodes.
 pub(crate) struct Dispatcher {
@@ -236,6 +240,15 @@ impl Dispatcher {
         self.replica.reach(0).await;
         let refused = mailbox.with(|state| self.backlog.insert(&mut state.queue, mark, deliveries));
         self.discard(mailbox, refused, DropCause::Other(Reason::MessageQueueFull)).await;
+    }
+
+    /// The same for the Retained Messages that a cursor reads later. A client with a queue full of cursors is disconnected.
+    pub(crate) async fn insert_cursor(&self, mailbox: &Mailbox, mark: Mark, cursor: Cursor) {
+        // The mailbox then has every retained message that the log had published when the cursor was made.
+        self.replica.reach(0).await;
+        if !mailbox.with(|state| self.backlog.insert_cursor(&mut state.queue, mark, cursor)) {
+            mailbox.request_close(Close::shed());
+        }
     }
 
     /// Tells the hooks about deliveries that have left a connection's queue unsent.

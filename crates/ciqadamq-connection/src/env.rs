@@ -16,6 +16,7 @@ use tracing::warn;
 
 use crate::accounts::Accounts;
 use crate::config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
+use crate::delivery::memory::Memory;
 use crate::delivery::message::Message;
 use crate::engine::plugin_acl::FileAcl;
 use crate::metrics::Metrics;
@@ -38,6 +39,7 @@ pub(crate) struct Env {
     metrics: Arc<Metrics>,
     accounts: Arc<Accounts>,
     recorder: Recorder,
+    memory: Memory,
     log_budget: LineBudgets,
     is_v311_lenient: AtomicBool,
     options: RwLock<ConnectionOptions>,
@@ -52,7 +54,7 @@ pub(crate) struct Env {
 
 impl_send_sync! {
     Env: scx, config, metrics, accounts, recorder, log_budget, is_v311_lenient, options,
-    unused_hooks, publish_check, filter_cache, file_acl, node_names
+    unused_hooks, publish_check, filter_cache, file_acl, node_names, memory
 }
 
 impl Env {
@@ -61,6 +63,7 @@ impl Env {
         Self {
             scx,
             config,
+            memory: Memory::new(metrics.buffered_bytes.clone()),
             metrics,
             accounts: Arc::default(),
             recorder,
@@ -102,6 +105,10 @@ impl Env {
 
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     pub(crate) fn log_budget(&self) -> &LineBudgets {

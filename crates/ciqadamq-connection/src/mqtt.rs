@@ -12,6 +12,7 @@ mod outbound;
 mod pacer;
 mod publish;
 mod responses;
+mod retained;
 mod send;
 mod socket;
 
@@ -56,6 +57,8 @@ pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(1);
 const TAKEOVER_READ: Duration = Duration::from_millis(500);
 /// Unwritten responses at which reading stops, in bytes.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
+/// During a memory alarm, reading stops within a packet at this size.
+const ALARM_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 /// `Err` ends the connection.
 type Flow<T = ()> = Result<T, Box<Close>>;
@@ -150,6 +153,7 @@ impl Client {
     /// Writes and reads what the socket allows. Ready when there is work, with `true` if messages can be sent.
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Flow<bool>> {
         self.socket.flush(cx);
+        self.count_buffers();
         if self.expires_at.is_some_and(|at| at <= Instant::now()) {
             return Poll::Ready(Err(Close::expired()));
         }
@@ -200,6 +204,9 @@ impl Client {
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
+                if is_writable && window.message_bytes_max < u32::MAX && state.queue.has_waiting() {
+                    self.broker.env().memory().signal_when_there_is_room(&self.session.mailbox);
+                }
             }
             (can_send, state.close.clone())
         })
@@ -240,9 +247,9 @@ impl Client {
             return Err(Close::new(code::QUOTA_EXCEEDED, Reason::ConnectReadWriteTimeout));
         }
         if has_passed(keep_alive) {
-            // The client is not silent if the broker is behind with its packets.
+            // The client is not silent if the broker is behind with its packets. A memory alarm may last too long for that.
             let is_behind = self.has_input || self.held.as_ref().is_some_and(|held| !held.has_room());
-            if !is_behind || self.is_output_full() {
+            if !is_behind || self.is_output_full() || self.is_stopped_by_alarm() {
                 return Err(Close::new(code::KEEP_ALIVE_TIMEOUT, Reason::ConnectKeepaliveTimeout));
             }
             self.socket.restart_keep_alive();
@@ -251,11 +258,24 @@ impl Client {
     }
 
     fn may_read(&self) -> bool {
-        self.may_handle() && self.held.as_ref().is_none_or(|held| held.has_room())
+        self.may_handle() && self.held.as_ref().is_none_or(|held| held.has_room()) && !self.is_stopped_by_alarm()
     }
 
     fn has_due_packet(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| held.is_due()) && self.may_handle()
+        let is_paused = |held: &Held| held.awaits_memory() && self.broker.env().memory().pauses(&self.session.mailbox);
+        self.held.as_deref().is_some_and(|held| held.is_due() && !is_paused(held)) && self.may_handle()
+    }
+
+    /// Whether reading must stop until the memory alarm ends. The task is signalled then.
+    fn is_stopped_by_alarm(&self) -> bool {
+        let is_full = self.socket.mqtt.input_bytes() >= ALARM_INPUT_BYTES_MAX
+            || self.held.as_ref().is_some_and(|held| held.awaits_memory() && !held.has_room());
+        is_full && self.broker.env().memory().pauses(&self.session.mailbox)
+    }
+
+    fn count_buffers(&self) {
+        let bytes = self.socket.buffered_bytes() + self.held.as_ref().map_or(0, |held| held.message_bytes());
+        self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
     }
 
     fn may_handle(&self) -> bool {

@@ -106,6 +106,14 @@ impl Stream {
         self.io.limit_unsent_bytes(bytes)
     }
 
+    /// Makes dropping the stream reset the connection. Otherwise the kernel keeps the unsent bytes for minutes.
+    ///
+    /// # Errors
+    /// If the socket refuses the option.
+    pub fn reset_on_drop(&self) -> io::Result<()> {
+        self.io.tcp().map_or(Ok(()), |tcp| tcp.set_zero_linger())
+    }
+
     /// Bytes in the kernel's receive queue. A read can be pending although there are some, until the runtime next polls
     /// for events. `None` on systems other than Linux.
     pub fn unread_bytes(&self) -> Option<usize> {

@@ -14,6 +14,10 @@ impl Buffer {
         &self.bytes[self.consumed..]
     }
 
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     pub fn consume(&mut self, len: usize) {
         if len >= self.pending().len() {
             *self = Self::default();

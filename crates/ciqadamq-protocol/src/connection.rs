@@ -139,6 +139,16 @@ impl Connection {
         !self.input.pending().is_empty()
     }
 
+    /// The size of that input.
+    pub fn input_bytes(&self) -> usize {
+        self.input.pending().len()
+    }
+
+    /// The memory of the input and output buffers. It is 0 while both are empty.
+    pub fn buffer_bytes(&self) -> usize {
+        self.input.capacity() + self.writer.buffer.capacity()
+    }
+
     /// Decodes the next packet.
     ///
     /// Returns `Ok(None)` if more input is needed, between CONNECT and [`accept`](Self::accept), and always after a

@@ -14,12 +14,14 @@ static USAGE: RwLock<Option<Usage>> = RwLock::new(None);
 /// One measurement of the process. A figure that the system does not give is 0.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
-    /// The resident memory.
+    /// The memory that counts against the limit; see [`memory::Limits::used_bytes`].
     pub memory_bytes: u64,
     /// The lowest limit of the configuration, the cgroup and the machine.
     pub memory_bytes_max: u64,
-    /// Clients are refused for lack of memory.
+    /// Publishers are paused for lack of memory.
     pub has_memory_alarm: bool,
+    /// There is no memory for a further connection.
+    pub refuses_clients: bool,
     /// The open file descriptors.
     pub open_files: u64,
     /// Their limit.
@@ -80,7 +82,7 @@ pub enum Shortage {
 pub fn admit(socket: &TcpStream, caller: Caller) -> Result<(), Shortage> {
     if files::is_reserved(socket, caller) {
         Err(Shortage::OpenFiles)
-    } else if caller == Caller::Client && Usage::current().has_memory_alarm {
+    } else if caller == Caller::Client && Usage::current().refuses_clients {
         Err(Shortage::Memory)
     } else {
         Ok(())

@@ -68,7 +68,8 @@ impl Client {
     #[track_caller]
     pub fn log_in(&mut self, login: &Login) -> Reply<Tuning> {
         self.greet()?;
-        let capabilities = ["authentication_failure_close", "basic.nack", "consumer_cancel_notify"];
+        let capabilities =
+            ["authentication_failure_close", "basic.nack", "connection.blocked", "consumer_cancel_notify"];
         let capabilities = table(capabilities.map(|name| (name, Value::Bool(true))));
         let response = format!("\0{}\0{}", login.username, login.password);
         let start_ok = Fields::new().table(&table([("capabilities", Value::Table(capabilities))]));

@@ -34,6 +34,8 @@ pub mod method {
     pub const CONNECTION_OPEN: Method = (10, 40);
     pub const CONNECTION_CLOSE: Method = (10, 50);
     pub const CONNECTION_CLOSE_OK: Method = (10, 51);
+    pub const CONNECTION_BLOCKED: Method = (10, 60);
+    pub const CONNECTION_UNBLOCKED: Method = (10, 61);
     pub const CONNECTION_UPDATE_SECRET: Method = (10, 70);
     pub const CHANNEL_OPEN: Method = (20, 10);
     pub const CHANNEL_CLOSE: Method = (20, 40);

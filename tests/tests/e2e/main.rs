@@ -95,6 +95,7 @@ mod main_job;
 mod malformed;
 mod manual;
 mod membership;
+mod memory;
 mod metrics;
 #[cfg(target_os = "linux")]
 mod middleboxes;

@@ -77,8 +77,7 @@ fn a_node_with_256_mb_sheds_subscribers_that_do_not_read_and_serves_one_that_doe
         }
     }
 
-    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
-    let peak_kb: u64 = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap().parse().unwrap();
+    let peak_kb = broker.peak_kb().unwrap();
     println!("peak: {peak_kb} kB");
     assert!(peak_kb < 256 << 10);
     assert!(broker.rest.metric("ciqadamq_queues_shed_total", &[]) > 0.0);

@@ -221,6 +221,16 @@ impl Consumers {
         }
     }
 
+    /// The ready queue whose turn it is, among those whose next message is within the limit.
+    fn next_ready(&self, bytes_max: u32) -> Option<u64> {
+        let is_too_large = |id: &u64| {
+            let next = self.queues.get(id).and_then(|queue| queue.waiting.front());
+            next.is_some_and(|next| next.bytes > bytes_max)
+        };
+        let mut in_turn = self.ready.range(self.last_served + 1..).chain(self.ready.range(..=self.last_served));
+        in_turn.find(|id| !is_too_large(id)).copied()
+    }
+
     /// Gives the first message of a queue to the next consumer that has room.
     fn serve(&mut self, id: u64, channels: &mut BTreeMap<u16, Channel>) -> Option<Delivery> {
         let may_hold_more = self.has_room();
@@ -269,18 +279,28 @@ impl Consumers {
 }
 
 impl Connection {
+    /// Makes the queues wait whose next message is larger, and keeps the batches near this size.
+    pub(crate) fn limit_deliveries(&mut self, bytes_max: u32) {
+        self.delivery_bytes_max = bytes_max;
+    }
+
     /// Whether [`Self::next_deliveries`] should be called.
     pub(crate) fn may_deliver(&self) -> bool {
-        !self.consumers.ready.is_empty() && self.output().len() < BATCH_BYTES
+        self.output().len() < self.batch_bytes() && self.consumers.next_ready(self.delivery_bytes_max).is_some()
+    }
+
+    fn batch_bytes(&self) -> usize {
+        BATCH_BYTES.min(self.delivery_bytes_max as usize)
     }
 
     /// The next batch. Deliver all of it before any other call.
     pub(crate) fn next_deliveries(&mut self) -> Vec<Delivery> {
+        let batch_bytes = self.batch_bytes();
         let consumers = &mut self.consumers;
         let mut batch = Vec::new();
         let mut bytes = self.output.unwritten().len();
-        while bytes < BATCH_BYTES
-            && let Some(&id) = consumers.ready.range(consumers.last_served + 1..).next().or(consumers.ready.first())
+        while bytes < batch_bytes
+            && let Some(id) = consumers.next_ready(self.delivery_bytes_max)
         {
             consumers.last_served = id;
             match consumers.serve(id, &mut self.channels) {

@@ -15,7 +15,7 @@ const FIRST_FRAME_MAX: usize = 16 * 1024;
 /// The class, the weight and the body size precede the properties of a content header.
 const CONTENT_HEADER_BYTES: usize = 12;
 /// An empty buffer keeps this much memory.
-const IDLE_CAPACITY: usize = 256 * 1024;
+const IDLE_CAPACITY: usize = 8 * 1024;
 
 pub(super) enum Frame {
     ProtocolHeader,
@@ -88,12 +88,21 @@ impl Input {
         self.bytes.extend_from_slice(bytes);
     }
 
+    pub(super) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     /// After an error the rest of the input is dropped, because the start of the next frame is unknown.
     pub(super) fn next_frame(&mut self, is_first: bool) -> Result<Option<Frame>, Exception> {
         let rest = &self.bytes[self.at..];
         let next = if is_first { protocol_header(rest) } else { frame(rest, self.frame_max) };
         let Some((frame, len)) = next.inspect_err(|_| self.at = self.bytes.len())? else { return Ok(None) };
         self.at += len;
+        if self.at == self.bytes.len() {
+            self.at = 0;
+            self.bytes.clear();
+            self.bytes.shrink_to(IDLE_CAPACITY);
+        }
         Ok(Some(frame))
     }
 }
@@ -198,6 +207,10 @@ impl Default for Output {
 impl Output {
     pub(super) fn unwritten(&self) -> &[u8] {
         &self.bytes[self.written..]
+    }
+
+    pub(super) fn capacity(&self) -> usize {
+        self.bytes.capacity()
     }
 
     pub(super) fn advance(&mut self, len: usize) {

@@ -16,10 +16,12 @@ const HEARTBEAT_SECS: u16 = 60;
 const FRAME_MIN: u32 = 4096;
 
 const CANCEL_CAPABILITY: &str = "consumer_cancel_notify";
-const CAPABILITIES: [&str; 8] = [
+const BLOCKED_CAPABILITY: &str = "connection.blocked";
+const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
     "basic.nack",
     CANCEL_CAPABILITY,
+    BLOCKED_CAPABILITY,
     "authentication_failure_close",
     "per_consumer_qos",
     "exchange_exchange_bindings",
@@ -89,6 +91,7 @@ impl Connection {
             credentials.ok_or_else(|| Code::AccessRefused.with("the credentials are malformed"))?;
         if let Some(AMQPValue::FieldTable(capabilities)) = start.client_properties.inner().get("capabilities") {
             self.takes_cancel = capabilities.inner().get(CANCEL_CAPABILITY) == Some(&AMQPValue::Boolean(true));
+            self.takes_blocked = capabilities.inner().get(BLOCKED_CAPABILITY) == Some(&AMQPValue::Boolean(true));
         }
         self.username.clone_from(&username);
         Ok(Event::Login { username, password })

@@ -35,7 +35,7 @@ impl QueueClient {
                 };
                 let deliveries = delivery.deliveries();
                 progress.assignments.push(Assignment { queue: queue.0, position, bytes: delivery.size, deliveries });
-                unread.insert(position, Stored::new(&replica.log, delivery));
+                unread.insert(position, delivery);
             }
             progress.deleted.extend(queues.extract_if(.., |queue| !is_member(*queue)).map(|queue| queue.0));
         });
@@ -45,19 +45,33 @@ impl QueueClient {
         &mut self,
         positions: &[u64],
     ) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
-        let stored: Option<Vec<Stored>> = positions.iter().map(|position| self.unread.remove(position)).collect();
-        let stored = stored.ok_or_else(|| unavailable("a stored message is missing"))?;
-        let payloads: Vec<_> = stored.iter().map(Stored::payload).collect();
+        let assigned: Option<Vec<_>> = positions.iter().map(|position| self.unread.remove(position)).collect();
+        let assigned = assigned.ok_or_else(|| unavailable("a stored message is missing"))?;
+        let replica = self.broker.replica();
+        // A message is gone if its queue has been deleted since.
+        let stored: Vec<Option<Stored>> = replica.read(|state| {
+            let remaining = assigned.into_iter().map(|one| state.has_payload(one.payload).then_some(one));
+            remaining.map(|delivery| Some(Stored::new(&replica.log, delivery?))).collect()
+        });
+        let bytes = stored.iter().flatten().map(|stored| stored.delivery.size as usize).sum();
+        self.broker.env().memory().reserve(&self.session.mailbox, bytes);
+        let payloads: Vec<_> = stored.iter().flatten().map(Stored::payload).collect();
         let cached: Option<Vec<Blob>> = payloads.iter().map(|payload| payload.as_ref()?.cached()).collect();
         let blobs = match cached {
             Some(blobs) => blobs,
             None => content::read(payloads).await.map_err(unavailable)?,
         };
+        // In a replica that has been replaced, the identifiers may name other messages. That closes the connection.
         self.check_open()?;
-        let replica = self.broker.replica();
         let now = replica.log.now();
-        let mut messages = Vec::with_capacity(blobs.len());
-        for ((position, stored), blob) in positions.iter().zip(&stored).zip(blobs) {
+        let mut blobs = blobs.into_iter();
+        let mut messages = Vec::with_capacity(positions.len());
+        for (position, stored) in positions.iter().zip(&stored) {
+            let Some((stored, blob)) = stored.as_ref().and_then(|stored| Some((stored, blobs.next()?))) else {
+                replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
+                messages.push(None);
+                continue;
+            };
             let mut message = stored.decode(&blob).ok_or_else(|| unavailable("a stored message is malformed"))?;
             // An event has no date.
             message.publish.create_time.get_or_insert(now);

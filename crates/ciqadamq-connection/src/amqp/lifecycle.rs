@@ -122,6 +122,7 @@ impl QueueClient {
         if let Some(principal) = &session.principal {
             broker.sessions().principals().remove(&principal.client_id, principal.tag);
         }
+        broker.env().memory().release(&session.mailbox);
         broker.sessions().table().remove(session);
         broker.scx().connections.dec();
     }

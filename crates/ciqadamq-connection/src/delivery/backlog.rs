@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::config::ConnectionConfig;
 use crate::delivery::message::Delivery;
 use crate::delivery::queue::{Limit, Mark, Queue};
+use crate::delivery::retained::Cursor;
 
 /// The budget is at most this many full queues.
 const QUEUES_MAX: usize = 6;
@@ -49,6 +50,11 @@ impl Backlog {
         queue.insert(mark, deliveries);
         self.charge(queue, count);
         Vec::new()
+    }
+
+    /// Inserts a cursor at a mark, and returns whether there was room for it.
+    pub(crate) fn insert_cursor(&self, queue: &mut Queue, mark: Mark, cursor: Cursor) -> bool {
+        queue.insert_cursor(mark, cursor, self.per_queue)
     }
 
     fn limit(&self) -> Limit {

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
+use std::time::Instant;
 
 use ciqadamq_session_state::{CloseReason, ConnectionId, Outbox};
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ pub(crate) struct Mailbox {
     pub(crate) outbox: OnceLock<Outbox>,
     /// The log's messages that were sent and are not acknowledged.
     logged_in_flight: AtomicUsize,
+    /// Its part of [`crate::delivery::memory::Memory::buffered_bytes`].
+    buffered_bytes: AtomicUsize,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -36,6 +39,8 @@ pub(crate) struct State {
     pub(crate) waker: Option<Waker>,
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
+    /// When its buffers were last filled anew.
+    pub(crate) buffered_since: Option<Instant>,
     pub(crate) close: Option<Box<Close>>,
     /// It takes no more messages.
     pub(crate) has_ended: bool,
@@ -48,6 +53,7 @@ impl Mailbox {
             connection: OnceLock::new(),
             outbox: OnceLock::new(),
             logged_in_flight: AtomicUsize::new(0),
+            buffered_bytes: AtomicUsize::new(0),
             scx,
             state: Mutex::default(),
             is_superseded: AtomicBool::new(false),
@@ -99,6 +105,18 @@ impl Mailbox {
 
     pub(crate) fn set_logged_in_flight(&self, count: usize) {
         self.logged_in_flight.store(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes.load(Ordering::Relaxed)
+    }
+
+    /// A buffer keeps its memory until it is empty, so a small change is no sign that the client keeps up.
+    pub(crate) fn set_buffered_bytes(&self, bytes: usize) {
+        let before = self.buffered_bytes.swap(bytes, Ordering::Relaxed);
+        if before == 0 || bytes < before / 2 {
+            self.state.lock().buffered_since = (bytes > 0).then(Instant::now);
+        }
     }
 
     /// The session's waiting and unacknowledged messages, given the lengths of its backlog and window in the log.

@@ -8,11 +8,11 @@ use std::time::Duration;
 use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_state::{LossReason, Millis};
-use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason};
+use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason, Subscribe};
 use rmqtt::utils::timestamp_millis;
 
 /// Approximate memory of a queued message, apart from its content.
-const MESSAGE_OVERHEAD: usize = 384;
+pub(crate) const MESSAGE_OVERHEAD: usize = 384;
 /// The same for a User Property.
 const PROPERTY_OVERHEAD: usize = 64;
 /// rmqtt walks topics recursively, so this limit applies even without an ACL.
@@ -86,6 +86,16 @@ impl Message {
         }
     }
 
+    /// A delivery of an earlier message to a new subscription.
+    pub(crate) fn replay_to(self, subscription: &Subscribe, expiry_max: Duration) -> Delivery {
+        Delivery {
+            qos: self.publish.qos.less_value(subscription.opts.qos()),
+            retain: self.publish.retain,
+            subscription_ids: subscription.opts.subscription_identifier().map(|id| [id.get()].into()),
+            ..Arc::new(self).delivery(expiry_max)
+        }
+    }
+
     /// Adds its size to `used` for as long as it exists. Only the first call counts.
     pub(crate) fn charge_to(&self, used: &Arc<AtomicUsize>) {
         self.charge.get_or_init(|| {
@@ -131,6 +141,17 @@ impl Delivery {
             (None, Some(_)) => self.expires_at.saturating_sub(self.message.expires_at(expiry_max)).clamp(0, LONGEST),
             _ => 0,
         }
+    }
+
+    /// The copy of a Retained Message, whose Message Expiry Interval is the time that it has left. That time comes last.
+    pub(crate) fn to_retained(&self, now: Millis) -> (From, Publish, Option<Duration>) {
+        let (from, mut publish) = self.to_publish(None);
+        let left = (self.expires_at < Millis::MAX).then(|| Duration::from_millis((self.expires_at - now) as u64));
+        let interval = publish.properties.as_mut().and_then(|properties| properties.message_expiry_interval.as_mut());
+        if let Some((interval, left)) = interval.zip(left) {
+            *interval = NonZeroU32::new(seconds(left)).unwrap_or(NonZeroU32::MIN);
+        }
+        (from, publish, left)
     }
 
     /// The recipient's copy, as hooks expect it.
@@ -208,6 +229,11 @@ pub(crate) fn validate(publish: &Publish, allow_control_characters: bool) -> Res
         return violation(code::MALFORMED_PACKET, "control character in a string; see mqtt.allow_control_characters");
     }
     Ok(())
+}
+
+/// Such a message frees memory, so the memory alarm lets it pass.
+pub(crate) fn clears_retained(publish: &CodecPublish) -> bool {
+    publish.retain && publish.payload.is_empty()
 }
 
 pub(crate) fn is_too_deep(topic: &str) -> bool {

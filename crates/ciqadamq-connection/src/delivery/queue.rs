@@ -1,13 +1,19 @@
 //! The direct messages of one connection: those that wait, and those in flight. No I/O and no clock.
 
+mod cursors;
+
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_session_state::{Millis, PACKET_IDS};
 use rmqtt::types::{HashMap, QoS};
 
-use crate::delivery::message::Delivery;
+use self::cursors::Cursors;
+use crate::delivery::message::{Delivery, Message};
+use crate::delivery::retained::Cursor;
 
 /// Messages that a loop over a whole queue handles before it lets other tasks run.
 pub(crate) const BATCH: usize = 32;
@@ -27,7 +33,10 @@ pub(crate) struct Limit {
 
 /// A QoS 1 or 2 message that was sent and whose exchange is not complete.
 pub(crate) struct InFlight {
-    pub(crate) delivery: Delivery,
+    /// A direct message is never sent again, so it is kept only for the hooks.
+    pub(crate) delivery: Option<Delivery>,
+    size: u32,
+    qos: QoS,
     /// The client has sent PUBREC.
     pub(crate) is_received: bool,
 }
@@ -46,6 +55,10 @@ pub(crate) struct Window {
     pub(crate) quota: usize,
     /// No new message is sent while more bytes than this are in flight.
     pub(crate) bytes_max: usize,
+    /// A larger message waits for memory.
+    pub(crate) message_bytes_max: u32,
+    /// A hook needs the messages in flight.
+    pub(crate) keeps_sent: bool,
 }
 
 /// The end of the queue at an earlier moment.
@@ -60,6 +73,10 @@ pub(crate) struct Queue {
     searched: [usize; 2],
     in_flight: HashMap<NonZeroU16, InFlight>,
     in_flight_bytes: usize,
+    /// The part of those that is kept in memory.
+    kept_bytes: usize,
+    /// `None` without a cursor, as most connections are.
+    cursors: Option<Box<Cursors>>,
     pushed: u64,
     /// Counts through [`DIRECT_IDS`].
     next_id: u16,
@@ -75,17 +92,17 @@ impl Queue {
         (self.waiting.len(), self.in_flight.len())
     }
 
-    /// The size of the messages that wait or are in flight.
+    /// The size of the messages and cursors that it holds.
     pub(crate) fn bytes(&self) -> usize {
-        self.waiting_bytes + self.in_flight_bytes
+        self.waiting_bytes + self.kept_bytes + self.cursor_bytes()
     }
 
     /// Estimates the memory that it takes. The queues that hold a message share its size.
     pub(crate) fn memory_bytes(&self) -> usize {
         let waiting = self.waiting.iter().step_by(self.waiting.len() / SAMPLES + 1);
-        let in_flight = self.in_flight.values().take(SAMPLES).map(|sent| &sent.delivery);
+        let in_flight = self.in_flight.values().take(SAMPLES).filter_map(|sent| sent.delivery.as_ref());
         let entries: usize = (self.waiting.len() + self.in_flight.len()) * size_of::<Delivery>();
-        entries + own_share(self.waiting_bytes, waiting) + own_share(self.in_flight_bytes, in_flight)
+        entries + own_share(self.waiting_bytes, waiting) + own_share(self.kept_bytes, in_flight) + self.cursor_bytes()
     }
 
     pub(crate) fn is_full(&self, limit: Limit) -> bool {
@@ -146,8 +163,7 @@ impl Queue {
     /// A Retained Message that is also among the appended ones follows that copy instead, because older values of its
     /// topic may precede it.
     pub(crate) fn insert(&mut self, mark: &mut Mark, deliveries: Vec<Delivery>) {
-        let at = self.waiting.len().saturating_sub((self.pushed - mark.0) as usize);
-        let later = self.waiting.split_off(at);
+        let later = self.waiting.split_off(self.position(*mark));
         self.searched = [0; 2];
         let live = later.iter().enumerate().filter_map(|(at, delivery)| Some((retained_value(delivery)?, at)));
         let live: HashMap<_, _> = live.collect();
@@ -167,11 +183,53 @@ impl Queue {
         }
     }
 
+    /// Inserts a cursor where [`insert`](Self::insert) would put its messages. Returns `false` if the cursors alone
+    /// have reached the limit.
+    pub(crate) fn insert_cursor(&mut self, mark: Mark, mut cursor: Cursor, limit: Limit) -> bool {
+        if self.cursors.as_ref().is_some_and(|all| all.len() >= limit.messages && all.bytes() >= limit.bytes) {
+            return false;
+        }
+        let at = self.position(mark);
+        cursor.skip_topics(self.waiting.range(at..).filter_map(retained_value).map(|(topic, _)| topic));
+        self.cursors.get_or_insert_default().push(at, cursor);
+        true
+    }
+
+    /// Whether a message or a cursor waits.
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty() || self.cursors.is_some()
+    }
+
+    /// Whether [`take_cursor`](Self::take_cursor) has one.
+    pub(crate) fn can_read_cursor(&self, window: Window) -> bool {
+        self.due_cursor().is_some_and(|cursor| self.fits(window, cursor.qos(), cursor.next_bytes()))
+    }
+
+    /// The cursor whose messages are next. Call [`put_page`](Self::put_page) before the next `pop`.
+    pub(crate) fn take_cursor(&mut self, window: Window) -> Option<Cursor> {
+        let cursor = self.can_read_cursor(window).then(|| self.cursors.as_mut()?.pop())?;
+        self.cursors.take_if(|all| all.len() == 0);
+        cursor
+    }
+
+    /// Puts a cursor's messages at the front, followed by the cursor if it has more.
+    pub(crate) fn put_page(&mut self, page: Vec<Delivery>, rest: Option<Cursor>) {
+        if let Some(cursor) = rest {
+            self.cursors.get_or_insert_default().push_front(cursor);
+        }
+        if let Some(cursors) = &mut self.cursors {
+            cursors.note_prepended(page.len());
+        }
+        self.searched = [0; 2];
+        for delivery in page.into_iter().rev() {
+            self.waiting_bytes += delivery.size as usize;
+            self.waiting.push_front(delivery);
+        }
+    }
+
     /// Whether [`pop`](Self::pop) has work to do.
     pub(crate) fn can_pop(&self, window: Window) -> bool {
-        let has_room =
-            self.in_flight.len() < DIRECT_IDS.into() && window.quota > 0 && self.in_flight_bytes <= window.bytes_max;
-        self.waiting.front().is_some_and(|next| next.qos == QoS::AtMostOnce || has_room)
+        self.waiting.front().is_some_and(|next| self.fits(window, next.qos, next.size)) && self.due_cursor().is_none()
     }
 
     /// The next message to write. At QoS 1 and 2 it is in flight from now on.
@@ -180,7 +238,10 @@ impl Queue {
         let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.free_id());
         if let Some(id) = packet_id {
             self.in_flight_bytes += delivery.size as usize;
-            self.in_flight.insert(id, InFlight { delivery: delivery.clone(), is_received: false });
+            let kept = window.keeps_sent.then(|| delivery.clone());
+            let sent = InFlight { delivery: kept, size: delivery.size, qos: delivery.qos, is_received: false };
+            self.kept_bytes += sent.kept_bytes();
+            self.in_flight.insert(id, sent);
         }
         Some(Outbound { delivery, packet_id, dup: false })
     }
@@ -192,7 +253,8 @@ impl Queue {
     /// Ends an exchange.
     pub(crate) fn settle(&mut self, id: NonZeroU16) -> Option<InFlight> {
         let sent = self.in_flight.remove(&id)?;
-        self.in_flight_bytes -= sent.delivery.size as usize;
+        self.in_flight_bytes -= sent.size as usize;
+        self.kept_bytes -= sent.kept_bytes();
         if self.in_flight.is_empty() && self.in_flight.capacity() > IDLE_CAPACITY {
             self.in_flight.shrink_to_fit();
         }
@@ -205,6 +267,10 @@ impl Queue {
         if !self.waiting.iter().any(is_expired) {
             return Vec::new();
         }
+        if let Some(cursors) = &mut self.cursors {
+            let positions = self.waiting.iter().enumerate().rev().filter(|(_, delivery)| is_expired(delivery));
+            positions.for_each(|(at, _)| cursors.note_removed(at));
+        }
         let (expired, rest): (Vec<_>, Vec<_>) = self.waiting.drain(..).partition(is_expired);
         self.waiting = rest.into();
         self.searched = [0; 2];
@@ -212,15 +278,48 @@ impl Queue {
         expired
     }
 
-    /// Removes everything.
+    /// Removes all that waits.
+    pub(crate) fn purge(&mut self) -> Vec<Delivery> {
+        self.cursors = None;
+        self.expire(Millis::MAX)
+    }
+
+    /// Removes everything. An empty message stands for one in flight that was not kept.
     pub(crate) fn drain(&mut self) -> Vec<Delivery> {
-        (self.waiting_bytes, self.in_flight_bytes) = (0, 0);
+        (self.waiting_bytes, self.in_flight_bytes, self.kept_bytes) = (0, 0, 0);
         self.searched = [0; 2];
-        self.in_flight.drain().map(|(_, sent)| sent.delivery).chain(self.waiting.drain(..)).collect()
+        self.cursors = None;
+        let empty = LazyCell::new(|| Arc::new(Message::placeholder()).delivery(Duration::ZERO));
+        let stand_in = |qos| Delivery { qos, ..Delivery::clone(&empty) };
+        let sent = self.in_flight.drain().map(|(_, sent)| sent.delivery.unwrap_or_else(|| stand_in(sent.qos)));
+        sent.chain(self.waiting.drain(..)).collect()
+    }
+
+    /// The number of waiting messages that precede whatever is inserted at a mark.
+    fn position(&self, mark: Mark) -> usize {
+        let before_mark = self.waiting.len().saturating_sub((self.pushed - mark.0) as usize);
+        before_mark.max(self.cursors.as_ref().map_or(0, |cursors| cursors.last_position()))
+    }
+
+    fn due_cursor(&self) -> Option<&Cursor> {
+        self.cursors.as_ref()?.due()
+    }
+
+    fn cursor_bytes(&self) -> usize {
+        self.cursors.as_ref().map_or(0, |cursors| cursors.bytes())
+    }
+
+    fn fits(&self, window: Window, qos: QoS, size: u32) -> bool {
+        let has_room =
+            self.in_flight.len() < DIRECT_IDS.into() && window.quota > 0 && self.in_flight_bytes <= window.bytes_max;
+        size <= window.message_bytes_max && (qos == QoS::AtMostOnce || has_room)
     }
 
     fn remove_waiting(&mut self, at: usize) -> Option<Delivery> {
         let delivery = self.waiting.remove(at)?;
+        if let Some(cursors) = &mut self.cursors {
+            cursors.note_removed(at);
+        }
         self.searched = self.searched.map(|searched| searched - usize::from(at < searched));
         self.waiting_bytes -= delivery.size as usize;
         if self.waiting.is_empty() && self.waiting.capacity() > IDLE_CAPACITY {
@@ -238,6 +337,12 @@ impl Queue {
                 return id;
             }
         }
+    }
+}
+
+impl InFlight {
+    fn kept_bytes(&self) -> usize {
+        if self.delivery.is_some() { self.size as usize } else { 0 }
     }
 }
 

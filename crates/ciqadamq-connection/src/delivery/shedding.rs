@@ -1,18 +1,28 @@
-//! Frees memory by closing the connections with the largest queues of direct messages.
+//! Frees memory by closing the connections that hold the most, in their queues of direct messages and in their buffers.
 //!
-//! Dropping only the messages would leave those in flight, and the queue would fill again at once. The queues are
+//! Dropping only the messages would leave the buffers, and the queue would fill again at once. The queues are
 //! measured only here, so a delivery does no accounting for this.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ciqadamq_protocol::code;
-use rmqtt::types::Reason;
 use tracing::warn;
 
+use crate::delivery::mailbox::Mailbox;
 use crate::env::Env;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
+
+/// Buffers count after this time. A client that keeps up has emptied them by then.
+const BUFFER_GRACE: Duration = Duration::from_secs(1);
+
+/// The memory that is to be freed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    Buffers,
+}
 
 struct Candidate<T> {
     owner: T,
@@ -25,25 +35,35 @@ struct Candidate<T> {
 pub(crate) fn shed(
     env: &Env,
     sessions: impl Iterator<Item = Arc<Session>>,
+    scope: Scope,
     excess_bytes: usize,
     kept_bytes: usize,
 ) -> usize {
-    let candidates = sessions.filter_map(|owner| {
-        owner.mailbox.with(|state| {
-            let queued_bytes: usize = state.queue.bytes();
-            let counts: bool = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
-            counts.then(|| Candidate { owner: owner.clone(), queued_bytes, memory_bytes: state.queue.memory_bytes() })
-        })
-    });
-    let chosen: Vec<Candidate<Arc<Session>>> = choose(candidates.collect(), excess_bytes, kept_bytes);
+    let candidates = sessions.filter_map(|session| measure(&session.mailbox, scope));
+    let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
-        owner.mailbox.request_close(Close::new(code::QUOTA_EXCEEDED, Reason::MessageQueueFull));
+        owner.request_close(Close::shed());
         if let Some(suppressed) = env.log_budget().spend() {
-            let client_id: &str = &owner.mailbox.id.client_id;
-            warn!(client_id, queued_bytes, suppressed, "memory is short; closing a connection with a large queue");
+            let client_id: &str = &owner.id.client_id;
+            warn!(client_id, queued_bytes, suppressed, "memory is short; closing a connection that is behind");
         }
     }
     chosen.len()
+}
+
+/// `None` if closing the connection would free nothing.
+fn measure(mailbox: &Arc<Mailbox>, scope: Scope) -> Option<Candidate<Arc<Mailbox>>> {
+    mailbox.with(|state| {
+        let is_slow = state.buffered_since.is_some_and(|since| since.elapsed() >= BUFFER_GRACE);
+        let buffered = if is_slow { mailbox.buffered_bytes() } else { 0 };
+        let (in_queue, of_queue) = match scope {
+            Scope::All => (state.queue.bytes(), state.queue.memory_bytes()),
+            Scope::Buffers => (0, 0),
+        };
+        let queued_bytes = buffered + in_queue;
+        let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
+        counts.then(|| Candidate { owner: mailbox.clone(), queued_bytes, memory_bytes: buffered + of_queue })
+    })
 }
 
 fn choose<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes: usize) -> Vec<Candidate<T>> {

@@ -7,6 +7,8 @@ use ciqadamq_protocol::Millis;
 
 const PERIOD: Millis = 1000;
 const BYTES_MIN: usize = 4 * 1024;
+/// This keeps a fast link busy between two writes. More would only cost memory when the client stops reading.
+const KERNEL_BYTES_MAX: usize = 256 * 1024;
 /// The part of a period's bytes that may wait. Waiting bytes count as written, so a larger part would feed on itself.
 const SHARE: usize = 4;
 
@@ -34,7 +36,7 @@ impl Batching {
     /// Counts a batch, and returns the kernel's limit if that must change. Steps of four make changes rare.
     pub(super) fn end(&mut self, bytes: usize) -> Option<usize> {
         self.written = self.written.saturating_add(bytes);
-        let limit = 1 << (self.allowance().ilog2() & !1);
+        let limit = 1 << (self.allowance().min(KERNEL_BYTES_MAX).ilog2() & !1);
         (std::mem::replace(&mut self.kernel_limit, limit) != limit).then_some(limit)
     }
 
@@ -72,6 +74,6 @@ mod tests {
     fn a_fast_link_gets_full_batches_after_a_few_system_calls() {
         let (batch, limits) = saturate(100_000_000);
         assert_eq!(batch, 128 * 1024);
-        assert!(limits.len() <= 7 && limits.last() == Some(&(16 << 20)), "{limits:?}");
+        assert!(limits.len() <= 4 && limits.last() == Some(&KERNEL_BYTES_MAX), "{limits:?}");
     }
 }

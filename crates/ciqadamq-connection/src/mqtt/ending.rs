@@ -1,6 +1,7 @@
 //! The end of a connection: its last messages, its Will, detaching, and the hooks.
 
 use std::future::poll_fn;
+use std::num::NonZeroU16;
 use std::task::Poll;
 
 use ciqadamq_core::AUDIT;
@@ -10,8 +11,11 @@ use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};
 
 use super::Client;
+use crate::delivery::memory::{Memory, SMALL_BYTES};
 use crate::delivery::message::{DropCause, seconds};
 use crate::env::guarded;
+use crate::replica::content::Stored;
+use crate::replica::failure::COMMIT_WAIT;
 use crate::sessions::close::Close;
 
 /// A client that has been silent for less than this counts as seen at the end of its connection.
@@ -38,7 +42,13 @@ impl Client {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
         broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
-        session.mailbox.with(|state| state.has_ended = true);
+        let mailbox = session.mailbox.clone();
+        mailbox.with(|state| state.has_ended = true);
+        if close.is_shed() {
+            self.socket.abandon_if_full();
+        }
+        self.held = None;
+        self.count_buffers();
         broker.subscriptions().remove_routes(&session).await;
         guarded(self.leave(&close)).await;
         // A hook that panics must not leave the session attached.
@@ -50,6 +60,7 @@ impl Client {
         broker.sessions().table().remove(session);
         let mut socket = { *self }.socket;
         socket.close(close.code).await;
+        broker.env().memory().release(&mailbox);
         broker.scx().connections.dec();
         socket.linger().await;
     }
@@ -74,6 +85,11 @@ impl Client {
         if has_stalled {
             self.report_stall();
         }
+        let reports_in_flight = expiry_secs > 0
+            && !self.broker.env().unused_hooks().undelivered
+            && !matches!(close.reason, Reason::ConnectKicked(_));
+        // Detaching returns the shared messages to their groups.
+        let in_flight = if reports_in_flight { self.stored_in_flight() } else { Vec::new() };
         self.detach(Detach { publish_will: close.publish_will, expiry_secs: Some(expiry_secs), truncate: has_stalled })
             .await;
         self.hooks.client_disconnected(close.reason_for_hooks()).await;
@@ -84,11 +100,9 @@ impl Client {
             .await;
         if expiry_secs == 0 && !mailbox.is_superseded() {
             self.hooks.session_terminated(close.reason_for_hooks()).await;
-        } else if expiry_secs > 0
-            && !self.logged.in_flight.is_empty()
-            && !matches!(close.reason, Reason::ConnectKicked(_))
-        {
-            self.hooks.offline_inflight_messages(self.in_flight_messages()).await;
+        } else if !in_flight.is_empty() {
+            self.hooks.offline_inflight_messages(self.read_in_flight(in_flight).await).await;
+            self.count_buffers();
         }
     }
 
@@ -138,18 +152,35 @@ impl Client {
         }
     }
 
-    fn in_flight_messages(&self) -> Vec<OutInflightMessage> {
-        let mut all: Vec<_> = self.logged.in_flight.iter().collect();
-        all.sort_unstable_by_key(|(id, _)| **id);
-        let all = all.into_iter().map(|(id, sent)| {
-            let status = match sent.delivery.qos {
-                _ if sent.is_received => MomentStatus::UnComplete,
+    /// The messages of the log that this connection has sent and the client has not acknowledged, oldest first.
+    fn stored_in_flight(&self) -> Vec<(NonZeroU16, Stored)> {
+        let replica = self.broker.replica();
+        replica.read(|state| {
+            let window = self.session.logged(state).into_iter().flat_map(|session| session.in_flight());
+            let sent = window.filter(|(id, _)| self.logged.in_flight.contains_key(id));
+            sent.map(|(id, delivery)| (id, Stored::new(&replica.log, delivery.clone()))).collect()
+        })
+    }
+
+    /// The hook takes a whole window at once, so connections that end together wait for each other's memory.
+    async fn read_in_flight(&self, in_flight: Vec<(NonZeroU16, Stored)>) -> Vec<OutInflightMessage> {
+        let memory = self.broker.env().memory();
+        let bytes = in_flight.iter().map(|(_, stored)| stored.delivery.size as usize).sum();
+        if bytes > SMALL_BYTES {
+            memory.wait_until(COMMIT_WAIT, Memory::has_room).await;
+            memory.reserve(&self.session.mailbox, bytes);
+        }
+        let mut messages = Vec::with_capacity(in_flight.len());
+        for (id, stored) in in_flight {
+            let (from, mut publish) = self.broker.sessions().contents().for_hooks(&stored).await;
+            publish.packet_id = Some(id);
+            let status = match publish.qos {
+                _ if self.logged.in_flight.get(&id) == Some(&true) => MomentStatus::UnComplete,
                 QoS::ExactlyOnce => MomentStatus::UnReceived,
                 _ => MomentStatus::UnAck,
             };
-            let (from, publish) = sent.delivery.to_publish(Some(*id));
-            OutInflightMessage::new(status, from, publish)
-        });
-        all.collect()
+            messages.push(OutInflightMessage::new(status, from, publish));
+        }
+        messages
     }
 }

@@ -1,4 +1,4 @@
-//! The packets of a client whose PUBLISH waits for its user's turn.
+//! The packets of a client whose PUBLISH waits for its user's turn, or for the end of a memory alarm.
 //!
 //! The connection keeps reading and sending meanwhile. Acknowledgements and PINGREQ pass, and the other packets keep
 //! their order behind that PUBLISH.
@@ -21,6 +21,8 @@ pub(super) struct Held {
     bytes: usize,
     /// When the first packet may go on. `None` if it has not asked for a turn yet.
     pub(super) turn: Option<Instant>,
+    /// The first packet waits for the end of a memory alarm.
+    awaits_memory: bool,
     /// Why the input has ended. The connection closes after the last packet.
     pub(super) end: Option<Box<Close>>,
 }
@@ -35,7 +37,17 @@ impl Held {
         self.packets.is_empty()
     }
 
-    /// Whether the first packet need not wait any longer.
+    pub(super) fn awaits_memory(&self) -> bool {
+        self.awaits_memory
+    }
+
+    /// The size of its messages. Any other packet is the last, because it pauses reading.
+    pub(super) fn message_bytes(&self) -> usize {
+        let other = self.packets.back().filter(|event| !matches!(event, Event::Publish(_)));
+        self.bytes - other.map_or(0, weight)
+    }
+
+    /// Whether the first packet need not wait for its turn any longer.
     pub(super) fn is_due(&self) -> bool {
         self.turn.is_none_or(|turn| turn <= Instant::now())
     }
@@ -46,6 +58,8 @@ impl Held {
             // The response to the first copy serves both.
             Event::DuplicatePublish(packet_id) if self.has_publish(*packet_id) => {}
             Event::Release { packet_id, .. } if self.has_publish(*packet_id) => self.push_back(event),
+            // The alarm must not keep a consumer out.
+            Event::Subscribe { .. } | Event::Unsubscribe { .. } if self.awaits_memory => return Some(event),
             Event::Publish(_) | Event::Subscribe { .. } | Event::Unsubscribe { .. } | Event::Disconnect { .. } => {
                 self.push_back(event);
             }
@@ -61,10 +75,18 @@ impl Held {
         self.turn = Some(turn);
     }
 
+    /// The same until the memory alarm ends. The packet asks for its turn after that.
+    pub(super) fn hold_for_memory(&mut self, event: Event) {
+        self.bytes += weight(&event);
+        self.packets.push_front(event);
+        self.awaits_memory = true;
+    }
+
     /// Returns the first packet, and whether it has had its turn.
     pub(super) fn pop(&mut self) -> Option<(Event, bool)> {
         let event = self.packets.pop_front()?;
         self.bytes -= weight(&event);
+        self.awaits_memory = false;
         Some((event, self.turn.take().is_some()))
     }
 

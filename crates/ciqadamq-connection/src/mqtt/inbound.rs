@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::responses::{Ack, Response};
 use super::{Client, Flow};
+use crate::delivery::message::clears_retained;
 use crate::env::boxed;
 use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
@@ -83,8 +84,14 @@ impl Client {
         Ok(event.inspect(|event| self.broker.recorder().received(&self.engine.id, event)))
     }
 
-    /// Holds a PUBLISH until its user's turn. Returns the packet if it need not wait.
+    /// Holds a PUBLISH until the end of a memory alarm, and until its user's turn. Returns the packet if it need not wait.
     fn hold_for_turn(&mut self, event: Event) -> Option<Event> {
+        if self.broker.env().memory().has_alarm()
+            && matches!(&event, Event::Publish(packet) if !clears_retained(packet))
+        {
+            self.held.get_or_insert_default().hold_for_memory(event);
+            return None;
+        }
         let (Event::Publish(packet), Some(account)) = (&event, &self.session.account) else { return Some(event) };
         let Some(turn) = account.take_turn(|| self.broker.publisher().logged_work(&packet.topic)) else {
             return Some(event);

@@ -3,14 +3,16 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
+use ciqadamq_session_log::SessionLog;
 use ciqadamq_session_state::{self as state, Decline, PACKET_IDS, PayloadId};
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 
 use super::{Client, Flow};
 use crate::delivery::mailbox::State;
+use crate::delivery::memory::SMALL_BYTES;
 use crate::delivery::message::{Delivery, DropCause};
-use crate::delivery::queue::{BATCH, InFlight, Outbound, Queue, Window};
+use crate::delivery::queue::{BATCH, Outbound, Queue, Window};
 use crate::replica::content::Stored;
 use crate::replica::failure::Failure;
 
@@ -32,13 +34,27 @@ pub(super) struct Logged {
     next: Option<PayloadId>,
     /// It is worth asking the log again, although the log has sent no signal.
     is_due: bool,
-    pub(super) in_flight: HashMap<NonZeroU16, InFlight>,
+    /// The messages that this connection has sent, and whether the client has sent PUBREC. The log has their content.
+    pub(super) in_flight: HashMap<NonZeroU16, bool>,
 }
 
 enum Next {
     Direct(Outbound),
     /// The Packet Identifier and the DUP flag.
     Logged(Option<NonZeroU16>, bool),
+}
+
+/// An exchange that has ended.
+struct Settled {
+    /// Whether the client had sent PUBREC. `None` if this connection has not sent the message.
+    was_received: Option<bool>,
+    /// `None` if no hook needs it, or if the exchange is unknown.
+    message: Option<Acknowledged>,
+}
+
+enum Acknowledged {
+    Direct(Delivery),
+    Logged(Stored),
 }
 
 /// What is left of a batch.
@@ -71,7 +87,8 @@ impl Logged {
     }
 
     pub(super) fn can_send(&self, mailbox: &State, window: Window) -> bool {
-        mailbox.is_signalled || self.is_due || self.is_behind(&mailbox.queue) && mailbox.queue.can_pop(window)
+        let has_direct = self.is_behind(&mailbox.queue) && mailbox.queue.can_pop(window);
+        mailbox.is_signalled || self.is_due || has_direct || mailbox.queue.can_read_cursor(window)
     }
 
     /// Whether the first direct message is older than all that waits in the log.
@@ -83,13 +100,24 @@ impl Logged {
 impl Client {
     pub(super) fn window(&self) -> Window {
         let quota = if self.pacer.room() > 0 { self.socket.mqtt.send_quota() } else { 0 };
-        Window { quota, bytes_max: self.broker.config().queue_bytes_max }
+        let env = self.broker.env();
+        let unused = env.unused_hooks();
+        Window {
+            quota,
+            bytes_max: env.config().queue_bytes_max,
+            message_bytes_max: env.memory().message_bytes_max(),
+            keeps_sent: !(unused.delivery && unused.undelivered),
+        }
     }
 
     /// Encodes the next batch of messages.
     pub(super) async fn send_queued(&mut self) -> Flow {
         let began = self.socket.now();
         let batch_bytes = self.socket.begin_batch(began);
+        if !self.session.is_persistent {
+            let budget = self.budget(batch_bytes);
+            self.read_retained(budget.queued.min(budget.encoded)).await?;
+        }
         let (batch, has_logged) = match self.take_direct(self.budget(batch_bytes)) {
             Some(batch) => (batch, false),
             None => (self.take_merged(self.budget(batch_bytes)).await?, true),
@@ -108,7 +136,7 @@ impl Client {
                 (Ok(()), Some(id)) => {
                     self.pacer.sent(id, self.socket.mqtt.output().len() - before, began);
                     if is_logged(id) {
-                        self.logged.in_flight.insert(id, InFlight { delivery: next.delivery, is_received: false });
+                        self.logged.in_flight.insert(id, false);
                     }
                 }
                 (Ok(()), None) => {}
@@ -125,54 +153,51 @@ impl Client {
     /// PUBACK, PUBCOMP, or a PUBREC that refuses the message. A refusal counts as no delivery.
     pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) {
         self.logged.resume();
-        let (sent, resumed) = if is_logged(packet_id) {
+        let Settled { was_received, message } = if is_logged(packet_id) {
             self.settle_logged(packet_id, qos, is_refusal)
         } else {
-            (self.session.mailbox.with(|state| state.queue.settle(packet_id)), None)
+            let Some(sent) = self.session.mailbox.with(|state| state.queue.settle(packet_id)) else { return };
+            self.socket.note_progress();
+            Settled { was_received: Some(sent.is_received), message: sent.delivery.map(Acknowledged::Direct) }
         };
-        if sent.as_ref().is_some_and(|sent| !sent.is_received) {
+        if was_received == Some(false) {
             self.pacer.acknowledged(packet_id, self.socket.last_read());
         }
-        if sent.is_some() || resumed.is_some() {
-            self.socket.note_progress();
-        }
-        if self.broker.env().unused_hooks().delivery {
-            return;
-        }
-        let (from, publish) = match (sent, resumed) {
-            (Some(sent), _) => sent.delivery.to_publish(Some(packet_id)),
-            (None, Some(stored)) => Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await,
-            (None, None) => return,
+        let Some(message) = message.filter(|_| !self.broker.env().unused_hooks().delivery) else { return };
+        let (from, mut publish) = match message {
+            Acknowledged::Direct(delivery) => delivery.to_publish(None),
+            Acknowledged::Logged(stored) => Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await,
         };
+        publish.packet_id = Some(packet_id);
         self.hooks.message_acked(from, &publish).await;
     }
 
-    /// Returns the message as this connection has sent it, or else as an earlier connection has left it.
-    fn settle_logged(
-        &mut self,
-        packet_id: NonZeroU16,
-        qos: QoS,
-        is_refusal: bool,
-    ) -> (Option<InFlight>, Option<Stored>) {
+    /// An earlier connection may have sent the message.
+    fn settle_logged(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) -> Settled {
         let replica = self.broker.replica();
-        let sent = self.logged.in_flight.remove(&packet_id);
-        let resumed = replica.with_outbox(&self.session.mailbox, |outbox| {
+        let has_hook = !self.broker.env().unused_hooks().delivery;
+        let was_received = self.logged.in_flight.remove(&packet_id);
+        let in_log = replica.with_outbox(&self.session.mailbox, |outbox| {
             let delivery = match is_refusal {
                 true => outbox?.declined(packet_id, to_qos(qos), Decline::Discard)?,
                 false => outbox?.settled(packet_id, to_qos(qos))?,
             };
-            sent.is_none().then(|| Stored::new(&replica.log, delivery))
+            Some(has_hook.then(|| Stored::new(&replica.log, delivery)))
         });
+        if was_received.is_some() || in_log.is_some() {
+            self.socket.note_progress();
+        }
         self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
         if self.logged.in_flight.is_empty() && self.logged.in_flight.capacity() > IDLE_CAPACITY {
             self.logged.in_flight.shrink_to_fit();
         }
-        (sent, resumed)
+        Settled { was_received, message: in_log.flatten().map(Acknowledged::Logged) }
     }
 
     /// PUBREC. After PUBREL the client forgets the message, so the log yields the PUBREL only after the commit.
     pub(super) fn on_received(&mut self, packet_id: NonZeroU16) {
-        let mark = |sent: Option<&mut InFlight>| sent.map(|sent| !std::mem::replace(&mut sent.is_received, true));
+        let mark =
+            |is_received: Option<&mut bool>| is_received.map(|is_received| !std::mem::replace(is_received, true));
         let (is_new, is_known) = if is_logged(packet_id) {
             let replica = self.broker.replica();
             let is_known = replica
@@ -181,7 +206,10 @@ impl Client {
             // The exchange of a superseded connection goes on elsewhere. A PUBREL from here would end it too early.
             (mark(self.logged.in_flight.get_mut(&packet_id)), is_known || self.session.mailbox.is_superseded())
         } else {
-            let is_new = self.session.mailbox.with(|state| mark(state.queue.get_mut(packet_id)));
+            let is_new = self
+                .session
+                .mailbox
+                .with(|state| mark(state.queue.get_mut(packet_id).map(|sent| &mut sent.is_received)));
             (is_new, is_new.inspect(|_| self.socket.mqtt.release(packet_id)).is_some())
         };
         if is_new == Some(true) {
@@ -203,7 +231,8 @@ impl Client {
             0 => batch_bytes,
             room => batch_bytes.min(room),
         };
-        Budget { queued: BATCH_BYTES, encoded }
+        let queued = if self.broker.env().memory().has_room() { BATCH_BYTES } else { SMALL_BYTES };
+        Budget { queued, encoded }
     }
 
     /// The next direct messages. `None` if the log must be asked too.
@@ -230,9 +259,16 @@ impl Client {
     /// The next messages of both kinds, oldest first.
     async fn take_merged(&mut self, budget: Budget) -> Flow<Vec<Outbound>> {
         let (order, stored) = self.merge(budget);
-        match self.broker.sessions().contents().load(&stored).await {
-            Ok(all) => Ok(arrange(order, all.into_iter().map(Some))),
-            Err(failure) => Ok(arrange(order, Box::pin(self.load_readable(&stored, failure)).await?)),
+        Ok(arrange(order, self.load(&stored).await?))
+    }
+
+    /// Reads messages that are about to be written. `None` stands for one that cannot be read.
+    pub(super) async fn load(&self, stored: &[Stored]) -> Flow<Vec<Option<Delivery>>> {
+        let bytes = stored.iter().map(|stored| stored.delivery.size as usize).sum();
+        self.broker.env().memory().reserve(&self.session.mailbox, bytes);
+        match self.broker.sessions().contents().load(stored).await {
+            Ok(all) => Ok(all.into_iter().map(Some).collect()),
+            Err(failure) => Box::pin(self.load_readable(stored, failure)).await,
         }
     }
 
@@ -257,6 +293,7 @@ impl Client {
         let has_room = self.pacer.room() > 0;
         let mut window = self.window();
         let mut taken = 0;
+        let mut waits_for_memory = false;
         let mut order = Vec::new();
         let mut stored = Vec::new();
         let window_max = self.in_flight_max.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
@@ -277,6 +314,10 @@ impl Client {
                         taken += usize::from(next.packet_id.is_some());
                         order.push(Next::Direct(next));
                         continue;
+                    }
+                    if logged.next.is_some_and(|next| exceeds(&broker.replica().log, next, window.message_bytes_max)) {
+                        waits_for_memory = true;
+                        break false;
                     }
                     match outbox.as_mut().and_then(|outbox| outbox.poll_send(window.quota > 0)) {
                         Some(state::Outbound::Release(packet_id)) => {
@@ -299,7 +340,9 @@ impl Client {
                 outbox.widen(window_max);
             }
         });
-        if logged.next.is_some() && window.quota > 0 && !logged.is_due {
+        if waits_for_memory {
+            broker.env().memory().signal_when_there_is_room(&session.mailbox);
+        } else if logged.next.is_some() && window.quota > 0 && !logged.is_due {
             // Only the window holds the next message back.
             broker.replica().hurry();
         }
@@ -337,6 +380,11 @@ fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>)
         Next::Logged(packet_id, dup) => Some(Outbound { delivery: loaded.next()??, packet_id, dup }),
     });
     batch.collect()
+}
+
+/// Asks the log only if there is a limit.
+fn exceeds(log: &SessionLog, id: PayloadId, bytes_max: u32) -> bool {
+    bytes_max < u32::MAX && log.payload(id).is_some_and(|payload| payload.size() > bytes_max as usize)
 }
 
 fn is_logged(packet_id: NonZeroU16) -> bool {

@@ -123,6 +123,21 @@ impl Socket {
         }
     }
 
+    /// The memory of the input and the output, and of the kernel's send queue if that is full.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.mqtt.buffer_bytes() + self.stall.as_ref().and_then(|stall| stall.unsent_bytes).unwrap_or(0)
+    }
+
+    /// Frees the output of a full socket, here and in the kernel. A DISCONNECT would not reach the client in time.
+    pub(super) fn abandon_if_full(&mut self) {
+        if self.stall.take().is_some() {
+            self.is_broken = true;
+            self.mqtt.consume(self.mqtt.output().len());
+            // Without the reset, the kernel only frees its queue later.
+            self.stream.reset_on_drop().ok();
+        }
+    }
+
     pub(super) fn is_writable(&self) -> bool {
         !self.is_broken && self.stall.is_none()
     }
@@ -153,6 +168,9 @@ impl Socket {
 
     /// Sends the remaining output, with a DISCONNECT or refusing CONNACK for `code`, and closes the sending side.
     pub(super) async fn close(&mut self, code: Option<u8>) {
+        if self.is_broken {
+            return;
+        }
         if let Some(code) = code {
             self.mqtt.close(code);
             if code == PACKET_TOO_LARGE {

@@ -108,7 +108,7 @@ pub(crate) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuer
 /// Discards them, and returns their number.
 pub(crate) fn purge_direct(sessions: &Sessions, client_id: &str) -> usize {
     let Some(session) = sessions.table().get(client_id) else { return 0 };
-    let purged = session.mailbox.with(|state| state.queue.expire(Millis::MAX));
+    let purged = session.mailbox.with(|state| state.queue.purge());
     // They may have held up messages of the log.
     session.mailbox.signal();
     purged.len()

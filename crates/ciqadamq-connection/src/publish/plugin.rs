@@ -1,14 +1,18 @@
 //! The messages of other plugins, such as bridges and `$SYS` topics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::Retain;
-use rmqtt::types::{MsgID, QoS};
+use rmqtt::types::{FromType, MsgID, QoS};
 
 use super::{Order, Origin, Outcome, Publisher};
 use crate::delivery::message::Message;
 use crate::replica::failure::Failure;
+
+/// The longest wait of one message during a memory alarm. A bridge does not repeat a message that is refused.
+const ALARM_WAIT: Duration = Duration::from_secs(1);
 
 impl Publisher {
     /// Returns the number of recipients. If the log fails, the direct ones still get the message.
@@ -17,6 +21,9 @@ impl Publisher {
         message: Arc<Message>,
         msg_id: Option<MsgID>,
     ) -> Result<usize, Failure> {
+        if self.env.memory().has_alarm() && matches!(message.from.typ(), FromType::Bridge | FromType::Admin) {
+            Box::pin(self.env.memory().wait_until(ALARM_WAIT, |memory| !memory.has_alarm())).await;
+        }
         let availability = self.replica.hold().await;
         let mut staged = self.stage(&message, Origin::Plugin(msg_id), false).await?;
         if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {

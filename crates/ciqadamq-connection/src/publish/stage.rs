@@ -12,7 +12,7 @@ use ciqadamq_session_state::{
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::{Envelope, Origin, Publisher, Staged};
-use crate::delivery::message::Message;
+use crate::delivery::message::{Message, clears_retained};
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::env::boxed;
 use crate::replica::failure::Failure;
@@ -85,6 +85,9 @@ impl Publisher {
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
+        if matches!(origin, Origin::Api(_)) && self.env.memory().has_alarm() && !clears_retained(&message.publish) {
+            return Err(Failure::MemoryAlarm);
+        }
         let msg_id = match &origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
             Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {

@@ -1,6 +1,7 @@
 //! Reads and decodes the messages that the log holds.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use ciqadamq_codec::{Decoder, event_message, from_qos};
@@ -15,8 +16,11 @@ use crate::delivery::message::{Delivery, Message};
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 
 const CACHE_SLOTS: usize = 4096;
+const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// A delivery of the log. Its content stays readable after the state has released it.
+///
+/// It keeps that content in memory or its whole file on disk, so nothing that waits for a client may hold one.
 pub(crate) struct Stored {
     pub(crate) delivery: state::Delivery,
     payload: Option<Payload>,
@@ -27,8 +31,15 @@ pub(crate) struct Stored {
 /// Lets the recipients of a message share one decoded copy.
 pub(crate) struct Contents {
     slots: Vec<Mutex<(Key, Weak<Message>)>>,
-    /// The last message that was decoded twice. Each recipient of a QoS 0 broadcast drops it before the next one asks.
-    kept: Mutex<Option<Arc<Message>>>,
+    kept: Mutex<Kept>,
+}
+
+/// The latest messages that were decoded twice. A recipient drops a message once it is written, often before the next
+/// recipient asks for it.
+#[derive(Default)]
+struct Kept {
+    messages: VecDeque<Arc<Message>>,
+    bytes: usize,
 }
 
 /// A generation of the replica, and a payload in it.
@@ -129,10 +140,22 @@ impl Contents {
         }
         let message = Arc::new(decode(&content()?.0)?);
         if slot.0 == id {
-            *self.kept.lock() = Some(message.clone());
+            self.kept.lock().push(message.clone());
         }
         *slot = (id, Arc::downgrade(&message));
         Some(stored.with(message))
+    }
+}
+
+impl Kept {
+    fn push(&mut self, message: Arc<Message>) {
+        self.bytes += message.size();
+        while self.bytes > KEPT_BYTES_MAX
+            && let Some(oldest) = self.messages.pop_front()
+        {
+            self.bytes -= oldest.size();
+        }
+        self.messages.push_back(message);
     }
 }
 

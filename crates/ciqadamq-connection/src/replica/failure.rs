@@ -34,6 +34,8 @@ pub(crate) enum Failure {
     OldVersion(u16),
     #[error("the user has reached a limit ({})", .0.as_str())]
     UserLimit(DiscardCause),
+    #[error("the node is short of memory and takes no messages")]
+    MemoryAlarm,
     #[error("{0}")]
     Other(String),
 }

@@ -60,6 +60,15 @@ impl Close {
         Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
     }
 
+    /// The connection holds too much memory.
+    pub(crate) fn shed() -> Box<Self> {
+        Self::new(code::QUOTA_EXCEEDED, Reason::MessageQueueFull)
+    }
+
+    pub(crate) fn is_shed(&self) -> bool {
+        matches!(self.reason, Reason::MessageQueueFull)
+    }
+
     /// Whether the network may have caused it, and so may have ended all other connections too.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(

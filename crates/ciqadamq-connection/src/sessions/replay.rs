@@ -1,6 +1,7 @@
 //! The earlier messages that a new subscription is sent: Retained Messages, and those of rmqtt-message-storage.
 //!
-//! The log itself replays its Retained Messages to persistent sessions.
+//! The log itself replays its Retained Messages to persistent sessions. A clean session gets a few at once, and a cursor
+//! in place of more.
 
 use std::sync::Arc;
 
@@ -10,27 +11,46 @@ use tracing::warn;
 
 use crate::cluster::Cluster;
 use crate::delivery::Dispatcher;
-use crate::delivery::message::{Delivery, Message};
+use crate::delivery::message::{MESSAGE_OVERHEAD, Message};
 use crate::delivery::queue::Mark;
+use crate::delivery::retained::Cursor;
 use crate::env::Env;
+use crate::publish::retention::Retention;
+use crate::replica::Replica;
 use crate::sessions::session::Session;
+
+/// The Retained Messages in the log are read at once if they leave the queue within this size.
+const AT_ONCE_BYTES: usize = 64 * 1024;
 
 /// Finds earlier messages and queues them.
 pub(crate) struct Replay {
     env: Arc<Env>,
     cluster: Arc<Cluster>,
     dispatcher: Arc<Dispatcher>,
+    replica: Arc<Replica>,
+    retention: Arc<Retention>,
 }
 
 impl Replay {
-    pub(crate) fn new(env: Arc<Env>, cluster: Arc<Cluster>, dispatcher: Arc<Dispatcher>) -> Self {
-        Self { env, cluster, dispatcher }
+    pub(crate) fn new(
+        env: Arc<Env>,
+        cluster: Arc<Cluster>,
+        dispatcher: Arc<Dispatcher>,
+        replica: Arc<Replica>,
+        retention: Arc<Retention>,
+    ) -> Self {
+        Self { env, cluster, dispatcher, replica, retention }
     }
 
     /// Queues them ahead of all that arrived since `mark`, so that the client sees the latest value last.
     pub(crate) async fn replay(&self, session: &Session, subscriptions: Vec<(Subscribe, bool)>, mut mark: Mark) {
         let (client_id, mut last_commit) = (&session.engine.id.client_id, None);
-        for (subscription, with_retained) in subscriptions {
+        for (subscription, mut with_retained) in subscriptions {
+            if with_retained && self.needs_cursor(session, &subscription) {
+                let cursor = Cursor::new(subscription.clone(), self.replica.read(|state| state.last_id()));
+                self.dispatcher.insert_cursor(&session.mailbox, mark, cursor).await;
+                with_retained = false;
+            }
             let messages =
                 self.earlier_messages(client_id, &subscription, with_retained).await.unwrap_or_else(|error| {
                     if let Some(suppressed) = self.env.log_budget().spend() {
@@ -43,12 +63,7 @@ impl Replay {
             }
             let mut direct = Vec::new();
             for message in messages {
-                let delivery = Delivery {
-                    qos: message.publish.qos.less_value(subscription.opts.qos()),
-                    retain: message.publish.retain,
-                    subscription_ids: subscription.opts.subscription_identifier().map(|id| [id.get()].into()),
-                    ..Arc::new(message).delivery(self.env.config().listener.message_expiry_interval)
-                };
+                let delivery = message.replay_to(&subscription, self.env.config().listener.message_expiry_interval);
                 if session.is_persistent && delivery.qos != QoS::AtMostOnce {
                     let queued =
                         self.dispatcher.queue_in_log(session.handle.session, Some(session.identity), &delivery);
@@ -66,6 +81,20 @@ impl Replay {
         {
             warn!(client_id = &**client_id, %reason, suppressed, "retained messages could not be queued");
         }
+    }
+
+    fn needs_cursor(&self, session: &Session, subscription: &Subscribe) -> bool {
+        if !self.retention.logs_retained() {
+            return false;
+        }
+        let mut bytes = session.mailbox.with(|state| state.queue.bytes());
+        let now = self.dispatcher.now();
+        self.replica.read(|state| {
+            state.retained(&subscription.topic_filter, now).any(|(_, retained)| {
+                bytes += MESSAGE_OVERHEAD + retained.delivery.size as usize;
+                bytes > AT_ONCE_BYTES
+            })
+        })
     }
 
     async fn earlier_messages(

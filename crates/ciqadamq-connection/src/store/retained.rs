@@ -1,19 +1,18 @@
 //! rmqtt's interface to the Retained Messages in the log.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_codec::Encoder;
-use ciqadamq_session_state::{Audience, Command, Millis};
+use ciqadamq_session_state::{Audience, Command};
 use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use rmqtt::utils::StatsMergeMode;
 
 use crate::delivery::encode;
-use crate::delivery::message::{Message, seconds};
+use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
 use crate::env::Env;
 use crate::publish::retention::Retention;
@@ -45,14 +44,7 @@ impl RetainedMessages {
             page.map(|(_, retained)| Stored::new(&replica.log, retained.delivery.clone())).collect()
         });
         let all = self.sessions.contents().load(&found).await?.into_iter().map(|delivery| {
-            let (from, mut publish) = delivery.to_publish(None);
-            let left =
-                (delivery.expires_at < Millis::MAX).then(|| Duration::from_millis((delivery.expires_at - now) as u64));
-            let interval =
-                publish.properties.as_mut().and_then(|properties| properties.message_expiry_interval.as_mut());
-            if let Some((interval, left)) = interval.zip(left) {
-                *interval = NonZeroU32::new(seconds(left)).unwrap_or(NonZeroU32::MIN);
-            }
+            let (from, publish, left) = delivery.to_retained(now);
             (publish.topic.clone(), Retain { msg_id: None, from, publish }, left)
         });
         Ok(all.collect())

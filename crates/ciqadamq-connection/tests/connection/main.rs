@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bridges;
+mod hook_messages;
 mod hook_order;
 mod start_up;
 mod support;

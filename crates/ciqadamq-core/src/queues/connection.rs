@@ -137,6 +137,21 @@ pub trait QueueConnection<M>: Send + Sync {
     fn provenance(&self, _position: u64) -> Provenance {
         Provenance::default()
     }
+
+    /// Whether the next message must wait, because the node is short of memory. [`Self::poll_progress`] is ready when
+    /// that may have ended.
+    fn is_blocked(&self) -> bool {
+        false
+    }
+
+    /// The largest [`Assignment::bytes`] that should be read now. If there is a limit, [`Self::poll_progress`] is ready
+    /// when it may have ended.
+    fn read_bytes_max(&self) -> u32 {
+        u32::MAX
+    }
+
+    /// Reports the memory of the connection's buffers. A node that is short of memory closes the connections with the most.
+    fn set_buffered(&mut self, _bytes: usize) {}
 }
 
 /// The route of a [`Publication`]. The order of the fields is part of the session log's format.

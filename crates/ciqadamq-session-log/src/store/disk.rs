@@ -13,7 +13,7 @@ use ciqadamq_core::NodeId;
 use ciqadamq_session_state::PayloadId;
 use parking_lot::{Mutex, RwLock};
 
-use super::file_cache::{CachedFile, FileCache};
+use super::file_cache::{CachedFile, FileCache, RETIRED};
 use super::payloads::{COMPACTING, Reports};
 use crate::error::{damaged, is_damage};
 use crate::{DiskHook, Fault, LogConfig};
@@ -210,7 +210,7 @@ impl Disk {
 
     /// The size of all files, except those that vanish during the scan.
     pub(crate) fn bytes(&self) -> u64 {
-        let dirs = ["", LOG, PAYLOADS, INCOMING].into_iter().flat_map(|dir| fs::read_dir(self.path.join(dir)));
+        let dirs = ["", LOG, PAYLOADS, INCOMING, RETIRED].into_iter().flat_map(|dir| fs::read_dir(self.path.join(dir)));
         dirs.flatten().flat_map(|entry| entry?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
     }
 

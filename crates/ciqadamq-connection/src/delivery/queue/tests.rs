@@ -4,7 +4,7 @@ use ciqadamq_protocol::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::*;
 
-const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX };
+const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX, message_bytes_max: u32::MAX, keeps_sent: true };
 
 /// The expiry time doubles as the message's number.
 fn message(number: Millis, qos: QoS) -> Delivery {
@@ -34,6 +34,14 @@ fn queue_of(count: Millis, qos: QoS) -> Queue {
     let mut queue = Queue::default();
     (0..count).for_each(|number| queue.append(message(number, qos)));
     queue
+}
+
+fn cursor(filter: &str) -> Cursor {
+    Cursor::new(rmqtt::types::Subscribe::from_v3(&filter.into(), AtLeastOnce, false, false).unwrap(), 0)
+}
+
+fn pop_all(queue: &mut Queue) -> Vec<Millis> {
+    numbers(std::iter::from_fn(|| queue.pop(OPEN)).map(|next| next.delivery).collect())
 }
 
 fn numbers(deliveries: Vec<Delivery>) -> Vec<Millis> {
@@ -125,4 +133,46 @@ fn queues_share_the_memory_of_a_common_message() {
     assert_eq!(second.memory_bytes(), alone - second.bytes() / 2);
     first.drain();
     assert_eq!([first.memory_bytes(), second.memory_bytes()], [0, alone]);
+}
+
+#[test]
+fn a_sent_message_is_kept_only_for_a_hook() {
+    for (keeps_sent, bytes) in [(true, 10), (false, 0)] {
+        let mut queue = queue_of(1, AtLeastOnce);
+        let sent = queue.pop(Window { keeps_sent, ..OPEN }).unwrap();
+        assert_eq!((queue.bytes(), Arc::strong_count(&sent.delivery.message) > 1), (bytes, keeps_sent));
+        assert_eq!(queue.drain().iter().map(|dropped| dropped.qos).collect::<Vec<_>>(), [AtLeastOnce]);
+    }
+}
+
+#[test]
+fn a_large_message_waits_for_memory() {
+    let queue = queue_of(1, AtMostOnce);
+    assert_eq!([9, 10].map(|message_bytes_max| queue.can_pop(Window { message_bytes_max, ..OPEN })), [false, true]);
+}
+
+#[test]
+fn cursors_keep_their_places_while_messages_come_and_go() {
+    let limit = Limit { messages: 2, bytes: 0 };
+    let mut queue = queue_of(2, AtLeastOnce);
+    let mark = queue.mark();
+    queue.append(message(5, AtLeastOnce));
+    assert!(queue.insert_cursor(mark, cursor("first"), limit));
+    assert!(queue.insert_cursor(queue.mark(), cursor("second"), limit));
+    assert!(!queue.insert_cursor(queue.mark(), cursor("third"), limit));
+    queue.append(message(7, AtLeastOnce));
+    assert_eq!(numbers(queue.expire(0)), [0]);
+    assert!(queue.take_cursor(OPEN).is_none());
+    assert_eq!(pop_all(&mut queue), [1]);
+
+    let first = queue.take_cursor(OPEN);
+    queue.put_page(vec![message(2, AtLeastOnce), message(3, AtLeastOnce)], first);
+    assert_eq!(pop_all(&mut queue), [2, 3]);
+    assert_eq!(queue.take_cursor(OPEN).unwrap().subscription().topic_filter, "first");
+    queue.put_page(vec![message(4, AtLeastOnce)], None);
+    assert_eq!(pop_all(&mut queue), [4, 5]);
+    assert_eq!(queue.take_cursor(OPEN).unwrap().subscription().topic_filter, "second");
+    queue.put_page(Vec::new(), None);
+    assert_eq!(pop_all(&mut queue), [7]);
+    assert!(!queue.has_waiting());
 }

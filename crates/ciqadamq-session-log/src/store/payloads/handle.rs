@@ -78,6 +78,15 @@ impl Payload {
         copy.await.or(read)
     }
 
+    /// The memory that the content takes once it is read, to within a few bytes. 0 if this node has no copy.
+    pub fn size(&self) -> usize {
+        match &self.0 {
+            Place::Memory(blob) => blob.0.len(),
+            Place::File(record) => record.size(),
+            Place::Missing(..) => 0,
+        }
+    }
+
     pub(super) fn in_memory(blob: Blob) -> Self {
         Self(Place::Memory(blob))
     }

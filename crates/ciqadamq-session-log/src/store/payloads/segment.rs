@@ -247,6 +247,10 @@ impl Segment {
 }
 
 impl Record {
+    pub(super) fn size(&self) -> usize {
+        self.1.len as usize
+    }
+
     pub(super) fn id(&self) -> PayloadId {
         self.1.id
     }

@@ -1,0 +1,94 @@
+//! Finds the Retained Messages of a clean session's subscription a page at a time, as the client takes them.
+//!
+//! A cursor stands in the session's queue in place of its messages. It skips a topic that has changed since the
+//! subscription: the changes wait behind the cursor, and the client would see the latest value before the older ones.
+
+use std::collections::BTreeSet;
+
+use ciqadamq_core::filter_matches;
+use ciqadamq_session_state::{self as state, Millis, State};
+use rmqtt::types::{QoS, Subscribe};
+
+/// Approximate memory of a skipped topic, apart from its name.
+const TOPIC_OVERHEAD: usize = 32;
+
+pub(crate) struct Cursor {
+    subscription: Subscribe,
+    /// The log's last id once the subscription was in effect.
+    last_id: u64,
+    /// The topics that changed while the subscription was being made.
+    skipped: BTreeSet<Box<str>>,
+    /// The last topic that was read.
+    after: Box<str>,
+    /// The size of the next message when the last page was read, or 0.
+    next_bytes: u32,
+    is_done: bool,
+}
+
+/// A page ends at the first of these limits.
+pub(crate) struct PageLimit {
+    pub(crate) messages: usize,
+    /// The last message may exceed this.
+    pub(crate) bytes: usize,
+    /// The page ends before a larger message.
+    pub(crate) message_bytes: u32,
+}
+
+impl Cursor {
+    pub(crate) fn new(subscription: Subscribe, last_id: u64) -> Self {
+        Self { subscription, last_id, skipped: BTreeSet::new(), after: Box::default(), next_bytes: 0, is_done: false }
+    }
+
+    pub(crate) fn subscription(&self) -> &Subscribe {
+        &self.subscription
+    }
+
+    /// The highest QoS of its messages.
+    pub(crate) fn qos(&self) -> QoS {
+        self.subscription.opts.qos()
+    }
+
+    pub(crate) fn next_bytes(&self) -> u32 {
+        self.next_bytes
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let skipped: usize = self.skipped.iter().map(|topic| TOPIC_OVERHEAD + topic.len()).sum();
+        size_of::<Self>() + self.subscription.topic_filter.len() + self.after.len() + skipped
+    }
+
+    /// Leaves out topics whose latest Retained Messages already wait behind the cursor.
+    pub(crate) fn skip_topics<'a>(&mut self, topics: impl Iterator<Item = &'a str>) {
+        let filter = &self.subscription.topic_filter;
+        self.skipped.extend(topics.filter(|topic| filter_matches(filter, topic)).map(Box::from));
+    }
+
+    /// The next messages, in the order of their topics.
+    pub(crate) fn next_page(&mut self, state: &State, now: Millis, limit: PageLimit) -> Vec<state::Delivery> {
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut last_topic = None;
+        let (mut next_bytes, mut is_done) = (0, true);
+        for (topic, retained) in state.retained_after(&self.subscription.topic_filter, &self.after, now) {
+            let delivery = &retained.delivery;
+            if delivery.payload.0 <= self.last_id && !self.skipped.contains(topic) {
+                if page.len() >= limit.messages || bytes >= limit.bytes || delivery.size > limit.message_bytes {
+                    (next_bytes, is_done) = (delivery.size, false);
+                    break;
+                }
+                bytes += delivery.size as usize;
+                page.push(delivery.clone());
+            }
+            last_topic = Some(topic);
+        }
+        if let Some(topic) = last_topic {
+            self.after = topic.into();
+        }
+        (self.next_bytes, self.is_done) = (next_bytes, is_done);
+        page
+    }
+}
