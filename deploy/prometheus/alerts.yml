@@ -106,11 +106,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a user change"
       - alert: CiqadamqMemoryHigh
-        # Queues are shed from 0.75 on, and clients are refused from 0.9 on.
-        expr: ciqadamq_memory_bytes / (ciqadamq_memory_limit_bytes > 0) > 0.7
+        # Queues are shed from 0.75 on, and publishers are paused from 0.9 on.
+        expr: ciqadamq_memory_used_bytes / (ciqadamq_memory_limit_bytes > 0) > 0.7
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+      - alert: CiqadamqMemoryAlarm
+        # The alarm comes and goes while consumers are only a little too slow.
+        expr: max_over_time(ciqadamq_memory_alarm[5m]) == 1
+        annotations:
+          summary: "{{ $labels.instance }} pauses its publishers for lack of memory; start the consumers or purge queues"
       - alert: CiqadamqOpenFilesHigh
         expr: ciqadamq_open_files / (ciqadamq_open_files_limit > 0) > 0.8
         for: 5m
@@ -252,6 +257,16 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot renew its vault token; /ready has the reason"
+      - alert: CiqadamqKafkaBridgeFailing
+        # An egress moves between the nodes while it fails.
+        expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_errors_total[2m])) > 0
+        for: 4m
+        annotations:
+          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; the nodes' logs have the reason"
+      - alert: CiqadamqKafkaRecordsSkipped
+        expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_skipped_total[5m])) > 0
+        annotations:
+          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} skips records; the nodes' logs name them"
       - alert: CiqadamqReloadFailed
         expr: ciqadamq_config_reload_failed == 1
         for: 5m

@@ -13,7 +13,7 @@ use ciqadamq_session_state::{
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::{Envelope, Origin, Publisher, Staged};
-use crate::delivery::message::Message;
+use crate::delivery::message::{Message, clears_retained};
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::env::boxed;
 use crate::replica::failure::Failure;
@@ -88,6 +88,9 @@ impl Publisher {
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Staged, Failure> {
+        if matches!(origin, Origin::Api(_)) && self.env.memory().has_alarm() && !clears_retained(&message.publish) {
+            return Err(Failure::MemoryAlarm);
+        }
         if let Some(list) = list {
             return Box::pin(self.stage_list(message, list, origin)).await;
         }
