@@ -270,7 +270,7 @@ pub const CROSS_RUST: Tool = Tool {
     path: "rust",
     works: cross::has_targets,
     install: |dir| {
-        let version: &str = env!("CARGO_PKG_RUST_VERSION");
+        let version = env!("CARGO_PKG_RUST_VERSION");
         let [arm, macos, windows] = cross::TARGETS.map(|target| format!("rust-std-{target}={version}"));
         conda_install(&dir.join("rust"), &[&format!("rust={version}"), &arm, &macos, &windows])
     },

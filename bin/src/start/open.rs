@@ -1,4 +1,4 @@
-//! What can be refused: sockets, secrets, stores, threads. Nothing runs before all of it is there.
+//! Opens everything that can fail: sockets, secrets, stores and threads. Nothing runs until all of them are open.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! Brakes for failed logins, per user name and per address.
+//! Throttles failed logins, per user name and per address.
 //!
-//! A brake spares the hashing threads, not the attacker: it refuses without hashing while too many failures are
-//! recent. It ends by itself after the window, and it is only asked when neither cache nor fast verifier can decide,
-//! so a user who logged in lately cannot be locked out by somebody else's guesses.
+//! Throttling protects the hashing threads: after too many recent failures, a login is refused without hashing until
+//! the window ends. It applies only if neither the cache nor a fast verifier accepts the login, so an attacker's
+//! guesses cannot lock out a user who logged in recently.
 //!
-//! Who might be one too many, should all that are being judged fail, waits for them. So a burst of parallel guesses gets no further
-//! than a row of them, and one stale password among many devices that come back at once refuses nobody else.
+//! An attempt waits if it could exceed the limit together with those in progress. Parallel guesses therefore get no
+//! more tries than sequential ones, and one device with a stale password does not get the others refused during a
+//! reconnect storm.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,47 +17,48 @@ use dashmap::{DashMap, Entry};
 use moka::sync::Cache;
 use tokio::sync::Notify;
 
-/// Most names and addresses remembered; the least recently used is forgotten first.
+/// The maximum number of keys to track. The least recently used one is evicted first.
 const REMEMBERED: u64 = 100_000;
 
-/// Failures within a window, by key.
+/// Counts the failures of each key within a window.
 pub struct Brake {
     limit: u32,
-    /// Only of those who have failed: of a login that succeeds nothing stays.
+    /// Failure counts. A key without failures has no entry.
     failed: Cache<String, Arc<AtomicU32>>,
-    /// Bounded by the logins under way.
+    /// The keys with logins in progress.
     busy: DashMap<String, Busy>,
 }
 
-/// A key that somebody tries, or waits to try.
+/// The attempts of one key that are running or waiting.
 #[derive(Default)]
 struct Busy {
     trying: u32,
     waiting: u32,
-    /// told of each attempt that is over
+    /// Notified when an attempt ends.
     over: Arc<Notify>,
 }
 
-/// A login under way.
+/// A login in progress.
 pub struct Attempt<'a> {
     brake: &'a Brake,
     key: String,
-    /// Whether it has failed if nothing more is heard of it.
+    /// Whether dropping the attempt counts as a failure.
     counts: bool,
 }
 
 impl Brake {
-    /// `limit` failures within `window` brake a key; 0 never does. The window begins with the first of them.
+    /// Throttles a key after `limit` failures within `window`, which starts at the first failure. A limit of 0 turns
+    /// throttling off.
     pub fn new(limit: u32, window: Duration) -> Self {
         let failed =
             Cache::builder().max_capacity(REMEMBERED).time_to_live(window.max(Duration::from_millis(1))).build();
         Self { limit, failed, busy: DashMap::new() }
     }
 
-    /// Takes a place for an attempt; `None` if the key is braked.
+    /// Starts an attempt. Returns `None` if the key is throttled.
     ///
-    /// Once a key has failed, no more are under way at once than may still fail: who is one more waits here, as long as his caller
-    /// lets him. Before the first failure all may try at once.
+    /// After a key's first failure, only as many attempts run at once as it has failures left. Further ones wait here,
+    /// so the caller must set a timeout.
     pub async fn attempt(&self, key: &str) -> Option<Attempt<'_>> {
         loop {
             let mut busy = self.busy.entry(key.into()).or_default();
@@ -66,7 +68,7 @@ impl Brake {
                 return Some(Attempt { brake: self, key: key.into(), counts: false });
             }
             if failed >= self.limit {
-                // Who waits is refused, too.
+                // Wake the next waiter, so that it is refused too.
                 busy.over.notify_one();
                 drop(busy);
                 self.busy.remove_if(key, |_, busy| busy.is_over());
@@ -75,7 +77,7 @@ impl Brake {
             busy.waiting += 1;
             let over = busy.over.clone();
             let mut over = pin!(over.notified());
-            // Before the others can be heard of.
+            // Register before releasing the lock, so that no notification is missed.
             over.as_mut().enable();
             drop(busy);
             let _waiting = Waiting { brake: self, key };
@@ -88,7 +90,7 @@ impl Brake {
         self.failed.contains_key(key)
     }
 
-    /// Forgets a key's failures: they were of another password.
+    /// Clears a key's failures, after its password has changed.
     pub fn reset(&self, key: &str) {
         self.failed.invalidate(key);
     }
@@ -106,7 +108,7 @@ impl Busy {
     }
 }
 
-/// Waits for a place, until dropped.
+/// Counts as a waiter until it is dropped.
 struct Waiting<'a> {
     brake: &'a Brake,
     key: &'a str,
@@ -122,7 +124,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Attempt<'_> {
-    /// A password is being tried: unless it turns out to be right, that was a failure.
+    /// Marks the start of a password check. The attempt now counts as a failure unless it succeeds or is cancelled.
     #[must_use]
     pub fn begin(mut self) -> Self {
         self.counts = true;
@@ -134,7 +136,7 @@ impl Attempt<'_> {
         self.counts = false;
     }
 
-    /// Nothing was decided (the pool was busy): does not count.
+    /// Ends the attempt without counting it, for example because the hashing pool was busy.
     pub fn cancel(mut self) {
         self.counts = false;
     }
@@ -143,7 +145,7 @@ impl Attempt<'_> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         if self.counts {
-            // First: at no moment does it count as neither.
+            // Count the failure before ending the attempt, so that it always counts as at least one of the two.
             self.brake.failed.get_with_by_ref(&self.key, Arc::default).fetch_add(1, Ordering::AcqRel);
         }
         if let Entry::Occupied(mut busy) = self.brake.busy.entry(std::mem::take(&mut self.key)) {
@@ -161,13 +163,13 @@ mod tests {
     use super::*;
     use futures::FutureExt as _;
 
-    /// A place that is there at once.
+    /// Begins an attempt that must not have to wait.
     fn begin<'a>(brake: &'a Brake, key: &str) -> Attempt<'a> {
         brake.attempt(key).now_or_never().expect("has to wait").expect("is braked").begin()
     }
 
     #[test]
-    fn failures_brake_their_own_key_only() {
+    fn failures_throttle_only_their_own_key() {
         let brake = Brake::new(3, Duration::from_secs(60));
         for _ in 0..3 {
             drop(begin(&brake, "mallory"));
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn successes_do_not_brake_nor_does_what_was_never_tried() {
+    fn successful_and_unused_attempts_do_not_count() {
         let brake = Brake::new(3, Duration::from_secs(60));
         for _ in 0..10 {
             begin(&brake, "alice").succeed();
@@ -207,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_many_parallel_guesses_no_more_are_tried_than_of_a_row() {
+    async fn parallel_guesses_get_no_more_tries_than_sequential_ones() {
         let brake = Brake::new(3, Duration::from_secs(60));
         drop(begin(&brake, "alice"));
         let guesses = (0..50).map(|_| async {
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_waiting_leaves_his_turn_to_the_next() {
+    async fn a_cancelled_waiter_passes_its_turn_to_the_next() {
         let brake = Brake::new(2, Duration::from_secs(60));
         drop(begin(&brake, "alice"));
         let first = begin(&brake, "alice");
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_brake_ends_with_its_window() {
+    fn throttling_ends_with_its_window() {
         let brake = Brake::new(1, Duration::from_millis(20));
         drop(begin(&brake, "a"));
         assert!(brake.is_braked("a"));

@@ -1,4 +1,4 @@
-//! The decision on a CONNECT. Knows the user directory and passwords, not the engine.
+//! Decides whether to accept a CONNECT. It uses the user directory and passwords, but no rmqtt types.
 
 mod anonymous;
 mod external;
@@ -32,75 +32,76 @@ use crate::upkeep::Upkeep;
 
 pub(crate) use external::ExternalVerdict;
 
-/// How long a login waits for a directory that does not answer, and between two tries. Less than a client waits for CONNACK.
+/// How long a login waits for an unavailable directory, and the interval between tries. Clients wait longer than this
+/// for CONNACK.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(2);
 const DIRECTORY_RETRY: Duration = Duration::from_millis(20);
 
-/// What a CONNECT says.
+/// The parts of a CONNECT that a login needs.
 pub struct Login<'a> {
-    /// user name, if there is one
+    /// The User Name, if any.
     pub username: Option<&'a str>,
-    /// password, if there is one
+    /// The Password, if any.
     pub password: Option<&'a [u8]>,
-    /// Client Identifier
+    /// The Client Identifier.
     pub client_id: &'a str,
     /// The client speaks AMQP, so the broker has chosen its Client Identifier.
     pub is_amqp: bool,
-    /// peer
+    /// The client's address.
     pub address: Option<IpAddr>,
-    /// the Will Message, if there is one
+    /// The Will Message, if any.
     pub will: Option<WillOf<'a>>,
-    /// User Properties, with those of the Will
+    /// The number of User Properties, including those of the Will.
     pub user_properties: usize,
-    /// tells this login from others, see [`Principal::tag`]
+    /// Identifies this login. See [`Principal::tag`].
     pub tag: u64,
-    /// told when the client has gone away: then nobody waits for the verdict
+    /// Notified when the client disconnects, which cancels the login.
     pub gone: &'a Notify,
 }
 
-/// What is judged of a Will Message.
+/// The parts of a Will Message that a login checks.
 #[derive(Debug, Clone, Copy)]
 pub struct WillOf<'a> {
     /// Topic Name
     pub topic: &'a str,
     /// Will Retain
     pub retain: bool,
-    /// a property holds what the standard forbids
+    /// A property has a value that the standard forbids.
     pub is_malformed: bool,
 }
 
 /// Why a CONNECT is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// user name or password missing or empty
+    /// The user name or the password is missing or empty.
     MissingCredentials,
-    /// no such user
+    /// The user does not exist.
     UnknownUser,
-    /// wrong password
+    /// The password is wrong.
     WrongPassword,
-    /// another authentication plugin refused the login
+    /// Another authentication plugin refused the login.
     External,
-    /// another plugin accepted the login, but it has no valid userid
+    /// Another plugin accepted the login, but it has no valid userid.
     InvalidUserid,
-    /// too many recent failures of this name or address
+    /// The name or the address is throttled after too many recent failures.
     Braked,
-    /// the hashing pool has no room, or the plugin or service that checks the login gave no verdict
+    /// The hashing pool is full, or the plugin or service that checks the login gave no verdict.
     Busy,
-    /// the client went away while its password waited to be hashed
+    /// The client disconnected while its password waited to be hashed.
     Gone,
-    /// the user directory does not answer
+    /// The user directory is unavailable.
     DirectoryUnavailable,
-    /// the user may not log in
+    /// The user is disabled.
     Disabled,
     /// The user has no access to the RabbitMQ virtual host.
     NoVhostAccess,
-    /// the client id belongs to somebody else's session
+    /// The client id belongs to another user's session.
     ForeignClientId,
-    /// the client id holds U+0000
+    /// The client id contains U+0000.
     InvalidClientId,
-    /// more User Properties than a packet may have
+    /// The packet has too many User Properties.
     TooManyProperties,
-    /// the Will may not be published
+    /// The Will may not be published.
     Will(PublishRefusal),
 }
 
@@ -137,7 +138,7 @@ impl Refusal {
 /// Judges logins.
 pub struct Judge {
     directory: Arc<dyn UserDirectory>,
-    /// `None` where the access rule is off.
+    /// `None` if the ACL is off.
     rules: Option<Arc<AccessRules>>,
     pool: Arc<HashPool>,
     fast: Arc<FastVerdicts>,
@@ -154,12 +155,12 @@ pub struct Judge {
     time_per_login: Duration,
     metrics: Arc<AuthMetrics>,
     log: LogBudget,
-    /// Of what somebody has to repair, so that refusals do not push it out.
+    /// A separate log budget for faults that need an operator, so that refused logins cannot suppress them.
     faults: LogBudget,
 }
 
 impl Judge {
-    /// Opens what a judge needs. Hashes once, to have a decoy.
+    /// Creates a judge. It hashes one random password as the decoy.
     pub async fn new(
         config: &AuthConfig,
         directory: Arc<dyn UserDirectory>,
@@ -255,7 +256,7 @@ impl Judge {
         login: &Login<'_>,
         is_foreign: impl AsyncFnOnce(&str, &str) -> bool,
     ) -> Result<Arc<Principal>, Refusal> {
-        // First: with them a login that waits takes a multiple of its packet.
+        // Check this first: many properties make a waiting login use several times its packet size in memory.
         if login.user_properties > USER_PROPERTIES_MAX {
             return Err(Refusal::TooManyProperties);
         }
@@ -269,7 +270,7 @@ impl Judge {
         if username.is_empty() || password.is_empty() {
             return Err(Refusal::MissingCredentials);
         }
-        // MQTT-1.5.4-2; the engine's decoder lets it pass.
+        // MQTT-1.5.4-2 forbids U+0000, but rmqtt's decoder accepts it.
         if login.client_id.contains('\0') {
             return Err(Refusal::InvalidClientId);
         }
@@ -281,7 +282,7 @@ impl Judge {
             let principal = Box::pin(self.ask_service(login, vhost, username)).await?;
             return self.authorize(principal, login, is_foreign).await;
         }
-        // A name that cannot exist and a password that cannot have been set tell a guesser nothing: no need to hash.
+        // Skip the hash for an impossible name or password. A quick refusal of those reveals nothing about any user.
         if Username::new(username).is_err() {
             return Err(Refusal::UnknownUser);
         }
@@ -342,13 +343,14 @@ impl Judge {
 
     /// Reads a user, and the revision that a login of that user is based on.
     pub(crate) async fn look_up(&self, username: &str) -> Result<(Revision, Option<Account>), Refusal> {
-        // The revision first: a change between the two makes this login too old, not too young.
+        // Read the revision before the user. A change in between then makes the login look older, which is the safe
+        // error.
         let since = Instant::now();
         loop {
             let revision = self.directory.revision();
             match self.directory.account(username) {
                 Ok(user) => return Ok((revision, user)),
-                // A node that stood still for a moment catches up in another one.
+                // A node that was briefly paused usually catches up within this wait.
                 Err(_) if since.elapsed() < DIRECTORY_WAIT => tokio::time::sleep(DIRECTORY_RETRY).await,
                 Err(error) => {
                     if let Some(suppressed) = self.faults.spend() {
@@ -398,14 +400,14 @@ impl Judge {
         self.metrics.hashed.inc();
         let verdict = tokio::select! {
             verdict = self.pool.verify(stored, password) => verdict,
-            // What waits in the pool without an asker is thrown away.
+            // The pool discards a job whose caller has gone.
             () = login.gone.notified() => {
                 permit.cancel();
                 return Err(Refusal::Gone);
             }
         };
         match verdict {
-            // Whoever hits the decoy's random password is still nobody.
+            // Guessing the decoy's random password must not log anybody in.
             Ok(true) if user.is_some() => permit.succeed(),
             Ok(_) => {
                 permit.fail();
@@ -443,9 +445,9 @@ impl Judge {
         }
     }
 
-    /// Stores the password under today's parameters, in the background: the client does not wait for it.
+    /// Rehashes the password with the current parameters, in the background.
     ///
-    /// Bounded by the hashing pool's queue; an upgrade that finds no room is tried again at the next login.
+    /// If the hashing pool's queue is full, the upgrade is skipped and tried again at the next login.
     fn upgrade(&self, user: Arc<User>, password: Secret) {
         let (pool, directory, fast) = (self.pool.clone(), self.directory.clone(), self.fast.clone());
         tokio::spawn(async move {
@@ -465,8 +467,7 @@ impl Judge {
         });
     }
 
-    /// Drops what is remembered of a user's password once it is no longer valid; failures too, so that a new password
-    /// works at once.
+    /// Drops a user's outdated verifier. It also clears the user's failures, so that a new password works at once.
     pub fn forget(&self, username: &str, valid_from: Option<Revision>) {
         self.throttle.reset(username);
         self.fast.forget(username, valid_from);
@@ -494,7 +495,8 @@ impl Judge {
             if !principal.follow_account(now.as_ref()) {
                 return Ok(false);
             }
-            // A change in between has told the principal, perhaps before that was told of the older record here.
+            // Read again: a concurrent change may have updated the principal before the older record above overwrote
+            // it.
             let again = user()?;
             let revision = |user: &Option<Account>| user.as_ref().map(|user| user.revision);
             if revision(&again) == revision(&now) {

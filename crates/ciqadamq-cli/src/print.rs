@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// Prints a text with a line end. Standard output that takes nothing is reported, not panicked about; a reader that has
-/// had enough is no failure of ours.
+/// Prints a line. A write error is reported instead of causing a panic. A closed pipe, as after `head`, is not an
+/// error.
 pub fn say(text: &str) -> std::io::Result<()> {
     use std::io::{ErrorKind, Write};
     let mut out = std::io::stdout().lock();
@@ -17,7 +17,7 @@ pub fn say(text: &str) -> std::io::Result<()> {
     }
 }
 
-/// Prints a text; what cannot be printed is a failure.
+/// Prints a line, and returns exit code 1 if that fails.
 pub fn said(text: &str) -> ExitCode {
     if say(text).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -24,7 +24,7 @@ use crate::metrics::ClusterMetrics;
 use crate::raft_guard::RaftGuard;
 use crate::routes::{LocalFilters, Table};
 use crate::voters::RoutesRaft;
-use crate::watch::Verdict;
+use crate::watch::RoutingHealth;
 use crate::wire::{Answer, Ask, Phase};
 use crate::{introduction, port, tunnel};
 
@@ -138,7 +138,8 @@ impl Cluster {
     /// Waits until a majority follows one leader, this node included. After [`Self::take_routing`], it also returns when
     /// the node can serve from direct announcements instead.
     pub async fn works(&self) {
-        let serves = |verdict: &Verdict| matches!(verdict, Verdict::Works { .. } | Verdict::Degraded(_));
+        let serves =
+            |verdict: &RoutingHealth| matches!(verdict, RoutingHealth::Works { .. } | RoutingHealth::Degraded(_));
         // The sender lives as long as `self`.
         drop(self.member.verdict.subscribe().wait_for(serves).await);
     }
@@ -156,7 +157,7 @@ impl Cluster {
         self.member.liveness.update(|state| state.serves = true);
     }
 
-    /// Resolves with the reason when only a new process helps.
+    /// Waits until the routing cluster needs a restart of this process, and returns the reason.
     pub async fn restart_wanted(&self) -> String {
         let mut wanted = self.member.restart.subscribe();
         // The sender lives as long as `self`.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_core::NodeId;
 
 use crate::liveness::{View, majority};
-use crate::watch::Verdict;
+use crate::watch::RoutingHealth;
 use crate::wire::{NodeState, Participation};
 
 /// How long a starting node waits for the routing cluster before it serves without it.
@@ -27,20 +27,20 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// Turns a verdict that makes the node unready into [`Verdict::Degraded`] while a majority of the members responds.
+    /// Turns a verdict that makes the node unready into [`RoutingHealth::Degraded`] while a majority of the members responds.
     pub fn revise(
         &mut self,
-        verdict: Verdict,
+        verdict: RoutingHealth,
         own: &NodeState,
         members: &[NodeId],
         views: &BTreeMap<NodeId, View>,
         now: Instant,
-    ) -> Verdict {
+    ) -> RoutingHealth {
         let running_for = now.duration_since(*self.first_look.get_or_insert(now));
         let others: Vec<_> = views.values().filter_map(View::alive).filter(|s| members.contains(&s.node)).collect();
         let why = match verdict {
             _ if own.is_detached() => DETACHED.to_owned(),
-            Verdict::Waits(why) => why,
+            RoutingHealth::Waits(why) => why,
             verdict => return verdict,
         };
         let responding = others.len() + usize::from(members.contains(&own.node));
@@ -55,18 +55,21 @@ impl Fallback {
         if let Some((state, since)) = stuck.zip(self.old_node_stuck_since)
             && now.duration_since(since) >= OLD_NODE_GRACE
         {
-            return Verdict::Restart(format!("node {} runs version 2.1 and needs this node in the raft", state.node));
+            return RoutingHealth::Restart(format!(
+                "node {} runs version 2.1 and needs this node in the raft",
+                state.node
+            ));
         }
 
         if !has_quorum {
-            return Verdict::Waits(format!(
+            return RoutingHealth::Waits(format!(
                 "{responding} of {} nodes are available, {needed} are needed",
                 members.len()
             ));
         }
         let is_starting = !own.serves && running_for < START_GRACE;
         // The raft of a starting node normally gets its majority within moments.
-        if is_starting && 1 + attached >= needed { Verdict::Waits(why) } else { Verdict::Degraded(why) }
+        if is_starting && 1 + attached >= needed { RoutingHealth::Waits(why) } else { RoutingHealth::Degraded(why) }
     }
 }
 
@@ -78,7 +81,7 @@ mod tests {
     const ALL: &[NodeId] = &[1, 2, 3];
 
     /// The verdicts of node 1 while it has no leader: at once, and a minute later.
-    fn verdicts(own: Participation, serves: bool, others: &[Participation]) -> [Verdict; 2] {
+    fn verdicts(own: Participation, serves: bool, others: &[Participation]) -> [RoutingHealth; 2] {
         let own = NodeState { participation: own, serves, ..NodeState::new(1, 1) };
         let view = |(node, participation): (NodeId, &Participation)| {
             (node, View::said(NodeState { participation: *participation, ..NodeState::new(node, 1) }))
@@ -87,28 +90,40 @@ mod tests {
         let mut fallback = Fallback::default();
         let start = Instant::now();
         [start, start + Duration::from_secs(60)]
-            .map(|now| fallback.revise(Verdict::Waits("no leader".into()), &own, ALL, &views, now))
+            .map(|now| fallback.revise(RoutingHealth::Waits("no leader".into()), &own, ALL, &views, now))
     }
 
     #[test]
     fn a_serving_node_stays_ready_without_a_leader_while_a_majority_responds() {
         for own in [Attached, Detached] {
-            assert!(matches!(verdicts(own, true, &[Attached]), [Verdict::Degraded(_), Verdict::Degraded(_)]));
-            assert!(matches!(verdicts(own, true, &[]), [Verdict::Waits(_), Verdict::Waits(_)]));
+            assert!(matches!(
+                verdicts(own, true, &[Attached]),
+                [RoutingHealth::Degraded(_), RoutingHealth::Degraded(_)]
+            ));
+            assert!(matches!(verdicts(own, true, &[]), [RoutingHealth::Waits(_), RoutingHealth::Waits(_)]));
         }
     }
 
     #[test]
     fn a_starting_node_waits_only_for_a_raft_that_can_get_a_majority() {
-        assert!(matches!(verdicts(Attached, false, &[Attached]), [Verdict::Waits(_), Verdict::Degraded(_)]));
-        assert!(matches!(verdicts(Attached, false, &[Detached]), [Verdict::Degraded(_), Verdict::Degraded(_)]));
+        assert!(matches!(
+            verdicts(Attached, false, &[Attached]),
+            [RoutingHealth::Waits(_), RoutingHealth::Degraded(_)]
+        ));
+        assert!(matches!(
+            verdicts(Attached, false, &[Detached]),
+            [RoutingHealth::Degraded(_), RoutingHealth::Degraded(_)]
+        ));
     }
 
     #[test]
     fn a_detached_node_restarts_only_if_an_old_node_cannot_serve_without_it() {
-        assert!(matches!(verdicts(Detached, true, &[OldVersion]), [Verdict::Degraded(_), Verdict::Restart(_)]));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, Detached])[1], Verdict::Restart(_)));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, OldVersion])[1], Verdict::Degraded(_)));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, Attached])[1], Verdict::Degraded(_)));
+        assert!(matches!(
+            verdicts(Detached, true, &[OldVersion]),
+            [RoutingHealth::Degraded(_), RoutingHealth::Restart(_)]
+        ));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, Detached])[1], RoutingHealth::Restart(_)));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, OldVersion])[1], RoutingHealth::Degraded(_)));
+        assert!(matches!(verdicts(Detached, true, &[OldVersion, Attached])[1], RoutingHealth::Degraded(_)));
     }
 }

@@ -1,19 +1,19 @@
-//! Finding the routing cluster, or starting it: once, whatever the order in which nodes come.
+//! Joins the routing cluster or starts it, so that exactly one forms in any start order.
 //!
-//! `rmqtt-cluster-raft` keeps its log and its votes in memory and decides by itself, from whoever answers first, whether
-//! it leads or joins. Left alone it makes clusters of one, joins itself, or ends the process. So it is started only when
-//! the decision is safe:
+//! `rmqtt-cluster-raft` keeps its log and votes in memory, and decides from the first response whether to lead or join.
+//! On its own it can form clusters of one, join itself or exit the process. It is therefore started only when the
+//! decision is safe:
 //!
-//! - Somebody else leads, and says so itself: **join**.
-//! - Nobody leads, a majority of all nodes is here, waits or has detached, and has promised not to follow another starter: **lead**. Two
-//!   starters cannot both have a majority's promise.
-//! - Anything else: **wait**, and say why in `/ready`.
+//! - **Join** if another node reports that it is the leader.
+//! - **Lead** if there is no leader, and a majority of the members is waiting or detached and has promised not to
+//!   follow another starter. Two starters cannot both have a majority's promise.
+//! - **Wait** otherwise, and report the reason in `/ready`.
 //!
-//! Only members of the user directory come that far, once they have caught up with it: whoever starts the plugin is a voter of its
-//! raft. A majority is one of the members, too: they are agreed on, on disk, while the configurations of the nodes differ for as
-//! long as one after the other is changed.
+//! Starting the plugin makes a node a voter, so only members of the user directory that have caught up may do it.
+//! Majorities also count those members. They are agreed and stored on disk, whereas the nodes' configurations differ
+//! during a rolling change.
 //!
-//! A node that takes part and has lost its leader for good is not waited for: it notices by itself, see [`crate::watch`].
+//! A running node that has permanently lost its leader detects that itself. See [`crate::watch`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,25 +28,25 @@ use crate::liveness::{View, majority};
 use crate::member::Member;
 use crate::wire::{Answer, Ask, NodeState, Phase, call};
 
-/// How long a promise binds: longer than a starter needs from it until it leads.
+/// How long a promise is binding. A starter becomes the leader in less time.
 const PROMISE: Duration = Duration::from_secs(15);
-/// Time for an answer to the question for a promise.
+/// The timeout of a request for a promise.
 const ANSWER: Duration = Duration::from_secs(1);
-/// How long the configured starter is waited for before another one takes its part.
+/// How long to wait for the configured starter before another node takes that role.
 const STARTER_GRACE: Duration = Duration::from_secs(3);
-/// Between two looks at the others.
+/// The interval between decisions.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// What a node waits for before it looks for a cluster at all.
+/// The reason that a node reports until it is a member of the user directory.
 const OUTSIDE: &str = "this node will join once it is a member of the user directory and has caught up; see `users`";
 
-/// What to do now.
+/// The next step of a node that is not in the routing cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// join the cluster that this node leads
+    /// Join the cluster that the given node leads.
     Join(NodeId),
-    /// ask the others for their promise, and lead
+    /// Ask the others for their promises, and lead.
     Start,
-    /// not yet, and why
+    /// Wait, for this reason.
     Wait(String),
 }
 
@@ -57,8 +57,7 @@ pub(crate) enum Role {
     Joiner,
 }
 
-/// Looks at what the others say. `members` are all that may take part, this node included; `waited` is how long it has been
-/// waiting.
+/// Decides from the other nodes' states. `members` includes this node, and `waited` is how long it has waited so far.
 pub fn decide(
     config: &ClusterConfig,
     members: &[NodeId],
@@ -120,12 +119,12 @@ pub fn decide(
     }
 }
 
-/// To whom this node has promised not to follow another starter.
+/// The starter that this node has promised to follow: its id, its boot and the time of the promise.
 #[derive(Debug, Default)]
 pub struct Promise(Mutex<Option<(NodeId, u64, Instant)>>);
 
 impl Promise {
-    /// Promises, unless another process has a promise that still binds.
+    /// Gives the promise, unless another process holds one that is still binding.
     pub fn give(&self, candidate: NodeId, boot: u64) -> bool {
         let mut given = self.0.lock();
         match &*given {
@@ -139,7 +138,7 @@ impl Promise {
         }
     }
 
-    /// Takes the promise to oneself back.
+    /// Withdraws the promise if `candidate` holds it.
     fn withdraw(&self, candidate: NodeId) {
         let mut given = self.0.lock();
         if given.as_ref().is_some_and(|(node, ..)| *node == candidate) {
@@ -148,7 +147,7 @@ impl Promise {
     }
 }
 
-/// What is waited for, said where people look, and in the log at every try.
+/// Reports why this node waits, in its readiness and in the log, and counts the tries.
 struct Waiting<'a, S> {
     config: &'a ClusterConfig,
     say: S,
@@ -181,8 +180,7 @@ impl<'a, S: Fn(String)> Waiting<'a, S> {
     }
 }
 
-/// Waits until this node may lead or join, and says meanwhile why it waits. It is none of those that form a cluster before it is
-/// `admitted`.
+/// Waits for `admitted`, and then until this node may lead or join. It passes each reason for waiting to `say`.
 pub(crate) async fn form(
     cluster: &Member,
     promise: &Promise,
@@ -222,7 +220,7 @@ pub(crate) async fn form(
     }
 }
 
-/// Asks all members that wait for their promise; how many gave it, this node included, or why there are too few.
+/// Asks the waiting members for their promises. Returns their number including this node's, or why there are too few.
 async fn promised(cluster: &Member, promise: &Promise) -> Result<usize, String> {
     let (own, members) = (cluster.liveness.own(), cluster.members());
     if !promise.give(own.node, own.boot) {
@@ -265,7 +263,7 @@ mod tests {
     const ALL: &[NodeId] = &[1, 2, 3];
 
     #[test]
-    fn a_leader_that_says_so_itself_is_joined() {
+    fn a_node_that_reports_itself_as_leader_is_joined() {
         let views = views(&[(2, Phase::Running, 2), (3, Phase::Waiting, 0)]);
         assert_eq!(decide(&config(1), ALL, &views, LONG), Decision::Join(2));
     }
@@ -305,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_does_not_count() {
+    fn a_non_member_does_not_count_towards_the_majority() {
         let stranger = views(&[(2, Phase::Waiting, 0), (3, Phase::Outside, 0)]);
         assert_eq!(decide(&config(1), &[1], &BTreeMap::new(), LONG), Decision::Start, "it is the only member");
         assert!(matches!(decide(&config(1), &[1, 3], &stranger, LONG), Decision::Wait(_)), "half is no majority");
@@ -320,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_starts_beside_a_node_that_takes_part() {
+    fn no_cluster_is_started_beside_a_running_node() {
         let views = views(&[(2, Phase::Waiting, 0), (3, Phase::Running, 0)]);
         assert!(matches!(decide(&config(1), ALL, &views, LONG), Decision::Wait(_)));
     }

@@ -17,7 +17,7 @@ use crate::liveness::Liveness;
 use crate::metrics::ClusterMetrics;
 use crate::raft_guard::RaftGuard;
 use crate::raft_port;
-use crate::watch::{Verdict, Watch};
+use crate::watch::{RoutingHealth, Watch};
 use crate::wire::{Participation, Phase};
 
 /// The readiness condition of the routing cluster.
@@ -55,7 +55,7 @@ pub(crate) struct Member {
     pub raft_guard: Option<Arc<RaftGuard>>,
     pub liveness: Arc<Liveness>,
     pub metrics: ClusterMetrics,
-    pub verdict: watch::Sender<Verdict>,
+    pub verdict: watch::Sender<RoutingHealth>,
     /// The reason for a restart. Unlike the verdict, it is never cleared.
     pub restart: watch::Sender<Option<String>>,
     /// This crate forwards the messages, not the plugin, so the node can serve without the raft.
@@ -67,7 +67,7 @@ impl Member {
         let others: Vec<_> = config.nodes.iter().copied().filter(|node| *node != config.node).collect();
         let liveness = Arc::new(Liveness::new(deps.peers.clone(), deps.users.clone(), config.node, &others));
         deps.health.set(CONDITION, Condition::Unmet("cluster discovery has not started yet".into()));
-        let verdict = watch::Sender::new(Verdict::Waits("starting".into()));
+        let verdict = watch::Sender::new(RoutingHealth::Waits("starting".into()));
         Self {
             scx,
             config,
@@ -107,14 +107,14 @@ impl Member {
         users.role == RaftRole::Out && users.problem.is_none()
     }
 
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> RoutingHealth {
         self.verdict.borrow().clone()
     }
 
     /// Whether the routes have a leader that responds. A proposal at any other time makes the plugin cache the old
     /// leader for 5 s.
     pub fn has_leader(&self) -> bool {
-        matches!(self.verdict(), Verdict::Works { leader } if !self.liveness.is_silent(leader))
+        matches!(self.verdict(), RoutingHealth::Works { leader } if !self.liveness.is_silent(leader))
     }
 
     /// Checks the routing cluster for as long as the process runs.
@@ -128,7 +128,7 @@ impl Member {
             let views = self.liveness.views();
             let mut verdict = watch.look(&members, leader, &views, Instant::now());
             if self.forwards.load(Ordering::Acquire) && !self.is_removed() {
-                if let Verdict::Restart(why) = &verdict {
+                if let RoutingHealth::Restart(why) = &verdict {
                     self.detach(why).await;
                 }
                 verdict = fallback.revise(verdict, &self.liveness.own(), &members, &views, Instant::now());
@@ -168,11 +168,11 @@ impl Member {
         });
     }
 
-    fn note(&self, verdict: Verdict) {
+    fn note(&self, verdict: RoutingHealth) {
         let condition = match &verdict {
-            Verdict::Works { .. } => Condition::Met,
-            Verdict::Degraded(why) => Condition::Degraded(format!("serving from direct announcements: {why}")),
-            Verdict::Waits(why) | Verdict::Restart(why) => Condition::Unmet(why.clone()),
+            RoutingHealth::Works { .. } => Condition::Met,
+            RoutingHealth::Degraded(why) => Condition::Degraded(format!("serving from direct announcements: {why}")),
+            RoutingHealth::Waits(why) | RoutingHealth::Restart(why) => Condition::Unmet(why.clone()),
         };
         self.deps.health.set(CONDITION, condition);
         self.metrics.note(&verdict);
@@ -180,10 +180,12 @@ impl Member {
             return;
         }
         match verdict {
-            Verdict::Works { leader } => info!(leader, "the routing cluster is available"),
-            Verdict::Degraded(why) => warn!(reason = why, "routes are degraded; serving from direct announcements"),
-            Verdict::Waits(why) => warn!(reason = why, "the routing cluster is unavailable"),
-            Verdict::Restart(why) => self.request_restart(why),
+            RoutingHealth::Works { leader } => info!(leader, "the routing cluster is available"),
+            RoutingHealth::Degraded(why) => {
+                warn!(reason = why, "routes are degraded; serving from direct announcements")
+            }
+            RoutingHealth::Waits(why) => warn!(reason = why, "the routing cluster is unavailable"),
+            RoutingHealth::Restart(why) => self.request_restart(why),
         }
     }
 

@@ -6,7 +6,7 @@ use ciqadamq_core::NodeId;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
 use crate::liveness::View;
-use crate::watch::Verdict;
+use crate::watch::RoutingHealth;
 
 /// The cluster's Prometheus metrics.
 pub struct ClusterMetrics {
@@ -69,14 +69,14 @@ impl ClusterMetrics {
         })
     }
 
-    pub(crate) fn note(&self, verdict: &Verdict) {
+    pub(crate) fn note(&self, verdict: &RoutingHealth) {
         let leader = match verdict {
-            Verdict::Works { leader } => i64::try_from(*leader).unwrap_or(0),
+            RoutingHealth::Works { leader } => i64::try_from(*leader).unwrap_or(0),
             _ => 0,
         };
         self.leader.set(leader);
         self.works.set(i64::from(leader != 0));
-        self.degraded.set(i64::from(matches!(verdict, Verdict::Degraded(_))));
+        self.degraded.set(i64::from(matches!(verdict, RoutingHealth::Degraded(_))));
     }
 
     pub(crate) fn note_nodes(&self, views: &BTreeMap<NodeId, View>, unreached: &[NodeId]) {

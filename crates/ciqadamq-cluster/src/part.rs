@@ -7,7 +7,7 @@ use ciqadamq_core::{ClusterPart, MembersError, NodeId, RaftPeer, RaftRole, RaftV
 
 use crate::cluster::Cluster;
 use crate::voters::RoutesRaft;
-use crate::watch::Verdict;
+use crate::watch::RoutingHealth;
 use crate::wire::Phase;
 
 /// The name among the replicated parts.
@@ -24,8 +24,8 @@ impl ClusterPart for RoutesPart {
         let (own, views) = (self.0.member.liveness.own(), self.0.member.liveness.views());
         let raft = self.0.raft.lock().clone().filter(|_| own.phase == Phase::Running);
         let problem = match self.0.member.verdict() {
-            Verdict::Works { .. } => None,
-            Verdict::Degraded(why) | Verdict::Waits(why) | Verdict::Restart(why) => Some(why),
+            RoutingHealth::Works { .. } => None,
+            RoutingHealth::Degraded(why) | RoutingHealth::Waits(why) | RoutingHealth::Restart(why) => Some(why),
         };
         let peer = |(node, view): (&NodeId, &crate::liveness::View)| RaftPeer {
             node: *node,

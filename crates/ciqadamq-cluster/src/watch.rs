@@ -24,7 +24,7 @@ const HOPELESS_LASTING: Duration = Duration::from_secs(1);
 
 /// The state of the routing cluster, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RoutingHealth {
     /// There is a leader, and a majority follows it.
     Works {
         /// The leader's id.
@@ -63,17 +63,17 @@ impl Watch {
         leader: NodeId,
         views: &BTreeMap<NodeId, View>,
         now: Instant,
-    ) -> Verdict {
+    ) -> RoutingHealth {
         let (trouble, why) = match trouble(members, leader, views) {
             Ok(()) => {
                 self.trouble = None;
-                return Verdict::Works { leader };
+                return RoutingHealth::Works { leader };
             }
             Err((trouble, why)) => (trouble, why),
         };
         let Some(trouble) = trouble else {
             self.trouble = None;
-            return Verdict::Waits(why);
+            return RoutingHealth::Waits(why);
         };
         let lasting = match trouble {
             Trouble::CutOff(_) => CUT_OFF_LASTING,
@@ -87,7 +87,7 @@ impl Watch {
                 now
             }
         };
-        if now.duration_since(since) >= lasting { Verdict::Restart(why) } else { Verdict::Waits(why) }
+        if now.duration_since(since) >= lasting { RoutingHealth::Restart(why) } else { RoutingHealth::Waits(why) }
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
         states.iter().map(said).collect()
     }
 
-    fn lasting(leader: NodeId, states: &[(NodeId, Phase, NodeId)]) -> (Verdict, Verdict) {
+    fn lasting(leader: NodeId, states: &[(NodeId, Phase, NodeId)]) -> (RoutingHealth, RoutingHealth) {
         let (mut watch, start) = (Watch::default(), Instant::now());
         let first = watch.look(ALL, leader, &views(states), start);
         (first, watch.look(ALL, leader, &views(states), start + Duration::from_secs(60)))
@@ -163,15 +163,15 @@ mod tests {
     #[test]
     fn a_majority_with_one_leader_works() {
         let (first, later) = lasting(2, &[(2, Phase::Running, 2), (3, Phase::Waiting, 0)]);
-        assert_eq!((first, later), (Verdict::Works { leader: 2 }, Verdict::Works { leader: 2 }));
+        assert_eq!((first, later), (RoutingHealth::Works { leader: 2 }, RoutingHealth::Works { leader: 2 }));
     }
 
     #[test]
     fn an_unreachable_quorum_is_awaited_but_a_lost_one_causes_a_restart() {
         let (_, later) = lasting(0, &[]);
-        assert!(matches!(later, Verdict::Waits(_)));
+        assert!(matches!(later, RoutingHealth::Waits(_)));
         let (first, later) = lasting(0, &[(2, Phase::Waiting, 0)]);
-        assert!(matches!(first, Verdict::Waits(_)) && matches!(later, Verdict::Restart(_)));
+        assert!(matches!(first, RoutingHealth::Waits(_)) && matches!(later, RoutingHealth::Restart(_)));
     }
 
     #[test]
@@ -179,28 +179,28 @@ mod tests {
         let (mut watch, start) = (Watch::default(), Instant::now());
         let leaderless = views(&[(2, Phase::Running, 0), (3, Phase::Waiting, 0)]);
         let elected = views(&[(2, Phase::Running, 2), (3, Phase::Waiting, 0)]);
-        assert!(matches!(watch.look(ALL, 0, &leaderless, start), Verdict::Waits(_)));
-        assert!(matches!(watch.look(ALL, 2, &elected, start + Duration::from_secs(4)), Verdict::Works { .. }));
-        assert!(matches!(watch.look(ALL, 0, &leaderless, start + Duration::from_secs(60)), Verdict::Waits(_)));
+        assert!(matches!(watch.look(ALL, 0, &leaderless, start), RoutingHealth::Waits(_)));
+        assert!(matches!(watch.look(ALL, 2, &elected, start + Duration::from_secs(4)), RoutingHealth::Works { .. }));
+        assert!(matches!(watch.look(ALL, 0, &leaderless, start + Duration::from_secs(60)), RoutingHealth::Waits(_)));
     }
 
     #[test]
     fn the_smaller_of_two_clusters_restarts() {
         let two_against_one = [(2, Phase::Running, 2), (3, Phase::Running, 2)];
-        assert!(matches!(lasting(1, &two_against_one).1, Verdict::Restart(_)));
+        assert!(matches!(lasting(1, &two_against_one).1, RoutingHealth::Restart(_)));
         let one_against_two = [(2, Phase::Running, 1), (3, Phase::Running, 3)];
-        assert!(matches!(lasting(1, &one_against_two).1, Verdict::Works { .. }));
+        assert!(matches!(lasting(1, &one_against_two).1, RoutingHealth::Works { .. }));
     }
 
     #[test]
     fn a_node_whose_cluster_went_on_without_it_restarts() {
-        assert!(matches!(lasting(0, &[(2, Phase::Running, 2), (3, Phase::Running, 2)]).1, Verdict::Restart(_)));
+        assert!(matches!(lasting(0, &[(2, Phase::Running, 2), (3, Phase::Running, 2)]).1, RoutingHealth::Restart(_)));
     }
 
     #[test]
     fn a_leader_alone_does_not_serve_unless_it_is_the_only_member() {
-        assert!(matches!(lasting(1, &[(2, Phase::Waiting, 0)]).1, Verdict::Waits(_)));
+        assert!(matches!(lasting(1, &[(2, Phase::Waiting, 0)]).1, RoutingHealth::Waits(_)));
         let alone = Watch::default().look(&[1], 1, &views(&[(2, Phase::Outside, 0)]), Instant::now());
-        assert_eq!(alone, Verdict::Works { leader: 1 });
+        assert_eq!(alone, RoutingHealth::Works { leader: 1 });
     }
 }

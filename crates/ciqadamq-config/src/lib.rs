@@ -42,7 +42,7 @@ pub fn from_text(text: &str) -> Result<Config, Problems> {
 #[doc = include_str!("../../../docs/writing-a-plugin.md")]
 struct WritingAPlugin;
 
-/// The problems that only the users of a setting can find.
+/// The problems that only the code that uses a setting can detect.
 fn inspect(config: &Config) -> Vec<(&'static str, String)> {
     let mut found = official::check(config);
     found.extend(settings::secrets_problem(config));

@@ -1,7 +1,8 @@
-//! The access rule: no row per user, a few lines of configuration for all.
+//! The ACL. A few lines of configuration cover all users, so it needs no rules per user.
 //!
-//! A user may subscribe whatever is wholly contained in `+/{userid}/#` or in a fan-out prefix, an admin also in the
-//! admin prefixes; may publish to the configured topics and nowhere else. A superuser may do what the protocol allows.
+//! A user may subscribe to any filter that lies within `+/{userid}/#` or a fan-out prefix, and an admin also within the
+//! admin prefixes. A user may publish only to the configured topics. A superuser may do anything that the protocol
+//! allows.
 
 use std::sync::Arc;
 
@@ -14,40 +15,40 @@ use crate::topic::{
     split_prefix, topic_name_fault,
 };
 
-/// Most entries of `acl.publish_topics`: each is looked at on every publish.
+/// The most entries in `acl.publish_topics`. Every publish is compared with all of them.
 pub const PUBLISH_TOPICS_MAX: usize = 64;
 /// Most fan-out or admin prefixes.
 pub const PREFIXES_MAX: usize = 64;
 /// Most levels of a topic name or filter, unless [`AccessRules::with_levels_max`] says otherwise.
 pub const LEVELS_MAX: usize = 128;
 
-/// Who asks.
+/// The user and session whose action is checked.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject<'a> {
-    /// login name
+    /// The user name.
     pub username: &'a str,
-    /// person
+    /// The userid, which several user names may share.
     pub userid: &'a str,
-    /// the session's client id
+    /// The session's client id.
     pub client_id: &'a str,
-    /// no access rule applies
+    /// The user is exempt from the ACL.
     pub superuser: bool,
-    /// admin prefixes
+    /// The user may subscribe within the admin prefixes.
     pub admin: bool,
 }
 
 impl<'a> Subject<'a> {
-    /// A user, as he is now, with one of his sessions.
+    /// The subject for a session of this user, with the user's current flags.
     pub fn of(user: &'a User, client_id: &'a str) -> Self {
         let User { username, userid, superuser, admin, .. } = user;
         Self { username: username.as_str(), userid: userid.as_str(), client_id, superuser: *superuser, admin: *admin }
     }
 }
 
-/// By which rule something is allowed.
+/// The rule that allows an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grant {
-    /// no access rule applies
+    /// A superuser is exempt from the ACL.
     Superuser,
     /// an entry of `acl.publish_topics`
     PublishTopic(Arc<str>),
@@ -87,37 +88,37 @@ impl std::fmt::Display for Grant {
 /// Why a publish is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PublishRefusal {
-    /// not a topic name
+    /// The topic is not a valid Topic Name.
     #[error(transparent)]
     TopicName(#[from] TopicNameFault),
-    /// no rule allows it
+    /// No rule allows it.
     #[error("no rule allows publishing to this topic")]
     NotGranted,
-    /// addressed to a client id instead of subscribers
+    /// The message is addressed to a client id instead of subscribers.
     #[error("messages to a single client id are for superusers")]
     Targeted,
-    /// a Retained Message, which are for superusers (`acl.retain`)
+    /// Only superusers may publish Retained Messages (`acl.retain`).
     #[error("retained messages are for superusers")]
     RetainNotAllowed,
-    /// one Retained Message more than a user may leave (`limits.retained_per_user`)
+    /// The user has reached its limit of Retained Messages (`limits.retained_per_user`).
     #[error("the user has reached its limit of retained messages")]
     TooManyRetained,
-    /// more than [`crate::USER_PROPERTIES_MAX`]
+    /// The message has more than [`crate::USER_PROPERTIES_MAX`] User Properties.
     #[error("a message may have at most {} User Properties", crate::USER_PROPERTIES_MAX)]
     TooManyProperties,
-    /// a property that the standard forbids, which a strict subscriber would be disconnected for
+    /// A property violates the standard, and would make a strict subscriber close its connection.
     #[error("a string property holds U+0000, or the response topic a wildcard")]
     Malformed,
-    /// said to be UTF-8 and is not
+    /// The payload is marked as UTF-8, but is not.
     #[error("the payload is not UTF-8, as its format indicator says")]
     PayloadFormat,
-    /// the user lost the right to act
+    /// The login was revoked.
     #[error("the session's login was revoked")]
     Withdrawn,
-    /// the client said DISCONNECT before
+    /// The client has already sent DISCONNECT.
     #[error("it came after a DISCONNECT")]
     Left,
-    /// nobody knows who stands behind the session
+    /// The session has no principal.
     #[error("the session belongs to no known user")]
     Unknown,
 }
@@ -153,28 +154,28 @@ impl PublishRefusal {
 /// Why a subscription is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SubscribeRefusal {
-    /// not a topic filter
+    /// The filter is not a valid Topic Filter.
     #[error(transparent)]
     Filter(#[from] FilterFault),
-    /// begins with `$`
+    /// The filter starts with `$`.
     #[error("filters that begin with `$` are reserved")]
     Reserved,
-    /// `$exclusive` or `$limit`, which are off
+    /// The filter uses `$exclusive` or `$limit`, which are turned off.
     #[error("this subscription prefix is not enabled")]
     PrefixDisabled,
-    /// no rule contains it
+    /// No rule contains the filter.
     #[error("no rule contains this filter")]
     NotGranted,
-    /// one subscription more than a session may have (`limits.subscriptions_per_session`)
+    /// The session has reached its limit of subscriptions (`limits.subscriptions_per_session`).
     #[error("the session has reached its limit of subscriptions")]
     TooMany,
-    /// the user lost the right to act
+    /// The login was revoked.
     #[error("the session's login was revoked")]
     Withdrawn,
-    /// the client said DISCONNECT before
+    /// The client has already sent DISCONNECT.
     #[error("it came after a DISCONNECT")]
     Left,
-    /// nobody knows who stands behind the session
+    /// The session has no principal.
     #[error("the session belongs to no known user")]
     Unknown,
 }
@@ -207,30 +208,30 @@ impl SubscribeRefusal {
 /// What is wrong with a configured entry.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AccessRulesError {
-    /// an entry of `acl.publish_topics`
+    /// An entry of `acl.publish_topics` is invalid.
     #[error("acl.publish_topics: `{entry}`: {reason}")]
     PublishTopic {
-        /// the entry
+        /// The invalid entry.
         entry: String,
-        /// what is wrong
+        /// The problem.
         reason: String,
     },
-    /// an entry of `acl.fanout_prefixes` or `acl.admin_prefixes`
+    /// An entry of `acl.fanout_prefixes` or `acl.admin_prefixes` is invalid.
     #[error("{key}: `{entry}`: {reason}")]
     Prefix {
-        /// the configuration key
+        /// The configuration key.
         key: &'static str,
-        /// the entry
+        /// The invalid entry.
         entry: String,
-        /// what is wrong
+        /// The problem.
         reason: String,
     },
-    /// more entries than are looked at
+    /// A list has too many entries.
     #[error("{key}: at most {max} entries")]
     TooMany {
-        /// the configuration key
+        /// The configuration key.
         key: &'static str,
-        /// the bound
+        /// The limit.
         max: usize,
     },
 }
@@ -328,7 +329,7 @@ struct Settings {
 }
 
 impl AccessRules {
-    /// Reads the lists of the configuration; all problems at once.
+    /// Parses the configured lists, and reports all their problems at once.
     pub fn new(
         publish_topics: &[String],
         fanout_prefixes: &[String],
@@ -361,14 +362,14 @@ impl AccessRules {
         self.with(|settings| settings.limit_prefixes = on)
     }
 
-    /// Bounds the levels of topic names and filters, superusers' included: the engine walks them recursively.
+    /// Limits the levels of topic names and filters, also for superusers, because rmqtt walks them recursively.
     #[must_use]
     pub fn with_levels_max(mut self, levels: usize) -> Self {
         self.levels_max = levels.max(1);
         self
     }
 
-    /// Leaves the retain flag to superusers.
+    /// Allows only superusers to set the RETAIN flag.
     #[must_use]
     pub fn with_retain_for_superusers(self, on: bool) -> Self {
         self.with(|settings| settings.retain_for_superusers = on)

@@ -1,4 +1,4 @@
-//! Topic Names and Topic Filters: what is well-formed, what matches, and what contains what.
+//! Validates, matches and compares Topic Names and Topic Filters.
 //!
 //! MQTT 5.0 §4.7, which 3.1.1 shares. Everything works level by level on the strings themselves, without allocation:
 //! the publish path runs through here.
@@ -28,7 +28,7 @@ pub enum TopicNameFault {
     TooManyLevels,
 }
 
-/// Why a Topic Filter is not one.
+/// Why a Topic Filter is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FilterFault {
     /// no character at all
@@ -69,8 +69,8 @@ pub fn topic_name_fault(name: &str) -> Option<TopicNameFault> {
     })
 }
 
-/// User Properties of a CONNECT, a Will or a message. Each takes a hundred bytes in memory, however short it is, and what waits for
-/// clients that are away is a multiple of that.
+/// The most User Properties in a CONNECT, a Will or a message. Even an empty one takes about 100 bytes of memory, and
+/// queues for offline clients multiply that.
 pub const USER_PROPERTIES_MAX: usize = 128;
 
 /// Whether the text properties of a message hold what the standard forbids: U+0000 (MQTT-1.5.4-2), or a wildcard in the
@@ -80,7 +80,7 @@ pub fn has_malformed_properties<'a>(texts: impl IntoIterator<Item = &'a str>, re
         || response_topic.is_some_and(|topic| topic_name_fault(topic).is_some())
 }
 
-/// Whether a topic name or filter has more than `max` levels. Free for what is shorter than that.
+/// Whether a topic name or filter has more than `max` levels. A topic shorter than `max` bytes needs no scan.
 pub(crate) fn has_more_levels(topic: &str, max: usize) -> bool {
     topic.len() >= max && topic.bytes().filter(|b| *b == b'/').count() >= max
 }
@@ -220,7 +220,7 @@ pub fn filter_contains(grant: &str, filter: &str) -> bool {
         match (grant.next(), filter.next()) {
             // Also at the end of the filter: `a/#` matches `a`.
             (Some("#"), _) => return true,
-            // Levels that are open towards the end fit only into levels that are.
+            // A `#` in the filter is contained only in a `#` of the grant.
             (_, Some("#")) => return false,
             (Some("+"), Some(_)) => {}
             (Some(g), Some(f)) if g == f => {}

@@ -24,16 +24,16 @@ use crate::metrics::Metrics;
 use crate::peers::EnginePeers;
 use crate::stream::Handler;
 
-/// Pause after an accept that failed for want of files or memory, which a retry at once would not find either.
+/// The pause after `accept` fails for lack of files or memory. An immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// For tasks to notice that they are ended.
+/// How long aborted tasks may take to end.
 const ABORT_GRACE: Duration = Duration::from_secs(1);
 
 /// Why the gate cannot open.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum GateError {
-    /// Somebody else listens there.
+    /// Another process listens on the address.
     #[error(
         "listener `{listener}`: address {addr} is already in use; stop the other process or choose another address"
     )]
@@ -50,7 +50,7 @@ pub enum GateError {
         listener: &'static str,
         /// The address asked for.
         addr: SocketAddr,
-        /// What the system says.
+        /// The system's error.
         source: io::Error,
     },
     /// A TLS listener without certificate.
@@ -70,19 +70,19 @@ pub enum GateError {
     Metrics(#[from] prometheus::Error),
 }
 
-/// How far the gate is on its way to its end.
+/// The stages of the gate's shutdown, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Open,
-    /// Nobody new.
+    /// No new connections are accepted.
     Closed,
-    /// Connections end by themselves.
+    /// Connections close after delivering their data.
     Drain,
-    /// Connections are ended.
+    /// Connections are closed at once.
     Abort,
 }
 
-/// Waits for a stage, or for the drop of the last handle, which is the last stage too.
+/// Waits for a stage. Dropping the last handle counts as reaching the final one.
 pub(crate) async fn reached(receiver: &mut watch::Receiver<Stage>, wanted: Stage) {
     // The only error is that the sender is gone.
     let _ = receiver.wait_for(|stage| *stage >= wanted).await;
@@ -186,7 +186,7 @@ impl Gate {
         self.listeners.iter().filter_map(|(_, door)| door.tls.clone()).collect()
     }
 
-    /// The table behind [`GateHandle::engine_peer`], for those who are set up before the gate serves.
+    /// The table behind [`GateHandle::engine_peer`], for code that is set up before the gate serves.
     #[cfg(feature = "compat")]
     #[deprecated(note = "use `serve_with`, which needs no second socket")]
     pub fn engine_peers(&self) -> EnginePeers {
@@ -344,7 +344,7 @@ fn note_panic(door: &Door, ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Whether an accept failed because the client was gone again.
+/// Whether `accept` failed only because the client had already disconnected.
 fn is_the_clients(e: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     matches!(e.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)

@@ -141,7 +141,7 @@ async fn secure(
     Ok(ClientIo::Tls(Box::new(TlsIo::new(accepting.await?, is_mqtt && limit.is_none()))))
 }
 
-/// Makes it a WebSocket, and returns the first bytes that came after the request.
+/// Performs the WebSocket upgrade, and returns any bytes that followed the request.
 async fn upgrade(io: &mut ClientIo, limits: &mut Limits) -> Result<Vec<u8>, Failure> {
     match limits.keep(ws::upgrade(io)).await? {
         Ok(granted) => {

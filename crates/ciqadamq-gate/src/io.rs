@@ -14,7 +14,7 @@ use crate::tls::records::TlsIo;
 
 /// How long a client may take to receive the last bytes of a connection that failed before CONNECT.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// How much of what it still sends is read meanwhile.
+/// The most input to read and discard during that time.
 const LAST_READ_BYTES_MAX: usize = 64 * 1024;
 
 /// A client's byte stream. TLS state is boxed: it is large, and plain connections should not carry its size.
@@ -78,8 +78,8 @@ pub(crate) enum KernelQueue {
     Receive,
 }
 
-/// Sends `bytes` as the last of the connection and ends it so that the client can read them: closing a socket that has
-/// unread input makes the kernel send a reset, and the client's kernel may then drop what it had for the client.
+/// Sends `bytes`, shuts the connection down and drains its input. Closing a socket with unread input would send a
+/// reset, and the client could then lose those bytes.
 pub(crate) async fn finish(client: &mut (impl AsyncRead + AsyncWrite + Unpin), bytes: &[u8]) {
     let last_words = async {
         client.write_all(bytes).await?;
@@ -94,7 +94,7 @@ pub(crate) async fn finish(client: &mut (impl AsyncRead + AsyncWrite + Unpin), b
         }
         io::Result::Ok(())
     };
-    // A courtesy to the client: if it cannot be reached, the connection ends all the same.
+    // This is best effort: the connection ends even if the client cannot be reached.
     let _ = timeout(LAST_WORDS, last_words).await;
 }
 

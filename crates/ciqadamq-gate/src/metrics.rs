@@ -1,4 +1,4 @@
-//! What the gate counts, and the names it gives to the ways a connection can fail.
+//! The gate's metrics, and the reasons for which a connection can fail.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use tracing::{info, warn};
 pub(crate) enum Refusal {
     Total,
     PerIp,
-    /// Unfinished CONNECTs occupy all the memory they may.
+    /// Unfinished CONNECTs have reached their memory limit.
     Memory,
     OpenFiles,
     ProcessMemory,
@@ -59,7 +59,7 @@ impl Refusal {
 pub(crate) enum Failure {
     /// `connect_timeout` is over.
     Timeout,
-    /// The client went before its CONNECT was complete.
+    /// The client disconnected before its CONNECT was complete.
     Closed,
     /// No PROXY header where one is required, or a malformed one.
     ProxyHeader,
@@ -79,7 +79,7 @@ pub(crate) enum Failure {
     Engine,
     /// The gate is being shut down.
     Shutdown,
-    /// A bound on pending connections that showed only after accept.
+    /// A limit on pending connections that could be checked only after the accept.
     Refused(Refusal),
 }
 
@@ -217,7 +217,7 @@ impl Metrics {
             return self.refused(listener, refusal);
         }
         self.failures.with_label_values(&[listener, reason.as_str()]).inc();
-        // The clients' faults are theirs; an engine that does not answer is ours.
+        // Warn only if the engine is unreachable. The other failures are the client's.
         if reason == Failure::Engine
             && let Some(count) = self.engine_lines.count()
         {
@@ -226,7 +226,7 @@ impl Metrics {
     }
 }
 
-/// What is counted on every connection, resolved once for each listener.
+/// The metrics that every connection updates, looked up once per listener.
 #[derive(Debug, Clone)]
 pub(crate) struct ListenerMetrics {
     pub(crate) connections: IntGauge,
@@ -249,7 +249,7 @@ impl Drop for OpenGuard {
     }
 }
 
-/// Lets one log line a second through, which says how many events it stands for.
+/// Allows one log line per second, which reports how many events it covers.
 #[derive(Debug, Default)]
 struct Brake {
     state: Mutex<(Option<Instant>, u64)>,
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brake_lets_one_line_through_and_counts_the_rest() {
+    fn one_log_line_is_allowed_and_the_rest_are_counted() {
         let brake = Brake::default();
         assert_eq!(brake.count(), Some(1));
         for _ in 0..9 {

@@ -1,4 +1,4 @@
-//! `GET /api/v1/cluster`: all nodes, each asked for what it says of itself.
+//! `GET /api/v1/cluster`: asks every node for its state.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::app::Call;
 use crate::reply::{Answer, Reply};
 use crate::state::{NodeState, SERVICE, Said};
 
-/// Time a node has for its answer. All are asked at once, so the whole takes no longer.
+/// The timeout for one node. All are asked concurrently, so it also limits the whole request.
 const ANSWER: Duration = Duration::from_secs(1);
 
 /// The cluster as seen from here.
@@ -85,7 +85,7 @@ fn read(node: NodeId, body: &[u8]) -> Result<NodeState, String> {
     }
 }
 
-/// Whether the node said anything at all.
+/// Whether the error is a response from the node, which shows that it is reachable.
 fn answered(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused(_) | PeerError::Unavailable(_))
 }

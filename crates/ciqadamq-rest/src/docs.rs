@@ -1,4 +1,4 @@
-//! The API described by its own code, and a page to read and try it.
+//! The OpenAPI document, generated from the handlers, and a page for reading and trying it.
 //!
 //! The page is static and shows no data; its script asks for the token, keeps it in memory alone, and fetches
 //! `openapi.json` with it. Everything is in the page: it works without the internet, and its Content-Security-Policy
@@ -69,7 +69,7 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
                 };
                 operation.securities.extend(is_readable.then(|| SecurityRequirement::new(READ_ONLY, [] as [&str; 0])));
                 if matches!(route.guard, Guard::Metrics | Guard::Docs) {
-                    // The empty requirement: may be open, as the configuration says.
+                    // An empty requirement marks the token as optional, because the configuration can open this route.
                     operation.securities.extend([SecurityRequirement::default()]);
                 }
             }

@@ -1,5 +1,5 @@
-//! Strict reading of a JSON object: no key twice, none unknown, no `null` for a value, and every complaint names its
-//! field.
+//! Strict parsing of a JSON object. It refuses duplicate keys, unknown keys and `null` values, and every error names
+//! its field.
 //!
 //! serde's derive would take an array for a struct and `null` for an absent option, and its messages quote the value
 //! they complain about, which may be a password.
@@ -19,9 +19,9 @@ const QUOTED_CHARS_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Object {
     fields: Map<String, Value>,
-    /// `user.` for an object inside another
+    /// The prefix of field names in errors, such as `user.` for a nested object.
     path: String,
-    /// the keys that were asked for
+    /// The keys that the handler has requested.
     known: Vec<String>,
 }
 
@@ -170,7 +170,7 @@ impl Object {
         format!("{}{key}", self.path)
     }
 
-    /// Refuses what was not taken.
+    /// Fails if the object has a field that the handler did not request.
     pub(crate) fn finish(self) -> Result<(), ApiError> {
         match self.fields.keys().next() {
             None => Ok(()),

@@ -1,19 +1,20 @@
 //! The REST API of a ciqadamq node, on salvo.
 //!
-//! **What it is.** A thin translation: HTTP in, calls of the core's traits ([`UserDirectory`], [`PasswordHashing`],
-//! [`SessionControl`], [`AccessRules`], [`Health`], [`Peers`]) out. It decides nothing about users or topics and keeps
-//! nothing but counters. Every node has one, and each takes every request.
+//! **Purpose.** The crate translates HTTP requests into calls of the core's traits ([`UserDirectory`],
+//! [`PasswordHashing`], [`SessionControl`], [`AccessRules`], [`Health`], [`Peers`]). It makes no decisions about users
+//! or topics, and keeps only counters. Every node serves the whole API.
 //!
-//! **A request's way.** The listener of `ciqadamq-http` limits its connection; `service` finds its route in the table of
-//! `routes`, checks the token, and only then lets a handler read the body (`body`, `json`: strict, bounded). The
-//! handler answers with a `reply` or an `error`; both have one shape, which the OpenAPI document is made from too.
+//! **The path of a request.** The listener of `ciqadamq-http` limits its connection. `service` finds its route in
+//! `routes` and checks the token. Only then may a handler read the body, through `body` and `json`. The handler returns
+//! a `reply` or an `error`, whose types also generate the OpenAPI document.
 //!
-//! **Bounds.** Connections (`max_connections`; one request each, HTTP/1 only), head 64 KiB and 100 headers, body
-//! `body_bytes_max`, time for the head, the body, the answer, and for a client that does not read; 1,024 user changes under
-//! way; 1,000 users or sessions on a page, and lists without a limit are streamed.
+//! **Limits.** There are at most `max_connections`, each with one request at a time. A head has at most 64 KiB and 100
+//! headers, and a body `body_bytes_max`. The head, the body, the handler and a client that does not read each have a
+//! timeout. At most 1,024 user changes are in progress. A page has at most 1,000 users or sessions, and a list without
+//! a limit is streamed.
 //!
-//! **What is deliberately absent.** No token in a query or a cookie, no CORS, no HTTP/2, no
-//! path without a token but `/health`, `/ready`, the console's files and what the configuration opens, no plain password or token in any log.
+//! **Deliberately absent:** tokens in queries or cookies, CORS, HTTP/2, and passwords or tokens in logs. Every path
+//! needs a token, except `/health`, `/ready`, the console's files and those that the configuration opens.
 //!
 //! [`UserDirectory`]: ciqadamq_core::UserDirectory
 //! [`PasswordHashing`]: ciqadamq_core::PasswordHashing

@@ -1,8 +1,7 @@
 //! The table of routes, and the salvo router that dispatches them.
 //!
-//! The table decides who may call what and what a path is called in metrics; the router runs the handler and is what
-//! the OpenAPI document is made from. A test holds the two together. A path that is not in the table is never
-//! dispatched, whatever the router would make of it.
+//! The table decides who may call each route, and names it in metrics. The router runs the handlers and generates the
+//! OpenAPI document. A test checks that the two agree. A path that is not in the table is never dispatched.
 
 use std::fmt;
 
@@ -19,11 +18,11 @@ use crate::{
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Guard {
-    /// anybody
+    /// No token is needed.
     Open,
-    /// whoever has the management token, or the read-only token where [`read_only::allows`] says so
+    /// The management token, or the read-only token where [`read_only::allows`] permits it.
     Management,
-    /// whoever has the replication token
+    /// The replication token.
     Replication,
     /// [`Guard::Open`] or [`Guard::Management`], as `metrics_open` says
     Metrics,
@@ -31,20 +30,20 @@ pub(crate) enum Guard {
     Docs,
 }
 
-/// One path and what it answers to. `GET` includes `HEAD`.
+/// A path and its methods. `GET` includes `HEAD`.
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) methods: &'static [&'static str],
     pub(crate) guard: Guard,
-    /// the query parameters of its GET
+    /// The query parameters of its GET.
     pub(crate) query: &'static [&'static str],
 }
 
 const SESSION: &str = "/api/v1/sessions/{clientid}";
 pub(crate) const SERVICE_CALL: &str = "/internal/v1/{service}";
 
-/// All there is.
+/// All routes.
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         path: "/api/v1/users",
@@ -140,7 +139,8 @@ impl Route {
         self.methods.contains(&method.as_str()) || (method == Method::HEAD && self.methods.contains(&"GET"))
     }
 
-    /// The parameters that a request's query may have. What is open is asked by load balancers and scrapers, with whatever they add.
+    /// The query parameters that a request may have. `None` allows any, because load balancers and scrapers add their
+    /// own to the open routes.
     pub(crate) fn parameters(&self, method: &Method) -> Option<&'static [&'static str]> {
         match self.guard {
             Guard::Open | Guard::Metrics | Guard::Docs => None,
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_matched_to_the_letter() {
+    fn a_path_must_match_exactly() {
         assert_eq!(find("/api/v1/users").unwrap().0.path, "/api/v1/users");
         let (route, parameter) = find("/api/v1/users/a%2Fb").unwrap();
         assert_eq!((route.path, parameter), ("/api/v1/users/{username}", Some("a%2Fb")));

@@ -1,4 +1,4 @@
-//! One secret a file, as Docker and Kubernetes mount them.
+//! Reads each secret from its own file, as Docker and Kubernetes mount them.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -14,16 +14,16 @@ use crate::error::ReadError;
 use crate::source::{Found, Pace, Source};
 use crate::value::{self, BadValue, VALUE_BYTES_MAX};
 
-/// Reading a small file costs nothing: a change is seen this soon.
+/// The polling interval. It is short because reading a small file is cheap.
 const POLL: Duration = Duration::from_secs(2);
-/// And this soon if somebody presents a token that is not known.
+/// The shortest interval between reads that unknown tokens cause.
 const AT_LEAST: Duration = Duration::from_millis(500);
-/// A file system that hangs must not hold up everybody.
+/// The timeout of a read, in case the file system hangs.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A directory with the files `api-token`, `pepper` and `repl-token`.
 ///
-/// They are read anew each time, by name: Kubernetes replaces the whole directory behind a symbolic link.
+/// Each read opens the file by name again, because Kubernetes replaces the whole directory behind a symbolic link.
 pub struct Files {
     dir: PathBuf,
 }
@@ -63,7 +63,7 @@ impl Source for Files {
 fn read(dir: &Path, name: SecretName) -> Result<Found, ReadError> {
     match read_bounded(&dir.join(name.short())) {
         Ok(raw) => Ok(Found::Value { secret: value::check(name, raw.expose())?, version: None }),
-        // A directory that is not there is no sure sign of a secret that is not there.
+        // A missing directory does not prove that the secret is absent, so that is an error.
         Err(FileError::Io(error)) if error.kind() == ErrorKind::NotFound && dir.is_dir() => Ok(Found::Absent),
         Err(FileError::Io(error)) => Err(ReadError::File(error.to_string())),
         Err(FileError::NotAFile) => Err(ReadError::File("it is not a regular file".into())),
@@ -108,7 +108,7 @@ mod tests {
     use SecretName::{ApiToken, Pepper};
 
     #[tokio::test]
-    async fn a_file_is_read_anew_each_time_and_its_line_end_left_out() {
+    async fn a_file_is_reread_each_time_without_its_line_ending() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::new(dir.path());
         assert!(matches!(files.read(ApiToken).await, Ok(Found::Absent)));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_secret_is_refused_without_showing_it() {
+    async fn an_invalid_file_is_refused_without_quoting_it() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::new(dir.path());
         let path = dir.path().join("pepper");
@@ -136,14 +136,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_that_is_not_there_does_not_mean_that_there_is_no_secret() {
+    async fn a_missing_directory_is_an_error_and_not_an_absent_secret() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Files::new(dir.path().join("gone")).read(ApiToken).await.unwrap_err().kind(), "file");
     }
 
     #[cfg(unix)]
     #[tokio::test]
-    async fn a_pipe_blocks_nobody() {
+    async fn a_pipe_is_refused_without_blocking() {
         let dir = tempfile::tempdir().unwrap();
         let status = std::process::Command::new("mkfifo").arg(dir.path().join("api-token")).status().unwrap();
         assert!(status.success());

@@ -1,8 +1,8 @@
-//! An HTTP client for servers that are trusted with secrets and with nothing else.
+//! An HTTP client for vaults. It trusts them to hold secrets, but not to behave well.
 //!
-//! Bounded: one deadline for connection, head and body together; at most [`ANSWER_BYTES_MAX`] of an answer; redirects only
-//! within scheme, host and port that were configured. No proxy from the environment: the secret passes nobody in between.
-//! Certificates are always verified.
+//! One deadline covers the connection, the head and the body. A response has at most [`ANSWER_BYTES_MAX`]. Redirects
+//! must stay on the configured scheme, host and port. Proxy settings from the environment are ignored, so that no third
+//! party sees a secret. Certificates are always verified.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,33 +19,33 @@ use crate::error::{NOT_PLAIN_HTTP, ReadError};
 
 /// Longest answer that is read.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// In a segment of a path everything else is encoded (RFC 3986 section 2.3), the slash of a name above all.
+/// All other characters of a path segment are encoded (RFC 3986 section 2.3), notably the slash in a secret's name.
 pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Redirects followed within the same server.
 const REDIRECTS_MAX: usize = 3;
-/// A wait that a server asks for is believed up to this.
+/// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// How Go's HTTP server, which both Vault and OpenBao use, and nginx respond to plain HTTP on a TLS port.
 const EXPECTS_TLS: [&[u8]; 2] = [b"HTTP request to an HTTPS server", b"HTTP request was sent to HTTPS port"];
 
-/// Why there is no client.
+/// Why the client could not be created.
 #[derive(Debug, Error)]
 pub enum SetupError {
     /// The address is not a usable `http` or `https` URL. The text says why, and does not quote it.
     #[error("{0}")]
     Address(String),
-    /// the file with certificates
+    /// The file with the certificates cannot be used.
     #[error("`{path}`: {reason}")]
     CaFile {
-        /// the file
+        /// The file's path.
         path: String,
-        /// what is wrong
+        /// The problem.
         reason: String,
     },
-    /// the source was not compiled in
+    /// This build does not include the source.
     #[error("this build does not support HashiCorp Vault or OpenBao; rebuild with the feature `vault`")]
     NotInThisBuild,
-    /// the library
+    /// The HTTP library rejected the settings.
     #[error("HTTP client cannot be set up: {0}")]
     Client(String),
 }
@@ -82,7 +82,7 @@ impl Http {
             if certificates.is_empty() {
                 return Err(wrong("has no certificate".into()));
             }
-            // Whoever names an authority means that one and no other.
+            // A configured authority replaces the public ones.
             builder = builder.tls_built_in_root_certs(false);
             for certificate in certificates {
                 builder = builder.add_root_certificate(certificate);
@@ -111,7 +111,7 @@ impl Http {
             return Err(ReadError::Redirect);
         }
         let retry_after = retry_after(response.headers());
-        // Reserved at once: a buffer that grows leaves copies behind.
+        // Allocate the whole buffer now, because growing it would leave copies of the secret in freed memory.
         let mut body = Zeroizing::new(Vec::with_capacity(ANSWER_BYTES_MAX));
         if response.content_length().is_some_and(|length| length > ANSWER_BYTES_MAX as u64) {
             return Err(ReadError::TooLarge(ANSWER_BYTES_MAX));
@@ -131,7 +131,7 @@ impl Http {
 }
 
 impl Answer {
-    /// What statuses mean that every vault uses alike; `Ok` for 2xx.
+    /// Maps the statuses that mean the same in every vault to errors. Returns `Ok` for 2xx.
     pub(crate) fn check_status(&self) -> Result<(), ReadError> {
         match self.status {
             200..=299 => Ok(()),
@@ -143,7 +143,7 @@ impl Answer {
     }
 }
 
-/// Reads an address of a vault. Nothing in it may be a secret, for it is shown.
+/// Parses a vault's address. It must not contain credentials, because it appears in logs.
 pub fn parse_address(text: &str) -> Result<Url, SetupError> {
     let wrong = |why: &str| SetupError::Address(format!("{why}; use http://HOST:PORT or https://HOST:PORT"));
     let url = Url::parse(text).map_err(|_| wrong("is not a URL"))?;
@@ -167,7 +167,7 @@ fn within_one_server(attempt: Attempt<'_>) -> reqwest::redirect::Action {
     if same && attempt.previous().len() <= REDIRECTS_MAX { attempt.follow() } else { attempt.stop() }
 }
 
-/// Seconds only: a date depends on two clocks.
+/// Accepts only a number of seconds, because a date would depend on both clocks.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let secs: u64 = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
     Some(Duration::from_secs(secs).min(RETRY_AFTER_MAX))
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_a_server_and_nothing_secret() {
+    fn an_address_must_be_an_http_url_without_credentials() {
         for good in ["http://127.0.0.1:8200", "https://vault.example/", "https://vault.example/prefix"] {
             assert!(!base(&parse_address(good).unwrap()).ends_with('/'));
         }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_in_seconds_is_believed_within_reason() {
+    fn retry_after_is_read_in_seconds_and_capped() {
         let wait = |text: &str| retry_after(&HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]));
         assert_eq!(wait("7"), Some(Duration::from_secs(7)));
         assert_eq!(wait("999999999"), Some(RETRY_AFTER_MAX));

@@ -1,7 +1,7 @@
-//! What may be a secret's value: pure, and the same for every source.
+//! Validates a secret's value, in the same way for every source. No I/O.
 //!
-//! A vault, a proxy in front of it, or a template that was rendered without its data may answer with anything. What is
-//! not plausible is refused here, so that it never takes the place of a good value, and never opens anything.
+//! A vault, a proxy or a template without its data can return anything. Implausible values are refused here, so that
+//! they never replace a good value or grant access.
 
 use ciqadamq_core::{Secret, SecretName, file_text};
 use thiserror::Error;
@@ -13,7 +13,7 @@ pub const PEPPER_BYTES_MIN: usize = 16;
 /// Shortest token in bytes.
 pub const TOKEN_BYTES_MIN: usize = 16;
 
-/// Tokens that nobody chose: they were copied from an example. In lower case.
+/// Well-known tokens from examples, in lower case.
 pub const TOKEN_PLACEHOLDERS: &[&str] = &[
     "changeme",
     "change-me",
@@ -47,34 +47,34 @@ const NOTHING: &[&str] =
 /// Why a value is not usable. Never holds the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadValue {
-    /// nothing in it
+    /// The value is empty.
     #[error("the value is empty")]
     Empty,
-    /// more than [`VALUE_BYTES_MAX`] bytes
+    /// The value has more than [`VALUE_BYTES_MAX`] bytes.
     #[error("the value is longer than {VALUE_BYTES_MAX} bytes")]
     TooLong,
-    /// fewer bytes than it takes that nobody guesses it
+    /// The value is short enough to guess.
     #[error("the value has fewer than {0} characters")]
     TooShort(usize),
-    /// would not survive in a header
+    /// The value cannot be sent in an HTTP header.
     #[error("the value has a space or a character that is not printable ASCII")]
     Characters,
-    /// not UTF-8, a control character, or space around it
+    /// The value is not UTF-8, or has a control character or surrounding whitespace.
     #[error("the value has a control character or surrounding whitespace, or is not UTF-8")]
     Text,
-    /// `<no value>`, `null` and the like
+    /// The value is `<no value>`, `null` or similar.
     #[error("the value is a null marker, such as `<no value>` or `null`")]
     Nothing,
-    /// HTML, or a template that nobody filled in
+    /// The value is HTML or an unfilled template.
     #[error("the value is markup or an unfilled template")]
     Markup,
-    /// copied from an example
+    /// The value was copied from an example.
     #[error("the value is a well-known placeholder")]
     Placeholder,
-    /// not a string
+    /// The value is not a string.
     #[error("the value is {0}, not a string")]
     Type(&'static str),
-    /// no such field
+    /// The field is missing.
     #[error("the value field is missing")]
     Missing,
 }
@@ -110,7 +110,7 @@ pub fn check(name: SecretName, raw: &[u8]) -> Result<Secret, BadValue> {
         SecretName::Pepper if text.chars().any(char::is_control) || text != trimmed => Err(BadValue::Text),
         SecretName::Pepper if text.len() < PEPPER_BYTES_MIN => Err(BadValue::TooShort(PEPPER_BYTES_MIN)),
         SecretName::Pepper => Ok(Secret::new(value)),
-        // A token stands in a header.
+        // A token must be valid in an HTTP header.
         SecretName::ApiToken | SecretName::ReplToken if !value.iter().all(u8::is_ascii_graphic) => {
             Err(BadValue::Characters)
         }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_fits_into_a_header_and_neither_it_nor_a_pepper_is_short() {
+    fn tokens_must_fit_a_header_and_short_values_are_refused() {
         for bad in ["two words", "a\nb", "é", "a\ttab"] {
             assert_eq!(check(ApiToken, bad.as_bytes()).unwrap_err(), BadValue::Characters, "{bad:?}");
         }
@@ -184,7 +184,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_accepted_can_be_used(raw in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn every_accepted_value_is_usable(raw in proptest::collection::vec(any::<u8>(), 0..64)) {
             if let Ok(token) = check(ApiToken, &raw) {
                 prop_assert!(token.len() >= TOKEN_BYTES_MIN && token.expose().iter().all(u8::is_ascii_graphic));
             }

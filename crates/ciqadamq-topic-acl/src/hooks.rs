@@ -1,4 +1,4 @@
-//! The hooks, and nothing but their translation.
+//! Translates between rmqtt's hooks and the ACL.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub const PRIORITY: Priority = 200;
 /// After topic rewrites, and before egress bridges and webhooks (0).
 const EGRESS_PRIORITY: Priority = 1;
 
-/// Subscriptions that may be renewed in a second, at least; twice as many at once.
+/// The lowest limit on repeated subscriptions per second. A burst may be twice as large.
 const RENEWED_MIN: usize = 100;
 
 /// The reason in counters and logs if the authentication service has given no verdict.
@@ -120,7 +120,8 @@ impl Acl {
             }
             Err(refusal) => {
                 self.metrics.publish_refused(&session.id, &publish.topic, refusal.as_str(), refusal.limit());
-                // Who sends it again after the connection was closed for it would do so for ever, and get to nothing else.
+                // Do not disconnect for a resent message. The client would resend it after every reconnect and never
+                // get past it.
                 let on_deny = if publish.dup { OnDeny::Drop } else { self.on_deny() };
                 let verdict = PublishAclResult(answer(refusal, on_deny));
                 (refusal == PublishRefusal::Unknown, Some(HookResult::PublishAclResult(verdict)))
@@ -155,7 +156,7 @@ impl Acl {
             Some(_) => self.rules.screen_topic(&subject, &publish.topic).map(|()| None)?,
             None => self.rules.may_publish_with(&subject, principal.permissions().as_deref(), &publish.topic)?,
         };
-        // A message to one client id goes past every subscription, so past every rule.
+        // A message addressed to a client id bypasses subscriptions, and therefore the rules for subscribing.
         if publish.target_clientid.is_some() && grant != Some(Grant::Superuser) {
             return Err(PublishRefusal::Targeted);
         }
@@ -170,7 +171,7 @@ impl Acl {
         let subject = principal.subject();
         self.rules.may_retain(&subject)?;
         match &self.retained {
-            // An empty one removes what is there.
+            // An empty payload deletes the Retained Message, so it needs no quota.
             Some(quota) if !subject.superuser && !publish.payload.is_empty() => {
                 let has_place = quota.has_place(subject.username, &publish.topic);
                 has_place.then_some(()).ok_or(PublishRefusal::TooManyRetained)
@@ -224,14 +225,14 @@ impl Acl {
         (false, Some(HookResult::SubscribeAclResult(verdict)))
     }
 
-    /// Whether a session that is full would get another subscription. The engine subscribes in the session's own task, one
-    /// filter after the other.
+    /// Whether this subscription exceeds the session's limits. The check cannot race, because the session's own task
+    /// subscribes to one filter at a time.
     async fn is_one_too_many(&self, session: &Session, subscribe: &Subscribe, principal: Option<&Principal>) -> bool {
         let Limits { subscriptions_per_session: max, subscription_bytes_per_session: bytes_max, .. } = self.limits;
         if max == 0 && bytes_max == 0 {
             return false;
         }
-        // Unsure: full.
+        // Deny if the subscriptions cannot be read.
         let Ok(subscriptions) = session.subscriptions().await else { return true };
         let subscriptions = subscriptions.read().await;
         // rmqtt lists a Shared Subscription under its bare filter, ciqadamq-connection under its full name.
@@ -239,7 +240,8 @@ impl Acl {
         let name = group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into());
         if [filter, &name].iter().any(|key| subscriptions.get(*key).is_some_and(|known| known.shared_group() == group))
         {
-            // Each time the Retained Messages are sent again. A client may renew all that it has when it is back, and not without an end.
+            // Repeating a subscription resends its Retained Messages, so the rate is limited. The burst lets a client
+            // repeat all its subscriptions after a reconnect.
             let rate = Rate { messages: (max / 2).max(RENEWED_MIN) as u32, bytes: 0 };
             return max != 0 && principal.is_some_and(|principal| principal.renewals.charge(rate, 0));
         }
@@ -267,7 +269,7 @@ impl Acl {
         self.rules.may_subscribe_with(&principal.subject(), permissions.as_deref(), prefix, topic_filter, qos)
     }
 
-    /// Whoever has left may have asked for it with the last word.
+    /// Checks a Will when it fires. This ignores `has_left`, because a DISCONNECT can ask for the Will (0x04).
     fn will(&self, id: &Id, publish: &Publish, acc: Option<HookResult>) -> ReturnType {
         let principal = self.principals.get(&id.client_id);
         let rewritten = if let Some(HookResult::Publish(publish)) = &acc { publish } else { publish };
@@ -281,10 +283,11 @@ impl Acl {
     }
 }
 
-/// Whether `subject` may have a subscription. The engine has taken the prefix off its filter, and put it into the options.
+/// Whether `subject` may have a subscription. rmqtt has already moved the filter's prefix, such as `$share`, into
+/// `options`.
 ///
 /// # Errors
-/// Why not.
+/// The reason for the refusal.
 pub fn may_subscribe(
     rules: &AccessRules,
     subject: &Subject<'_>,
@@ -306,20 +309,21 @@ fn prefix_of(options: &SubscriptionOptions) -> Option<FilterPrefix<'_>> {
     FilterPrefix::of(options.shared_group().map(|name| &**name), options.limit_subs())
 }
 
-/// Bytes of what a client can make long.
+/// The size in bytes of the topic, the payload and the user properties.
 fn size_of_message(publish: &Publish) -> usize {
     let pairs = publish.properties.iter().flat_map(|properties| properties.user_properties.iter());
     let properties: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
     publish.topic.len() + publish.payload.len() + properties
 }
 
-/// What a strict subscriber would be disconnected for is not passed on.
+/// Refuses properties that would make a strict subscriber close its connection.
 fn judge_properties(publish: &Publish) -> Result<(), PublishRefusal> {
     let Some(properties) = &publish.properties else { return Ok(()) };
     if properties.user_properties.len() > USER_PROPERTIES_MAX {
         return Err(PublishRefusal::TooManyProperties);
     }
-    // Only servers send them (MQTT-3.3.4-6). The engine would pass them on, and who dispatches by them would be misled.
+    // Only a server may send Subscription Identifiers (MQTT-3.3.4-6). rmqtt would forward them and mislead subscribers
+    // that dispatch by them.
     if !properties.subscription_ids.is_empty() {
         return Err(PublishRefusal::Malformed);
     }
@@ -334,8 +338,8 @@ fn judge_properties(publish: &Publish) -> Result<(), PublishRefusal> {
     Ok(())
 }
 
-/// How a refusal is answered. Malformed packets, and those behind a DISCONNECT, end the connection whatever `on_deny` says
-/// (MQTT-4.13.1-1, MQTT-3.14.4-3).
+/// The response to a refused message. A malformed packet, or one that follows a DISCONNECT, closes the connection
+/// regardless of `on_deny` (MQTT-4.13.1-1, MQTT-3.14.4-3).
 fn answer(refusal: PublishRefusal, on_deny: OnDeny) -> PublishResult {
     let disconnect = matches!(on_deny, OnDeny::Disconnect);
     match refusal {
@@ -356,8 +360,8 @@ fn answer(refusal: PublishRefusal, on_deny: OnDeny) -> PublishResult {
     }
 }
 
-/// The engine cannot be told to drop a Will. It can be given one that nobody receives and nobody keeps: not retained,
-/// without content, addressed to the client id that no client can have.
+/// A hook cannot make rmqtt drop a Will, so this returns one that has no effect: it is empty, not retained, and
+/// addressed to the empty client id, which no client has.
 fn unheard(will: &Publish) -> Publish {
     let mut nothing = will.clone().target_clientid(Default::default());
     nothing.retain = false;

@@ -53,7 +53,7 @@ impl AclMetrics {
                 event,
                 reason,
                 username = id.username_ref(),
-                // As text, so that it is escaped: it may hold line ends and terminal codes.
+                // Logged as a string so that it is escaped. A client id may contain line breaks and terminal codes.
                 client_id = &*id.client_id,
                 address = id.remote_addr.map(tracing::field::display),
                 topic = excerpt(topic),

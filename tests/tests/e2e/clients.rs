@@ -1,4 +1,4 @@
-//! Other people's clients do the main job.
+//! Third-party clients exchange messages between a backend and a device.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};

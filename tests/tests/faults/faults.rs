@@ -1,4 +1,4 @@
-//! What happens to nodes.
+//! The faults that are injected into nodes.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::ledger::Ledger;
 /// A node reads its files only when the backlog's device comes to it, or when it compacts them.
 const FIRST_ERROR_WITHIN: Duration = Duration::from_secs(90);
 
-/// One fault, and the return to a cluster that works.
+/// Injects one random fault, and waits until the cluster has recovered.
 pub fn one(cluster: &mut Cluster, hosts: &[Host], ledger: &Ledger, random: &mut Random) {
     thread::sleep(random.millis(500, 2500));
     let any = 1 + random.below(3) as u8;

@@ -1,11 +1,11 @@
 //! A cluster under load while its nodes die, stop, meet disk errors and come back.
 //!
-//! Kept apart: the [`workload`] does things and writes down what was acknowledged, the [`faults`] know nothing of it, and
-//! the [`ledger`] says afterwards what must not be. [`Traffic`] checks persistent sessions, with no allowance for faults,
+//! The parts are independent. The [`workload`] records what was acknowledged, the [`faults`] know nothing of it, and
+//! the [`ledger`] checks for violations afterwards. [`Traffic`] checks persistent sessions, with no allowance for faults,
 //! and the [`backlog`] does so for messages that wait in files.
 //!
-//! `CIQADAMQ_FAULTS_SEED` chooses the order of things (printed; a run with the same seed does the same, as far as threads and
-//! timing let it), `CIQADAMQ_FAULTS_SECS` how long. `cargo xtask faults --minutes N --seed S` sets both.
+//! `CIQADAMQ_FAULTS_SEED` sets the seed, which is printed. The same seed repeats a run as far as threads and timing
+//! allow. `CIQADAMQ_FAULTS_SECS` sets the duration. `cargo xtask faults --minutes N --seed S` sets both.
 #![allow(clippy::unwrap_used)]
 
 mod backlog;

@@ -84,7 +84,7 @@ fn login<'a>(username: &'a str, password: &'a str) -> Login<'a> {
     }
 }
 
-/// A client that stays.
+/// The `gone` signal of a client that stays connected.
 static THERE: Notify = Notify::const_new();
 
 async fn verdict(judge: &Judge, login: Login<'_>, owner: Option<&str>) -> Result<Arc<Principal>, Refusal> {
@@ -92,14 +92,14 @@ async fn verdict(judge: &Judge, login: Login<'_>, owner: Option<&str>) -> Result
 }
 
 #[tokio::test]
-async fn a_directory_that_cannot_answer_lets_nobody_act_and_takes_no_right_away() {
+async fn an_unavailable_directory_fails_a_confirmation_with_an_error() {
     let (judge, _) = judge_of(None, true).await;
     let principal = Principal::new("alice", UserId::new("ua").unwrap(), "dev1", 7, Revision(5), false, false);
     assert!(judge.confirm(&principal).is_err() && judge.user("alice").is_err());
 }
 
 #[tokio::test]
-async fn a_right_that_is_granted_while_the_password_is_judged_is_there() {
+async fn a_right_granted_during_the_password_check_applies() {
     let (judge, directory) = judge_of(Some(alice("pw")), false).await;
     let principal = verdict(&judge, login("alice", "pw"), None).await.unwrap();
     directory.user.lock().as_mut().unwrap().superuser = true;
@@ -168,7 +168,7 @@ async fn a_directory_that_does_not_answer_lets_nobody_in() {
 }
 
 #[tokio::test]
-async fn a_braked_user_still_gets_in_with_a_login_that_is_remembered() {
+async fn a_throttled_user_can_still_use_a_remembered_login() {
     let (judge, _) = judge_of(Some(alice("pw")), false).await;
     verdict(&judge, login("alice", "pw"), None).await.unwrap();
     for guess in ["a", "b", "c"] {
@@ -179,7 +179,7 @@ async fn a_braked_user_still_gets_in_with_a_login_that_is_remembered() {
 }
 
 #[tokio::test]
-async fn what_one_brake_refuses_unhashed_the_other_does_not_count() {
+async fn attempts_from_a_throttled_address_do_not_count_against_the_user() {
     let config = AuthConfig { failures_per_user: 3, failures_per_address: 2, ..AuthConfig::default() };
     let (judge, _) = braked_judge_of(Some(alice("pw")), false, config).await;
     for name in ["bob", "carol"] {
@@ -195,7 +195,7 @@ async fn what_one_brake_refuses_unhashed_the_other_does_not_count() {
 }
 
 #[tokio::test]
-async fn a_host_is_one_address_to_the_brake_however_it_writes_itself() {
+async fn throttling_treats_all_addresses_of_a_host_as_one() {
     let config = AuthConfig { failures_per_address: 2, ..AuthConfig::default() };
     for same in [["2001:db8::1", "2001:db8::2", "2001:db8::ffff:3"], ["10.0.0.1", "::ffff:10.0.0.1", "10.0.0.1"]] {
         let (judge, _) = braked_judge_of(Some(alice("pw")), false, config.clone()).await;
@@ -209,7 +209,7 @@ async fn a_host_is_one_address_to_the_brake_however_it_writes_itself() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_gone_is_not_hashed_for_and_not_held_responsible() {
+async fn a_login_whose_client_has_gone_is_cancelled_and_not_counted() {
     let slow = phc::HashParams { m_cost: 65_536, t_cost: 4, p_cost: 1 };
     let user = User { password: phc::hash(b"pw", slow).unwrap(), ..alice("pw") };
     let (judge, _) = judge_of(Some(user), false).await;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::fakes::{Broker, Inbox, Services};
-use crate::watch::Verdict;
+use crate::watch::RoutingHealth;
 use crate::{Cluster, ClusterConfig, ClusterDeps, ClusterMetrics, LoopbackPorts};
 
 pub const OPEN: u64 = u64::MAX;
@@ -130,7 +130,7 @@ impl Network {
 impl Node {
     pub fn set_leader(&self) {
         let member = &self.cluster.member;
-        member.verdict.send_replace(Verdict::Works { leader: member.config.node });
+        member.verdict.send_replace(RoutingHealth::Works { leader: member.config.node });
     }
 
     /// Stops the node's tasks until the result is dropped.

@@ -1,4 +1,4 @@
-//! What cannot be seen in one value alone: contradictions, and promises that cannot be kept.
+//! Checks that involve several keys: contradictions, and settings that cannot be honoured.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use super::model::{Config, SecretsProvider, VaultAuth};
 use super::problem::Place;
 use super::read::Reading;
 
-/// Our plugins, and which others each cannot do without.
+/// Our plugins, each with the plugins that it requires.
 pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
     ("ciqadamq-connection", &[]),
     ("ciqadamq-user-store", &[]),
@@ -77,7 +77,7 @@ fn amqp(reading: &mut Reading) {
     }
 }
 
-/// What a provider of secrets cannot do without.
+/// Checks the settings that the provider of secrets requires.
 fn secrets(reading: &mut Reading) {
     let secrets = &reading.config.secrets;
     let vault = &secrets.vault;
@@ -108,7 +108,7 @@ fn secrets(reading: &mut Reading) {
             VaultAuth::AppRole => {
                 let missing = "needs a role; set secrets.vault.role_id or role_id_file";
                 either("secrets.vault.role_id_file", &vault.role_id, &vault.role_id_file, Some(missing));
-                // A role may ask for none.
+                // The secret id is optional, because a role may not need one.
                 either("secrets.vault.secret_id_file", &vault.secret_id, &vault.secret_id_file, None);
             }
             VaultAuth::Kubernetes if vault.kubernetes_role.is_none() => {
@@ -139,7 +139,7 @@ fn listeners(reading: &mut Reading) {
     let mut clashes = Vec::new();
     for (i, (key, addr)) in all.iter().enumerate() {
         if let Some((other, _)) = all[..i].iter().find(|(_, other)| clash(*other, *addr)) {
-            // At the one that the operator wrote, if only one was written.
+            // Report the clash at the key that the operator set, if the other has its default.
             let (key, other) = if reading.place(key) == Place::Default { (other, key) } else { (key, other) };
             clashes.push((*key, format!("uses the same address as {other} ({addr}); choose another port")));
         }
@@ -257,7 +257,7 @@ fn unknown_names(reading: &mut Reading) {
     }
 }
 
-/// Two plugins subscribe clients on the server, and the engine has room for one.
+/// Two plugins can make automatic subscriptions, but rmqtt supports only one at a time.
 fn automatic_subscription(reading: &mut Reading) {
     let config = &reading.config;
     if config.fanout.auto_subscribe && config.plugins.starts("rmqtt-auto-subscription", false) {
