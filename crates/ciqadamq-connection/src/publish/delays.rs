@@ -82,7 +82,7 @@ impl Delays {
     pub(crate) fn check_user(&self, user: &Principal, publish: &Publish) -> Result<(), Refused> {
         let secs_max = self.env.options().delay_secs_max;
         if secs_max > 0 && self.delay_secs(publish) > secs_max {
-            return Err(self.refuse(username, "the delay is over limits.max_delay_secs"));
+            return Err(self.refuse(&user.username, "the delay is over limits.max_delay_secs"));
         }
         let has_too_many = |state: &State| {
             let count_max = state.delivery_policy().delayed_per_user as usize;
@@ -94,7 +94,7 @@ impl Delays {
             is_reached
         };
         if self.sessions.replica().read(has_too_many) {
-            return Err(self.refuse(username, "the user has reached limits.delayed_per_user"));
+            return Err(self.refuse(&user.username, "the user has reached limits.delayed_per_user"));
         }
         Ok(())
     }
