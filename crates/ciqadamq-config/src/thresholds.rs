@@ -24,7 +24,7 @@ pub fn describe([store_messages, store_bytes]: [u64; 2], [messages, bytes]: [u64
         (at.large_queue, "large queue"),
         (at.backend_share, "backend's share: all its queues together, once the store is crowded"),
         (at.crowded, "crowded store: large queues stop growing"),
-        (at.nearly_full, "nearly full store: the backend's share also stops its small queues"),
+        (at.nearly_full, "backend's ceiling: if its queues hold this much, its small ones refuse too"),
         (Usage { messages: store_messages, bytes: store_bytes }, "full store: mqtt.store_overflow applies"),
         (at.reserve, "end of the reserve for Wills, events and the API"),
         (at.online_reserve, "end of the reserve for online recipients"),

@@ -15,7 +15,7 @@ pub struct Thresholds {
     pub backend_share: Usage,
     /// From here on, large queues stop growing.
     pub crowded: Usage,
-    /// From here on, the backend's share applies to its small queues too.
+    /// If the backend's queues hold this much, its small ones refuse too.
     pub nearly_full: Usage,
     /// The end of the reserve for messages without a publisher.
     pub reserve: Usage,
