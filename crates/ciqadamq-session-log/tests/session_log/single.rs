@@ -104,9 +104,11 @@ fn expiry_frees_the_disk_of_an_idle_node_and_handles_stay_valid() {
     eventually(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 > deadline + 300);
     let handle = node.payload("0").expect("expiry is not enabled yet");
     node.log.enable_expiry();
+    eventually(|| size(&dir.path().join("raft/payloads")) < 300_000 && node.payload("0").is_none());
+    assert!(node.has("kept", b"kept") && *handle.read().unwrap().0 == [0; 100_000]);
+    // The handle keeps its whole file on the disk.
+    drop(handle);
     eventually(|| node.log.status().disk_bytes < 300_000);
-    assert!(node.has("kept", b"kept") && node.payload("0").is_none());
-    assert!(*handle.read().unwrap().0 == [0; 100_000]);
 }
 
 /// The message fills its log file, so the next one is allocated with 16 MiB. Its checkpoint leaves no garbage.
