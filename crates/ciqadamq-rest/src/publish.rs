@@ -4,7 +4,9 @@ mod properties;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ciqadamq_core::{ApplicationMessage, ListFault, OperationError, PublishRequest, PublishResult, UserList};
+use ciqadamq_core::{
+    ApplicationMessage, ListFault, OperationError, PublishRequest, PublishResult, USERIDS_PROPERTY, UserList,
+};
 use salvo::Depot;
 use salvo::http::Request;
 use salvo::oapi::{ToSchema, endpoint};
@@ -127,7 +129,7 @@ struct Unsubscribed {
 pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?.clone();
     let (messages, is_batch) = Body::read(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?)?;
-    let has_list = messages.iter().any(|message| message.list.is_some());
+    let has_list = messages.iter().any(has_list);
     let refuse = move |error| match error {
         OperationError::Invalid { index, field, reason } if is_batch => {
             ApiError::invalid(format!("messages[{index}].{field}"), &reason)
@@ -206,6 +208,11 @@ impl Encoding {
                 .map_err(|_| ApiError::invalid(path, "is not valid base64")),
         }
     }
+}
+
+/// The User Property names a list too, as it does in MQTT.
+fn has_list(request: &PublishRequest) -> bool {
+    request.list.is_some() || request.properties.user_properties.iter().any(|(name, _)| name == USERIDS_PROPERTY)
 }
 
 fn refuse_list(path: String, fault: ListFault) -> ApiError {

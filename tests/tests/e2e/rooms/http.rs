@@ -33,6 +33,9 @@ fn the_response_names_the_users_without_a_session_and_a_receipt_names_its_messag
     let response = broker.rest.post("/api/v1/publish", &json!({"messages": [empty, room]})).json();
     assert_eq!(response, json!({"published": 2, "unmatched": [0], "no_session": [{"message": 1, "userid": "bob"}]}));
 
+    let by_property = json!({"topic": TOPIC, "payload": "x", "properties": {"user_properties": [["x-userids", "cy"]]}});
+    assert_eq!(broker.rest.post("/api/v1/publish", &by_property).json()["no_session"][0]["userid"], "cy");
+
     let mut phone = resume(&broker, &ann, "phone");
     let message = phone.expect(&inbox("ann"), "room");
     assert_eq!(message.properties.number(id::PAYLOAD_FORMAT), Some(1));

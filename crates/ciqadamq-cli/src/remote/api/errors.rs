@@ -12,7 +12,7 @@ const REMEDIES: [(&str, &str); 6] = [
     ("no such user", "`ciqadamq users list` shows the names, which are case-sensitive"),
     ("user exists", "change it with `ciqadamq users set`, or choose another name"),
     ("no such session", "`ciqadamq sessions list` shows the client ids"),
-    ("no such queue", "`ciqadamq queues list` shows the names"),
+    ("no such queue", "`ciqadamq queues list` shows the names; for a shared group, add --group"),
     ("no such member", "`ciqadamq cluster status` shows the node ids"),
     ("no such path", "give --api without a path such as /api/v1, and use the node's version of ciqadamq"),
 ];
