@@ -132,9 +132,9 @@ fn what_an_untrusted_user_creates_through_the_management_api_counts_in_its_accou
     let arguments = json!({"x-max-length": 0, "x-overflow": "reject-publish"});
     let mut before = Some(0);
     for (method, path, body) in [
-        ("PUT", "queues/%2F/app.trap", json!({"durable": true, "arguments": arguments})),
-        ("POST", "bindings/%2F/e/amq.topic/q/app.trap", json!({"routing_key": "news"})),
-        ("PUT", "exchanges/%2F/app.own", json!({"type": "fanout", "durable": true})),
+        ("PUT", "/api/queues/%2F/app.trap", json!({"durable": true, "arguments": arguments})),
+        ("POST", "/api/bindings/%2F/e/amq.topic/q/app.trap", json!({"routing_key": "news"})),
+        ("PUT", "/api/exchanges/%2F/app.own", json!({"type": "fanout", "durable": true})),
     ] {
         assert_eq!(site.api.send(Some(("tenant", PASSWORD)), method, path, &body.to_string()).status, 201, "{path}");
         let account_bytes = store(&broker)["accounts"][0]["memory_bytes"].as_u64();
