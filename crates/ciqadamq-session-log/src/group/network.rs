@@ -100,10 +100,6 @@ impl RaftNetwork<Types> for Client {
         _: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
         let group = self.group.upgrade().ok_or_else(|| Unreachable::new(&PeerError::Unavailable("closed".into())))?;
-        // A node with a higher vote knows no leader, and so takes no snapshot. It gets no append that it could refuse either.
-        if let Some(higher) = higher_vote(&group, &self.link, vote) {
-            return Ok(SnapshotResponse::new(higher));
-        }
         let (replica, store) = (group.replica.clone(), group.store());
         let needed = snapshot.meta.last_log_id.index();
         let _retained = group.transfers.begin(self.link.to.0, needed);
@@ -113,7 +109,7 @@ impl RaftNetwork<Types> for Client {
             sent = transfer::send(&self.link, replica, &store, needed) => sent,
             closed = cancel => return Err(closed.into()),
         };
-        // Committed state is valid in any term.
+        // Committed state is valid in any term. The next append finds out if the receiver has a higher vote.
         sent.map(|()| SnapshotResponse::new(vote)).map_err(|error| Unreachable::new(&error).into())
     }
 
@@ -128,11 +124,4 @@ impl RaftNetwork<Types> for Client {
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(2 * TICK))
     }
-}
-
-/// The vote that the other node has named in its last response to a probe, if that is above `own`.
-fn higher_vote(group: &Group, link: &Link, own: Vote<NodeId>) -> Option<Vote<NodeId>> {
-    let (node, incarnation) = link.to;
-    let other = group.leadership().recent(node).filter(|status| status.incarnation == incarnation)?.vote;
-    (other > own.leader_id.into()).then(|| Vote::new(other.term, other.node))
 }

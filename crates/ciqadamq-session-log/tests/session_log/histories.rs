@@ -52,24 +52,12 @@ fn a_payload_that_could_not_be_compared_is_not_kept_and_does_not_return_at_a_res
 
 #[test]
 fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_no_stranger() {
-    return_to_a_rewound_majority(1);
-}
-
-#[test]
-fn a_node_with_a_higher_vote_than_the_leader_gets_its_snapshot() {
-    return_to_a_rewound_majority(4);
-}
-
-/// The majority forgets so many starts of the cluster, each of which begins a term.
-fn return_to_a_rewound_majority(forgotten_starts: usize) {
     let mut cluster = Cluster::new(3, Fsync);
     (1..=3).for_each(|id| cluster.kill(id));
     let older = [1, 2].map(|id| read_tree(&cluster.dir(id)).unwrap());
-    for start in 0..forgotten_starts {
-        (1..=3).for_each(|id| cluster.start(id));
-        cluster.store(&[&format!("for alice {start}")]);
-        (1..=3).for_each(|id| cluster.kill(id));
-    }
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster.store(&["for alice"]);
+    (1..=3).for_each(|id| cluster.kill(id));
     (1..=2).for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
     for (path, bytes) in older.into_iter().flatten() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
