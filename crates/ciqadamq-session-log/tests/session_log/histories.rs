@@ -57,7 +57,9 @@ fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_n
     let older = [1, 2].map(|id| read_tree(&cluster.dir(id)).unwrap());
     (1..=3).for_each(|id| cluster.start(id));
     cluster.store(&["for alice"]);
-    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=2).for_each(|id| cluster.kill(id));
+    let forgotten_term = cluster[3].log.raft().term;
+    cluster.kill(3);
     (1..=2).for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
     for (path, bytes) in older.into_iter().flatten() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -65,6 +67,12 @@ fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_n
     }
     (1..=2).for_each(|id| cluster.start(id));
     cluster.store(&["for bob"]);
+    // A node follows only a leader whose term is not below its own. Elections take a varying number of terms.
+    while cluster[1].log.raft().term <= forgotten_term {
+        (1..=2).for_each(|id| cluster.kill(id));
+        (1..=2).for_each(|id| cluster.start(id));
+        assert!(cluster[1].put("next term", b"1"));
+    }
     block_repairs(&cluster, false);
     restart_with_damage(&mut cluster, [1, 2], b"for bob");
     (1..=2).for_each(|id| cluster.purge_log(id));
