@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ciqadamq_core::{NodeId, PeerError};
+use ciqadamq_core::{ClusterPart, NodeId, PeerError};
 use ciqadamq_session_log::Durability::Fsync;
 
 use crate::cluster::{Cluster, FETCH, ORIGIN, member_call, snapshot_step};
