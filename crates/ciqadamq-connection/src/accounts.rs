@@ -17,7 +17,7 @@ pub use self::trust::AccountOptions;
 pub(crate) use self::trust::{Trust, declares_lasting_queue};
 use self::work::{DebtShards, Payments};
 
-/// Stands for a userid on this node.
+/// A hash of a userid, which is valid on this node only.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct UserKey(u64);
 
@@ -27,12 +27,13 @@ pub(crate) struct Accounts {
     /// The current value of [`AccountOptions::trusted_users`].
     trusted_users: RwLock<BTreeSet<String>>,
     hasher: RandomState,
-    /// The subscriptions of clean sessions, and those that are not committed yet. None is 0.
+    /// Each user's bytes of subscriptions that the log does not have: those of clean sessions, and those that are not
+    /// committed yet. An entry is removed when it reaches 0.
     unlogged_bytes: Mutex<HashMap<UserKey, u64>>,
     debts: DebtShards,
 }
 
-/// One connection's access to its user's account. It gives back what it has added when it is dropped.
+/// One connection's handle on its user's account. Dropping it releases the bytes that the connection has added.
 pub(crate) struct Account {
     accounts: Arc<Accounts>,
     user: UserKey,
@@ -46,7 +47,7 @@ impl Accounts {
         self.options.get().is_none_or(|options| options.has_acl)
     }
 
-    /// Only the first call counts.
+    /// Sets the options. Later calls have no effect.
     pub(crate) fn set_options(&self, options: AccountOptions) {
         self.options.get_or_init(|| {
             self.set_trusted_users(options.trusted_users.clone());
@@ -61,7 +62,8 @@ impl Accounts {
 }
 
 impl Account {
-    /// Adds a subscription that the log does not have, if `has_room` accepts the user's new sum of those.
+    /// Counts a subscription that the log does not have, unless `has_room` refuses the user's new total of such bytes.
+    /// Returns whether the subscription was counted.
     pub(crate) fn add_unlogged(&self, bytes: u64, has_room: impl FnOnce(u64) -> bool) -> bool {
         let mut all = self.accounts.unlogged_bytes.lock();
         let sum = all.get(&self.user).copied().unwrap_or(0) + bytes;
@@ -73,7 +75,7 @@ impl Account {
         is_added
     }
 
-    /// Gives back at most what this connection has added.
+    /// Releases `bytes`, but no more than this connection has added.
     pub(crate) fn remove_unlogged(&self, bytes: u64) {
         if self.own_bytes.load(Ordering::Relaxed).min(bytes) == 0 {
             return;

@@ -44,13 +44,13 @@ struct QueueClient {
     broker: Arc<Broker>,
     session: Arc<Session>,
     hooks: Arc<dyn Hook>,
-    /// Another plugin accepted the login as a superuser's.
+    /// Whether another plugin accepted the login as a superuser's.
     is_superuser: bool,
     /// The messages that have no outcome yet.
     pipeline: Pipeline<()>,
     /// The assigned messages that have not been read, by position. The log has their content.
     unread: BTreeMap<u64, Delivery>,
-    /// The queues whose deletion it must be told of.
+    /// The queues that the client reads. The client must be told when one of them is deleted.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,
     /// A message that waits for its user's turn until `throttled_until`.
@@ -106,7 +106,7 @@ impl QueueConnection<Publish> for QueueClient {
         let replica = self.broker.replica();
         replica.hold().await;
         let request = named_queues::within_version(replica, request)?;
-        // A restart ends every consumer, so only other changes must be on disk.
+        // Only changes must be flushed to disk. Adding a consumer need not be, because a restart ends every consumer.
         let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
         let flush = Flush::now_if(named_queues::is_change(&request));
         let commit = if self.shows_backend(queue, &request) {
@@ -115,7 +115,8 @@ impl QueueConnection<Publish> for QueueClient {
             self.propose_request(self.session.connection, queue, &request, flush).await
         };
         let reply = match named_queues::complete(replica, queue, &request, commit.map_err(unavailable)?).await {
-            // The log has one refusal for both causes.
+            // The log answers `Locked` both when another connection owns the queue and when only the exclusive flag
+            // differs.
             Err(QueueError::Locked) if request.declaration().is_some() && self.may_use(queue) => {
                 return Err(QueueError::ExclusiveDiffers);
             }
@@ -130,7 +131,7 @@ impl QueueConnection<Publish> for QueueClient {
         }
         if joins {
             self.queues.insert(ShareId(reply.id));
-            // The queue may be gone already.
+            // The queue may have been deleted already, and the signal makes `take_assignments` look for that.
             self.session.mailbox.signal();
         }
         Ok(reply)

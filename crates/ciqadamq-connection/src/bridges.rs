@@ -29,7 +29,7 @@ use self::queue::QueueName;
 use crate::broker::Restored;
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 
-/// Starts the Client Identifier of every queue's session. No client may use it.
+/// The prefix of the Client Identifier of every bridge queue's session. No client may use it.
 pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";
 
 /// The bridges of this node.
@@ -69,7 +69,8 @@ impl Bridges {
         BridgeQueue::new(name, self.restored.clone(), self.phase.subscribe())
     }
 
-    /// `stored_expiry` is how long its messages are kept as Retained Messages and by rmqtt-message-storage.
+    /// Creates a publisher. `stored_expiry` is how long its messages are kept as Retained Messages and by
+    /// rmqtt-message-storage.
     pub fn publisher(&self, stored_expiry: Duration) -> BridgePublisher {
         BridgePublisher::new(stored_expiry, self.restored.clone(), self.phase.subscribe())
     }

@@ -219,7 +219,7 @@ impl Broker {
 }
 
 impl Restored {
-    /// Only the first call counts.
+    /// Makes the broker available to the callers. Later calls have no effect.
     pub(crate) fn set(&self, broker: Arc<Broker>) {
         self.0.set(broker).ok();
     }
@@ -228,7 +228,7 @@ impl Restored {
         self.0.get().ok_or_else(|| OperationError::Unavailable("the node is starting".into()))
     }
 
-    /// Waits up to [`COMMIT_WAIT`].
+    /// Waits up to [`COMMIT_WAIT`] for the broker.
     pub(crate) async fn wait(&self) -> Result<&Arc<Broker>, Failure> {
         match self.0.get() {
             Some(broker) => Ok(broker),

@@ -1,4 +1,4 @@
-//! The ways to the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
+//! Communication with the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
 
 pub(crate) mod calls;
 pub(crate) mod handover;
@@ -25,13 +25,13 @@ pub(crate) struct Cluster {
 impl_send_sync!(Cluster: env, forwarding, engine_table);
 
 impl Cluster {
-    /// A node without others.
+    /// The cluster of a single node.
     pub(crate) fn single(env: Arc<Env>) -> Self {
         let engine_table = Box::new(DefaultShared::new(Some(env.scx().clone())));
         Self { env, forwarding: None, engine_table }
     }
 
-    /// `engine_table` is rmqtt-cluster-raft's session table.
+    /// A cluster of several nodes. `engine_table` is rmqtt-cluster-raft's session table.
     pub(crate) fn joined(env: Arc<Env>, forwarding: Arc<dyn Forwarding>, engine_table: Box<dyn Shared>) -> Self {
         Self { env, forwarding: Some(forwarding), engine_table }
     }
@@ -46,7 +46,8 @@ impl Cluster {
         self.forwarding().map(Forwarding::live_nodes).unwrap_or_default()
     }
 
-    /// The table that ours has replaced. It holds no sessions, and reaches the storage plugins of all nodes.
+    /// The rmqtt session table that ours has replaced. It holds no sessions, but reaches the storage plugins of all
+    /// nodes.
     pub(crate) fn engine_table(&self) -> &dyn Shared {
         &*self.engine_table
     }

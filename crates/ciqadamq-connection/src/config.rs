@@ -16,13 +16,14 @@ pub struct ConnectionConfig {
     pub connections_max: usize,
     /// Sessions of one user name, online or offline. 0 means no limit. Superusers have none.
     pub sessions_per_user: usize,
-    /// How long a client may take nothing from its full socket. Zero means no limit.
+    /// How long a client may leave its socket full without reading from it. Zero means no limit.
     pub stall_timeout: Duration,
     /// Whether users other than superusers may publish strings with control characters (MQTT 5.0 §5.4.9).
     pub allow_control_characters: bool,
     /// Whether overlapping MQTT 3 subscriptions share one copy of a message, as MQTT 5 ones do.
     pub one_copy_per_session: bool,
-    /// Whether another person may log in with the Client Identifier of an offline session, which that ends.
+    /// Whether another person may log in with the Client Identifier of an offline session. Such a login ends that
+    /// session.
     pub reuse_offline_client_ids: bool,
     /// Whether OfflineMessage fires. Building its session object costs several times as much as queueing the message.
     pub fires_offline_message: bool,
@@ -40,7 +41,8 @@ pub struct ConnectionOptions {
     pub server_topic_aliases: u16,
 }
 
-/// What no plugin of this process handles, for [`crate::Connections::skip_hooks`]. rmqtt cannot be asked for that.
+/// The hooks that no plugin of this process handles, for [`crate::Connections::skip_hooks`]. rmqtt does not tell which
+/// hooks have handlers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnusedHooks {

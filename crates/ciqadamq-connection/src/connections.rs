@@ -1,4 +1,4 @@
-//! The plugin's life: started, given its cluster and store, restored, serving, drained.
+//! The plugin's life cycle: it starts, gets its cluster and store, restores the sessions, serves clients, and drains.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,11 +58,11 @@ pub struct ConnectionDeps {
     pub log: Arc<SessionLog>,
     /// `None` on a single node.
     pub cluster: Option<ClusterDeps>,
-    /// Sessions and Retained Messages follow the changes of its users.
+    /// The user directory. Sessions and Retained Messages follow the changes to its users.
     pub directory: Option<Arc<dyn UserDirectory>>,
-    /// Gets the state of the store and of an import.
+    /// Receives the health of the store and the progress of an import.
     pub health: Arc<Health>,
-    /// Filled here, read by the ACL plugin.
+    /// The principals of the connected clients. This plugin fills the table, and the ACL plugin reads it.
     pub principals: Arc<Principals>,
 }
 
@@ -75,7 +75,7 @@ pub struct Connections {
     events: Arc<ClientEvents>,
     log_watch: Arc<LogWatch>,
     rebuilt: Arc<Rebuilt>,
-    /// [`Self::restore`] takes it.
+    /// `None` once [`Self::restore`] has taken it.
     setup: Mutex<Option<Setup>>,
     restored: Restored,
     tasks: Mutex<JoinSet<()>>,
@@ -93,7 +93,7 @@ struct Setup {
     health: Arc<Health>,
 }
 
-/// Takes the frames of the other nodes.
+/// Receives the frames that other nodes send.
 struct Frames(Restored);
 
 impl Connections {
@@ -119,12 +119,14 @@ impl Connections {
         self.env.set_options(options);
     }
 
-    /// Says which users are trusted, and what the work of the others may be. Only the first call counts.
+    /// Sets which users are trusted, and how much work the messages of other users may cause. Later calls have no
+    /// effect.
     pub fn set_account_options(&self, options: crate::AccountOptions) {
         self.env.accounts().set_options(options);
     }
 
-    /// Replaces [`crate::AccountOptions::trusted_users`], and closes the connections whose trust changes by that.
+    /// Replaces [`crate::AccountOptions::trusted_users`], and closes the connections that gain or lose trust as a
+    /// result.
     pub fn set_trusted_users(&self, names: BTreeSet<String>) {
         let accounts = self.env.accounts();
         accounts.set_trusted_users(names);
@@ -137,19 +139,20 @@ impl Connections {
         self.tasks.lock().spawn(crate::amqp::resolve_referrals(self.restored.clone(), reader));
     }
 
-    /// Saves the calls of hooks that have no handler, now or later. Without this, every hook fires. Only the first call counts.
+    /// Skips these hooks, which must have no handler now or later. Without this call, every hook fires. Later calls
+    /// have no effect.
     pub fn skip_hooks(&self, unused: crate::UnusedHooks) {
         self.env.set_unused_hooks(unused);
     }
 
-    /// Skips MessagePublishCheckAcl for the messages that `admits` allows. Only the first call counts.
+    /// Skips MessagePublishCheckAcl for the messages that `admits` allows. Later calls have no effect.
     ///
-    /// Use it only if `admits` speaks for all handlers of that hook, now and later.
+    /// Use it only if every handler of that hook, now and later, would allow those messages too.
     pub fn allow_without_hook(&self, admits: impl Fn(&Principal, &Publish) -> bool + Send + Sync + 'static) {
         self.env.set_publish_check(Box::new(admits));
     }
 
-    /// Asks this cache of rmqtt's current router before the router itself. Only the first call counts.
+    /// Makes routing ask this cache of rmqtt's current router before the router itself. Later calls have no effect.
     pub fn use_filter_cache(&self, cache: Arc<dyn FilterCache>) {
         self.env.set_filter_cache(cache);
     }
@@ -161,7 +164,8 @@ impl Connections {
         dollar_levels::wrap_stores(self.env.scx()).await;
     }
 
-    /// Gives plugins these names of the nodes, each `ID@HOST:PORT`. rmqtt-cluster-raft may know only loopback tunnels.
+    /// Sets the node names that plugins see, each `ID@HOST:PORT`. rmqtt-cluster-raft may know only the addresses of
+    /// loopback tunnels.
     pub fn name_nodes(&self, names: Vec<String>) {
         self.env.set_node_names(names);
     }
@@ -236,7 +240,7 @@ impl Connections {
 
     /// The handler that [`Self::serve`] gives to the gate. Call it within a tokio runtime.
     pub fn handler(&self) -> Handler {
-        let restored: Restored = self.restored.clone();
+        let restored = self.restored.clone();
         Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted))
     }
 
@@ -268,18 +272,19 @@ impl Connections {
         self.env.memory().buffered_bytes()
     }
 
-    /// Makes messages above 16 KiB wait while the buffers take more than `bytes_max`. If one waits, this closes slow
-    /// receivers as [`Self::shed_queues`] does, and returns their number.
+    /// Makes messages above 16 KiB wait while the buffers take more than `bytes_max`. If a message waits, this closes
+    /// slow receivers as [`Self::shed_queues`] does, and returns their number.
     ///
-    /// Call it at least once a second after the first call, because waiting messages continue only here.
+    /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {
         let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
         shedding::shed(&self.env, self.sessions.table().all(), Scope::Buffers, excess_bytes, 0)
     }
 
-    /// Pauses the messages of this node's clients, and refuses those of the API. Logins and deliveries go on.
+    /// While the alarm is on, pauses the messages of this node's clients and refuses those of the API. Logins and
+    /// deliveries continue.
     ///
-    /// Call it at least once a second after the first call, because paused clients continue only here.
+    /// After the first call, repeat it at least once a second, because only this call resumes the paused clients.
     pub fn set_memory_alarm(&self, has_alarm: bool) {
         self.env.memory().set_alarm(has_alarm);
     }
@@ -304,7 +309,7 @@ impl Connections {
             broker.subscriptions().rewrites().finish().await;
         };
         let is_drained = timeout(limit, all_closed).await.is_ok();
-        // The time may have ended before the last batch.
+        // The time limit may have passed before the last batch of connections was asked to close.
         self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
         self.tasks.lock().abort_all();
         is_drained
@@ -355,7 +360,7 @@ impl Connections {
         self.adapter_for(Arc::new(Cluster::single(self.env.clone())))
     }
 
-    /// The API opens before the sessions are restored.
+    /// Returns the broker, or an error while the node starts. The API opens before the sessions are restored.
     pub(crate) fn started(&self) -> std::result::Result<&Broker, OperationError> {
         self.restored.get().map(Arc::as_ref)
     }
@@ -387,7 +392,7 @@ impl Connections {
         )
     }
 
-    /// Builds the broker around the router that the plugins have left, and gives them [`AllRoutes`] in its place.
+    /// Builds the broker around the router that the plugins have installed, and gives rmqtt [`AllRoutes`] in its place.
     async fn build(&self, setup: Setup, admission: Option<Arc<dyn Admission>>) -> Result<Arc<Broker>> {
         let Setup { is_clustered, cluster, retention, directory, changed_users, .. } = setup;
         ensure!(cluster.is_some() || !is_clustered, "in a cluster, call join_cluster before restore");

@@ -1,4 +1,5 @@
-//! Hands messages to their direct recipients, on this node and on others.
+//! Hands messages to their direct recipients, on this node and on others. A direct recipient gets a message from
+//! memory, and not through the log.
 
 pub(crate) mod backlog;
 pub(crate) mod mailbox;
@@ -73,7 +74,7 @@ impl Dispatcher {
         self.encode_with(&Encoder::default(), message, annex, retain, plan)
     }
 
-    /// The same with the encoder of the message's connection.
+    /// Like [`Self::encode`], but reuses the encoder of the publisher's connection.
     pub(crate) fn encode_with(
         &self,
         encoder: &Encoder,
@@ -84,7 +85,8 @@ impl Dispatcher {
     ) -> Result<Box<state::Message>, Failure> {
         let mut encoded = encode(self.env.config(), encoder, message, annex, retain, plan)?;
         if self.replica.has(Feature::MessageExpiry) {
-            // The log applies the limit, which is for sessions and not for named queues.
+            // Pass the publisher's own expiry. The log applies the configured limit, because that limit holds for
+            // sessions and not for named queues.
             encoded.expiry_secs = message.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
         }
         Ok(encoded)
@@ -107,7 +109,8 @@ impl Dispatcher {
                     Published::Event(stored) => Box::pin(stored.read()).await,
                 };
                 if let Some(mut message) = message {
-                    // An event has no date, and the wall clock must not decide when it expires.
+                    // An event is stored without a creation time. It gets the log time, because the wall clock must not
+                    // decide when it expires.
                     message.publish.create_time.get_or_insert_with(|| self.now());
                     let subscribers = self.routing.local_subscribers(&Arc::new(message)).await;
                     guarded(self.enqueue(subscribers)).await;
@@ -176,7 +179,8 @@ impl Dispatcher {
         self.enqueue(subscribers).await;
     }
 
-    /// Hands a message to connections of this node. It follows a session whose connection has ended through the log.
+    /// Hands a message to connections of this node. If a connection has ended, a QoS 0 message is queued for its
+    /// session through the log instead.
     async fn deliver_to(&self, message: &Arc<Message>, targets: Vec<Target>) {
         let (template, mut all) = (message.delivery(self.env.config().listener.message_expiry_interval), Vec::new());
         for Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity } in targets {
@@ -192,13 +196,15 @@ impl Dispatcher {
                 }
                 Some((mailbox, _)) => {
                     if self.replica.has_work() {
-                        // The connection must find an earlier broadcast that it has not been told of yet.
+                        // The log may hold an earlier broadcast that the connection has not been told of yet. The
+                        // signal makes the connection send that broadcast first.
                         mailbox.signal();
                     }
                     all.push((mailbox, delivery));
                 }
                 None if delivery.qos == QoS::AtMostOnce => drop(self.queue_in_log(session, identity, &delivery).await),
-                // Only a clean session gets a higher QoS directly, and it has ended.
+                // Only a clean session gets a message above QoS 0 directly, and that session has ended with its
+                // connection.
                 None => {}
             }
         }
@@ -248,15 +254,16 @@ impl Dispatcher {
 
     /// Queues earlier messages as [`crate::delivery::queue::Queue::insert`] does. A full queue drops them.
     pub(crate) async fn insert(&self, mailbox: &Mailbox, mark: &mut Mark, deliveries: Vec<Delivery>) {
-        // The mailbox then has every retained message that the log had published when these were read.
+        // Wait until the mailbox has every retained message that the log had published when `deliveries` were read.
         self.replica.reach(0).await;
         let refused = mailbox.with(|state| self.backlog.insert(&mut state.queue, mark, deliveries));
         self.discard(mailbox, refused, DropCause::Other(Reason::MessageQueueFull)).await;
     }
 
-    /// The same for the Retained Messages that a cursor reads later. A client with a queue full of cursors is disconnected.
+    /// Like [`Self::insert`], for a cursor that reads Retained Messages later. A client whose queue is full of cursors
+    /// is disconnected.
     pub(crate) async fn insert_cursor(&self, mailbox: &Mailbox, mark: Mark, cursor: Cursor) {
-        // The mailbox then has every retained message that the log had published when the cursor was made.
+        // Wait until the mailbox has every retained message that the log had published when the cursor was made.
         self.replica.reach(0).await;
         if !mailbox.with(|state| self.backlog.insert_cursor(&mut state.queue, mark, cursor)) {
             mailbox.request_close(Close::shed());

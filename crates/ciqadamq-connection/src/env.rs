@@ -28,7 +28,7 @@ use crate::send_sync::impl_send_sync;
 pub(crate) const TCP_LISTENER: ListenerId = 1;
 /// rmqtt's listener id for all other transports.
 pub(crate) const OTHER_LISTENER: ListenerId = 2;
-/// The same for AMQP.
+/// rmqtt's listener id for AMQP.
 pub(crate) const AMQP_LISTENER: ListenerId = ciqadamq_core::AMQP_LISTENER;
 
 type PublishCheck = Box<dyn Fn(&Principal, &Publish) -> bool + Send + Sync>;
@@ -80,7 +80,7 @@ impl Env {
         }
     }
 
-    /// Returns the reader that is in use, which is the first one.
+    /// Installs the reader unless one is installed already, and returns the one in use.
     pub(crate) fn set_annex_reader(&self, reader: Box<dyn AnnexReader<Publish>>) -> Arc<dyn AnnexReader<Publish>> {
         self.annex_reader.get_or_init(|| reader.into()).clone()
     }
@@ -150,7 +150,8 @@ impl Env {
         self.unused_hooks.get_or_init(|| unused);
     }
 
-    /// Whether a message is allowed without MessagePublishCheckAcl. It then counts against the publish rate.
+    /// Whether a message is allowed without MessagePublishCheckAcl. If so, this call counts it against the publish
+    /// rate.
     pub(crate) fn admits(&self, principal: &Principal, publish: &Publish) -> bool {
         self.publish_check.get().is_some_and(|admits| admits(principal, publish))
     }
@@ -215,12 +216,14 @@ pub(crate) fn limit_of(code: u8) -> Option<&'static str> {
     }
 }
 
-/// Keeps a hook's panic, which is logged, from ending the calling task.
+/// Runs `work`, and returns the default value if it panics, so that a hook cannot end the calling task. The panic is
+/// logged.
 pub(crate) async fn guarded<T: Default>(work: impl Future<Output = T>) -> T {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_default()
 }
 
-/// `Box::pin` for the path of every message. It allocates first, so that a large future is built in place and not copied.
+/// A faster `Box::pin`, for code that runs for every message. It allocates first, so that a large future is built in
+/// place and not copied.
 #[inline(always)]
 pub(crate) fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), make()))

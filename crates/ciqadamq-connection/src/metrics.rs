@@ -30,7 +30,7 @@ pub(crate) struct Metrics {
     pub(crate) memory_bytes: IntGauge,
     pub(crate) disk_free_bytes: IntGauge,
     pub(crate) backlogs: Arc<Backlogs>,
-    // The store's plugin registers the rest.
+    // The store's plugin registers the following metrics.
     pub(crate) stored: IntCounter,
     pub(crate) refused: IntCounter,
     pub(crate) expired_in_store: IntCounter,

@@ -16,10 +16,10 @@ use tokio::time::sleep;
 use crate::env::Env;
 use crate::replica::Replica;
 
-/// From this part on, a limit counts as nearly reached. The shipped alerts use the same value.
+/// A limit counts as nearly reached once this fraction of it is used. The shipped alerts use the same value.
 pub(crate) const NEAR_LIMIT: f64 = 0.7;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// Imported and service users have these userids, which are hashes of their names.
+/// The prefixes of the userids of imported and service users. Those userids are hashes of the user names.
 const HASHED_USERID_PREFIXES: [&str; 2] = ["rmq-", "ext-"];
 
 /// A queue, a group, a user or the store. The order of the fields is the wire format.

@@ -46,18 +46,19 @@ use crate::publish::Pipeline;
 use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
 
-/// Packets after which a busy task lets the others run. A publisher therefore cannot run far ahead of
-/// the tasks that write its messages.
+/// The number of packets after which a busy task lets the others run. A publisher therefore cannot run far ahead of the
+/// tasks that write its messages.
 const TURN: usize = 1024;
 /// Queueing or sending this many copies of messages counts as one packet.
 const FAN_OUT_DISCOUNT: usize = 16;
 /// The longest pause after one packet of a client that exceeds its publish rate.
 pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(1);
-/// How long a connection that is taken over may go on reading what has arrived, which may end in a DISCONNECT.
+/// How long a connection that is being taken over may go on reading the input that has arrived. That input may end in a
+/// DISCONNECT.
 const TAKEOVER_READ: Duration = Duration::from_millis(500);
 /// Unwritten responses at which reading stops, in bytes.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-/// During a memory alarm, reading stops within a packet at this size.
+/// During a memory alarm, reading stops once this many input bytes are buffered, even in the middle of a packet.
 const ALARM_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 /// `Err` ends the connection.
@@ -76,7 +77,7 @@ struct Client {
     failure: Option<Box<Close>>,
     logged: Logged,
     pacer: Pacer,
-    /// The limit of `engine.fitter`, which is too slow to ask for each message.
+    /// A copy of the limit in `engine.fitter`, which is too slow to ask for each message.
     in_flight_max: NonZeroU16,
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
     timer: Option<Pin<Box<Sleep>>>,
@@ -90,19 +91,19 @@ struct Client {
     work: usize,
     /// The task has waited since its last step.
     has_waited: bool,
-    /// The protocol machine may hold further packets.
+    /// Whether the protocol machine may hold further packets.
     has_input: bool,
     has_assigned_id: bool,
     is_v5: bool,
-    /// A Mosquitto bridge, which must not get its own messages back.
+    /// Whether the client is a Mosquitto bridge, which must not get its own messages back.
     is_bridge: bool,
-    /// Another plugin accepted the login as a superuser's.
+    /// Whether another plugin accepted the login as a superuser's.
     is_superuser: bool,
 }
 
 /// Serves a connection in a task, which `Connections::drain` stops.
 pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
-    // All work is boxed, so that an idle connection does not hold its memory.
+    // Large futures are boxed, so that the task of an idle connection does not keep their memory.
     let handshake = Box::pin(async move {
         let Ok(broker) = restored.wait().await else {
             warn!(peer = %accepted.peer, "connection closed: the sessions are not restored yet");
@@ -112,7 +113,8 @@ pub(crate) fn spawn(restored: Restored, accepted: Accepted) {
     });
     tokio::spawn(async move {
         let Some(mut client) = handshake.await else { return };
-        // A hook that panics must not leave the session attached. `TURN` replaces tokio's budget, which counts locks.
+        // Catch a hook's panic, which must not leave the session attached. The task yields by `TURN` and not by tokio's
+        // cooperative budget, which also counts each lock.
         let ended = AssertUnwindSafe(unconstrained(client.run())).catch_unwind().await;
         let close =
             ended.unwrap_or_else(|_| Close::new(code::UNSPECIFIED_ERROR, Reason::from_static("internal error")));
@@ -129,7 +131,7 @@ impl Client {
             return close;
         }
         loop {
-            let has_messages: bool = match poll_fn(|cx| self.poll_work(cx)).await {
+            let has_messages = match poll_fn(|cx| self.poll_work(cx)).await {
                 Ok(has_messages) => has_messages,
                 Err(close) => return close,
             };
@@ -158,7 +160,7 @@ impl Client {
             return Poll::Ready(Err(Close::expired()));
         }
         let (has_messages, close) = self.poll_session(cx);
-        // The poll after this step sees whatever else has happened.
+        // Send at once after a wake-up. The poll after this step notices whatever else has happened.
         let has_waited = std::mem::take(&mut self.has_waited);
         if has_waited && has_messages {
             return Poll::Ready(Ok(true));
@@ -228,7 +230,7 @@ impl Client {
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };
         match &mut self.timer {
             Some(timer) if earliest < timer.deadline() => timer.as_mut().reset(earliest),
-            // It has this task's waker already.
+            // The timer already has this task's waker.
             Some(timer) if !timer.is_elapsed() => return Ok(false),
             _ => {}
         }
@@ -247,7 +249,8 @@ impl Client {
             return Err(Close::new(code::QUOTA_EXCEEDED, Reason::ConnectReadWriteTimeout));
         }
         if has_passed(keep_alive) {
-            // The client is not silent if the broker is behind with its packets. A memory alarm may last too long for that.
+            // The Keep Alive does not time out while the broker has not caught up with the client's packets. A memory
+            // alarm is an exception, because it may last too long.
             let is_behind = self.has_input || self.held.as_ref().is_some_and(|held| !held.has_room());
             if !is_behind || self.is_output_full() || self.is_stopped_by_alarm() {
                 return Err(Close::new(code::KEEP_ALIVE_TIMEOUT, Reason::ConnectKeepaliveTimeout));
@@ -266,7 +269,7 @@ impl Client {
         self.held.as_deref().is_some_and(|held| held.is_due() && !is_paused(held)) && self.may_handle()
     }
 
-    /// Whether reading must stop until the memory alarm ends. The task is signalled then.
+    /// Whether reading must stop until the memory alarm ends. The task is signalled when it ends.
     fn is_stopped_by_alarm(&self) -> bool {
         let is_full = self.socket.mqtt.input_bytes() >= ALARM_INPUT_BYTES_MAX
             || self.held.as_ref().is_some_and(|held| held.awaits_memory() && !held.has_room());

@@ -47,7 +47,7 @@ impl Operations for Connections {
     }
 
     async fn presence(&self, userids: &[String]) -> Result<Vec<UserPresence>, OperationError> {
-        // A node that is cut off would report users as they were.
+        // A partitioned node would report outdated presence.
         if self.started()?.replica().hold().await != Availability::Leased {
             return Err(Failure::NoQuorum.into());
         }

@@ -1,4 +1,4 @@
-//! Keeps the topics of the events about users to superusers, whatever the ACL allows.
+//! Restricts the topics of events to superusers, whatever the ACL allows.
 
 use ciqadamq_core::{Principal, names_event};
 

@@ -16,7 +16,10 @@ pub(crate) fn permissions(who: &Identity) -> Option<Arc<Permissions>> {
     who.principal.as_ref()?.permissions()
 }
 
-/// What a login may do with a kept session. `None` if it must wait. `needs_topics` says that it would resume subscriptions or messages.
+/// Decides what a login may do with a kept session, which is a session that has outlived a revoked login.
+///
+/// `needs_topics` says that the login would resume subscriptions or messages. Returns `None` if the login must then
+/// wait until the user has topic permissions again.
 pub(crate) fn claim(login: &Identity, owner: &Identity, needs_topics: bool) -> Option<Claim> {
     let both = login.principal.as_ref().zip(owner.principal.as_ref());
     let Some((new, _)) = both.filter(|(new, old)| new.userid == old.userid) else { return Some(Claim::Refuse) };
@@ -27,15 +30,19 @@ pub(crate) fn claim(login: &Identity, owner: &Identity, needs_topics: bool) -> O
     (!needs_topics || !lacks_topic_row(owner) || new.subject().superuser).then_some(Claim::Resume)
 }
 
-/// Whether a user's topic permissions are missing. Tools replace them by deleting them first.
+/// Whether a user's topic permissions are missing. That may be temporary, because management tools delete the old
+/// permissions before they set new ones.
 pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
     permissions(who).is_some_and(|own| own.profile().mqtt_topics().is_none() && !own.profile().unrestricted)
 }
 
-/// Whether a message may be sent.
+/// Whether a session's user may still read a message that is about to be sent.
 ///
-/// The queue of a RabbitMQ user or a service user can be older than a change that narrowed its permissions, and anybody's
-/// can be older than the rules of rmqtt-acl. Anybody's window can hold messages of a group that it has lost.
+/// A queued message needs this check in three cases:
+///
+/// - The permissions of an imported user or a service user may have been narrowed since it was queued.
+/// - It may be older than the current rules of rmqtt-acl.
+/// - It came from a shared group, and the session has since lost the right to one of its groups.
 pub(crate) async fn may_deliver(
     env: &Env,
     admission: Option<&dyn Admission>,
@@ -54,7 +61,7 @@ pub(crate) async fn may_deliver(
     if !is_doubtful {
         return true;
     }
-    // Resuming has removed the forbidden subscriptions.
+    // Resuming has removed the forbidden subscriptions, so a message that matches a remaining one is allowed.
     let is_match = |name: &str| split_prefix(name).is_ok_and(|(_, filter)| filter_matches(filter, &publish.topic));
     let is_subscribed = match session.engine.subscriptions().await {
         Ok(subscriptions) => subscriptions.read().await.keys().any(|name| is_match(name)),

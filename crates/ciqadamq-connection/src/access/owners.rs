@@ -1,6 +1,7 @@
 //! Keeps the replicated sessions in step with the user directory, which is a separate raft group.
 //!
-//! Every node checks a changed user's sessions, so the work survives any node's failure. Ending one twice does nothing.
+//! Every node checks a changed user's sessions, so the work survives any node's failure. Ending a session twice is
+//! harmless.
 
 mod leftovers;
 mod rights;
@@ -27,7 +28,7 @@ use crate::sessions::Sessions;
 use crate::sessions::close::Close;
 use crate::sessions::table::LOCK_WAIT;
 
-/// A full check finds sessions that were committed after the change of their user.
+/// How often all sessions are checked. This finds the sessions that were committed after their user had changed.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A kept session ends if the connection of its revoked login is still open after this long.
@@ -48,7 +49,7 @@ pub(crate) enum Standing {
     Unknown,
 }
 
-/// The users to check, each with the revision of its deletion if there was one. It holds at most one entry per user.
+/// The users to check, each with the revision of its deletion if it was deleted. A user has at most one entry.
 #[derive(Default)]
 pub(crate) struct ChangedUsers {
     names: Mutex<BTreeMap<Box<str>, Option<Revision>>>,
@@ -88,7 +89,7 @@ impl UserObserver for ChangedUsers {
     }
 }
 
-/// Judges the logins behind sessions, and ends the sessions of revoked users.
+/// Checks the logins of sessions against the user directory, and ends the sessions of revoked users.
 pub(crate) struct Owners {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
@@ -123,7 +124,7 @@ impl Owners {
         page.users.first().map(|user| user.username.to_string())
     }
 
-    /// A built-in user who must exist.
+    /// Returns the account of a built-in user. Fails if the user does not exist or the directory is unavailable.
     pub(crate) fn account_of(&self, username: &str) -> Result<ciqadamq_core::Account, Failure> {
         let user = self.directory.as_ref().map(|directory| directory.account(username)).transpose();
         user.map_err(Failure::other)?.flatten().ok_or_else(|| Failure::other("the user no longer exists"))
@@ -135,7 +136,7 @@ impl Owners {
         user.is_some_and(|user| user.is_none_or(|user| user.disabled))
     }
 
-    /// Has a user's sessions checked again.
+    /// Schedules another check of a user's sessions.
     pub(crate) fn recheck(&self, username: &str) {
         self.changed_users.recheck(username);
     }
@@ -172,13 +173,13 @@ impl Owners {
     /// Whether the ACL still allows a stored subscription.
     pub(crate) fn may_keep(&self, who: &Identity, Subscription { key, options }: &Subscription) -> bool {
         let prefix = FilterPrefix::of(key.share.as_deref(), options.limit.map(|limit| limit as usize));
-        // A login of another plugin leaves no principal. It was checked when it subscribed.
+        // A login that another plugin has accepted has no principal. Its subscription was checked when it was made.
         event_topics::allows(self, &key.filter, who.principal.is_none(), who.principal.as_deref())
             && self.admission().is_none_or(|admission| admission.may_keep(who, prefix, &key.filter))
     }
 
     pub(crate) async fn end_if_revoked(&self, client_id: &str) -> Result<bool, Failure> {
-        // A revoked client must go at once, also without a quorum.
+        // A revoked client must be disconnected at once, even without a quorum.
         if let Some(session) = self.sessions.table().get(client_id).filter(|session| session.is_revoked()) {
             session.mailbox.request_close(Close::revoked());
             session.wait_gone(LOCK_WAIT).await;
@@ -186,7 +187,7 @@ impl Owners {
         self.sessions.end(client_id, false, |owner| self.judge(client_id, owner).1 == Standing::Revoked).await
     }
 
-    /// Runs until it is cancelled.
+    /// Checks the sessions of each user that changes, and all sessions periodically. Runs until it is cancelled.
     pub(crate) async fn follow_users(self: Arc<Self>) {
         let mut full_check = Instant::now() + FULL_CHECK_INTERVAL;
         loop {
@@ -202,7 +203,8 @@ impl Owners {
         }
     }
 
-    /// Ends revoked sessions, and removes the forbidden subscriptions of the offline sessions of this node and of down ones.
+    /// Ends revoked sessions. Also removes forbidden subscriptions from the offline sessions that belong to this node
+    /// or to a node that is down.
     pub(crate) async fn check_all_owners(&self) {
         let replica = self.sessions.replica();
         let mut after = Box::<str>::default();
@@ -237,7 +239,7 @@ impl Owners {
         }
     }
 
-    /// Returns `false` if some must be checked again.
+    /// Checks the users that have changed. Returns `false` if some of them must be checked again.
     async fn check_changed_users(&self) -> bool {
         let disabled: BTreeSet<UserId> = std::mem::take(&mut *self.changed_users.disabled_userids.lock());
         for userid in disabled {
@@ -248,7 +250,7 @@ impl Owners {
             });
             tokio::task::consume_budget().await;
         }
-        // The userids are taken first, so that the sessions of their users have ended when they are forgotten.
+        // Taking the userids before the names ensures that a user's sessions end before its presence is forgotten.
         let userids = std::mem::take(&mut *self.changed_users.removed_userids.lock());
         let names = std::mem::take(&mut *self.changed_users.names.lock());
         let checks = stream::iter(names).map(|(username, deleted_at)| async move {
@@ -300,7 +302,10 @@ impl Owners {
         self.clear_messages_of(username, deleted_at).await
     }
 
-    /// The connection's own node closes it. If that node's directory lags, only the end of the session stops its deliveries.
+    /// Waits for the connection of a revoked login to close, and ends its session after [`CLOSE_WAIT`] otherwise.
+    ///
+    /// The node that has the connection normally closes it. If that node's user directory lags, only ending the session
+    /// stops the deliveries.
     async fn end_unless_closed(&self, client_id: &str, owner: &Owner) -> Result<(), Failure> {
         let replica = self.sessions.replica();
         let is_old_connection = |session: &state::Session| session.connection().is_some() && session.owner == *owner;

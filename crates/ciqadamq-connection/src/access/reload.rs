@@ -14,7 +14,8 @@ use crate::sessions::subscriptions::Changes;
 const CONCURRENCY: usize = 256;
 
 impl Connections {
-    /// Removes the subscriptions and bindings that the ACL forbids, for this node and down ones. A connection is closed if that fails.
+    /// Removes the subscriptions and bindings that the ACL forbids, from the sessions of this node and of nodes that
+    /// are down. A connection is closed if its subscriptions cannot be removed.
     pub async fn remove_forbidden_subscriptions(&self) {
         // A starting node has no connections, and checks its sessions when it restores them.
         let Ok(broker) = self.started() else { return };
@@ -25,8 +26,8 @@ impl Connections {
                 }
             });
         checks.await;
-        // The first wait shows the sessions that have just gone offline, and the second covers the removals.
-        // Without a quorum, the periodic check and the next CONNECT do this work.
+        // The first `catch_up` makes the replica show the sessions that have just gone offline, and the second waits
+        // for the removals. Without a quorum, the periodic check and the next CONNECT do this work.
         if broker.replica().catch_up().await.is_ok() {
             broker.owners().check_all_owners().await;
             drop(broker.replica().catch_up().await);
@@ -56,7 +57,7 @@ async fn unbind_forbidden(broker: &Broker, session: &Session) -> Result<(), Fail
     unbind_if_forbidden(broker, session, bindings).await
 }
 
-/// Checks a binding that was just committed. A reload since its first check may not have seen it.
+/// Checks a newly committed binding again. A reload of the ACL between its first check and its commit has missed it.
 pub(crate) async fn recheck_binding(
     broker: &Broker,
     session: &Session,
@@ -69,14 +70,15 @@ pub(crate) async fn recheck_binding(
     unbind_if_forbidden(broker, session, vec![(queue.into(), binding)]).await
 }
 
-/// A native user's bindings stand for subscriptions. Those of other users do not depend on the ACL.
+/// Whether the ACL governs a session's bindings. That is so only for a native user, whose bindings count as
+/// subscriptions.
 fn has_acl_bindings(session: &Session) -> bool {
     session.principal.as_ref().is_some_and(|principal| {
         !principal.subject().superuser && principal.permissions().is_none() && principal.service().is_none()
     })
 }
 
-/// Each binding comes with the name of its queue.
+/// Removes the bindings that the ACL forbids. Each binding comes with the name of its queue.
 async fn unbind_if_forbidden(
     broker: &Broker,
     session: &Session,

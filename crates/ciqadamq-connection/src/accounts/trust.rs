@@ -1,4 +1,5 @@
-//! Which logins are the backend's. They have no account, and their groups and queues drop nothing.
+//! Decides which logins are trusted as the backend's. A trusted login has no account, and its groups and queues drop no
+//! messages.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,14 @@ use crate::login::attach::Login;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
-/// The names that the server generates. A device's permissions may allow them.
+/// The prefix of the queue names that the server generates. A device's permissions may allow such names.
 const GENERATED_PREFIX: &str = "amq.";
 
 /// The settings for [`crate::Connections::set_account_options`].
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct AccountOptions {
-    /// The user names that belong to the backend although they are no superusers.
+    /// The user names that belong to the backend although they are not superusers.
     pub trusted_users: BTreeSet<String>,
     /// Whether an ACL restricts AMQP clients. Without one, each of them may delete every queue.
     pub has_acl: bool,
@@ -31,7 +32,7 @@ pub struct AccountOptions {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trust {
     None,
-    /// It is in [`AccountOptions::trusted_users`], which a reload can change.
+    /// The user is in [`AccountOptions::trusted_users`], which a reload can change.
     ByName,
     ByRights,
 }
@@ -51,9 +52,11 @@ impl Accounts {
         }
     }
 
-    /// Whether a durable queue that this user was allowed to declare is the backend's, although its login is not trusted.
+    /// Whether a durable queue that this user was allowed to declare is the backend's, although its login is not
+    /// trusted.
     ///
-    /// A service cannot list a user's rights, and some regexes do not show them.
+    /// The login cannot always tell whether a user may declare queues: an HTTP service cannot list a user's rights, and
+    /// some permission regexes do not reveal them.
     pub(crate) fn trusts_declarations_of(&self, principal: &Principal) -> bool {
         self.trusts_amqp_logins() && (principal.service().is_some() || principal.permissions().is_some())
     }
@@ -70,7 +73,8 @@ impl Accounts {
         *self.trusted_users.write() = names;
     }
 
-    /// Closes a connection whose user has entered or left the trusted users. The log learns of trust only at a login.
+    /// Closes a connection whose user has been added to or removed from the trusted users. The client must log in
+    /// again, because the log records trust only at a login.
     pub(crate) fn close_if_trust_changed(&self, session: &Session) {
         let is_named = self.is_named(session.engine.id.username.as_deref());
         if session.trust != Trust::ByRights && is_named != (session.trust == Trust::ByName) {
@@ -82,7 +86,8 @@ impl Accounts {
         username.is_some_and(|name| self.trusted_users.read().contains(name))
     }
 
-    /// The broker cannot tell the rights of a login that another plugin or a service has accepted.
+    /// Whether an AMQP login has the rights of a backend. An external login never has, because the broker cannot tell
+    /// the rights of a login that another plugin or a service has accepted.
     fn is_amqp_backend(&self, principal: &Principal) -> bool {
         !principal.login.is_external() && self.has_backend_rights(principal.permissions().as_deref())
     }

@@ -1,7 +1,8 @@
-//! Slows down a user whose messages have many recipients. All its connections to this node share one debt.
+//! Slows down a user whose messages have many recipients.
 //!
-//! While a user has a debt, each such message takes a turn behind those of its other connections. Messages with few
-//! recipients pass. No message is refused.
+//! Each such message costs time, which is added to a debt that all the user's connections to this node share. While the
+//! user has a debt, each further such message waits for its turn behind those of the user's other connections. Messages
+//! with few recipients do not wait. No message is refused.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -14,7 +15,7 @@ use super::{Account, UserKey};
 
 /// The recipients that a message may have at no further cost.
 const FREE_WORK: usize = 100;
-/// So many further recipients count as one more message against the publish rate.
+/// This many recipients beyond [`FREE_WORK`] count as one more message against the publish rate.
 const WORK_PER_MESSAGE: u32 = 50;
 /// A user may be this far ahead of its rate.
 const BURST: Duration = Duration::from_millis(100);
@@ -23,23 +24,23 @@ const COST_MAX: Duration = Duration::from_secs(5);
 
 const SHARDS: usize = 1024;
 
-/// The debts of all users. A publisher takes a lock only while a user of its own shard has one.
+/// The debts of all users. A publisher takes a lock only while a user in its shard has a debt.
 pub(super) struct DebtShards(Box<[Debts]>);
 
-/// When each user has paid for its work. It holds only users who have not.
+/// The time at which each user's debt will be paid off. Entries in the past are removed by [`Self::is_behind`].
 #[derive(Default)]
 struct Debts {
     paid_at: Mutex<HashMap<UserKey, Instant>>,
-    /// Spares most messages the lock.
+    /// Whether `paid_at` has entries. Most messages read only this flag, and take no lock.
     has_any: AtomicBool,
 }
 
 /// One connection's part in its user's debt. Only that connection's task uses it.
 #[derive(Default)]
 pub(super) struct Payments {
-    /// What it has paid for the message that has a turn.
+    /// The estimated cost that was charged when the current message took its turn.
     prepaid_micros: AtomicU32,
-    /// Its last message cost more than that, so its next one takes a turn whatever it costs.
+    /// Whether the last message cost more than its estimate. The next message then takes a turn, whatever it costs.
     owes_turn: AtomicBool,
 }
 
@@ -56,7 +57,7 @@ impl DebtShards {
 }
 
 impl Debts {
-    /// Returns when the user may begin this work, if that is not now.
+    /// Adds `cost` to the user's debt. Returns when the user may begin this work, or `None` if it may begin now.
     fn charge(&self, user: UserKey, cost: Duration, now: Instant) -> Option<Instant> {
         let mut all = self.paid_at.lock();
         let paid_at = all.entry(user).or_insert(now);
@@ -81,7 +82,7 @@ impl Debts {
 }
 
 impl Account {
-    /// When the connection's next message may be published, if that is not now. Call it once for each message.
+    /// Returns when the connection's next message may be published, or `None` for now. Call it once for each message.
     ///
     /// `work` estimates the message's recipients, and is called only while the user has a debt.
     pub(crate) fn take_turn(&self, work: impl FnOnce() -> usize) -> Option<Instant> {
@@ -103,7 +104,8 @@ impl Account {
         debts.charge(self.user, cost, Instant::now())
     }
 
-    /// Charges for a message with so many recipients, queues and exchanges, as far as its turn has not.
+    /// Charges for a message that reached `work` recipients, queues and exchanges, less what [`Self::take_turn`]
+    /// charged.
     pub(crate) fn charge_work(&self, work: usize) {
         let unpaid = self.cost_of(work).saturating_sub(self.take_prepaid());
         self.payments.owes_turn.store(!unpaid.is_zero(), Ordering::Relaxed);
@@ -112,7 +114,7 @@ impl Account {
         }
     }
 
-    /// Takes back the cost of a message that has a turn and was not published.
+    /// Refunds the cost of a message that took a turn and was not published.
     pub(super) fn cancel_turn(&self) {
         let prepaid = self.take_prepaid();
         if !prepaid.is_zero() {
@@ -136,7 +138,7 @@ impl Account {
     }
 }
 
-/// In whole microseconds.
+/// The time that a message with `work` recipients costs, rounded down to microseconds.
 fn cost_of(work: usize, messages_per_sec: u32) -> Duration {
     let excess = work.saturating_sub(FREE_WORK) as u64;
     let cost = (Duration::from_secs(excess) / WORK_PER_MESSAGE / messages_per_sec).min(COST_MAX);
@@ -185,7 +187,8 @@ mod tests {
 
         second.charge_work(wide());
         drop(third);
-        // The recipients of its last message were not known in advance.
+        // The last message of `first` cost more than its estimate, so its next message takes a turn although it is
+        // free.
         assert_eq!(first.take_turn(|| 0), Some(turn + COST_MAX));
     }
 

@@ -12,7 +12,9 @@ use crate::operations::named_queues::unavailable;
 use crate::replica::content::{self, Stored};
 
 impl QueueClient {
-    /// Only queues have consumers here, so what a plugin addresses to the session is dropped.
+    /// Adds the new assignments and the deleted queues to `progress`.
+    ///
+    /// An AMQP client receives only from queues, so a message that a plugin addresses to the session is dropped.
     pub(super) async fn take_assignments(&mut self, progress: &mut QueueProgress) {
         let Self { broker, session, unread, queues, .. } = self;
         let (is_signalled, direct) =
@@ -60,7 +62,8 @@ impl QueueClient {
             Some(blobs) => blobs,
             None => content::read(payloads).await.map_err(unavailable)?,
         };
-        // In a replica that has been replaced, the identifiers may name other messages. That closes the connection.
+        // If the replica has been replaced, the identifiers may name other messages. A replacement closes the
+        // connection, so this check keeps those messages from being sent.
         self.check_open()?;
         let now = replica.log.now();
         let mut blobs = blobs.into_iter();
@@ -72,7 +75,7 @@ impl QueueClient {
                 continue;
             };
             let mut message = stored.decode(&blob).ok_or_else(|| unavailable("a stored message is malformed"))?;
-            // An event has no date.
+            // An event is stored without a creation time.
             message.publish.create_time.get_or_insert(now);
             // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
             if message.expires_at(Duration::ZERO) <= now && !stored.delivery.is_dead_letter() {

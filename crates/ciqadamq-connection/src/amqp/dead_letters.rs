@@ -1,6 +1,6 @@
-//! Reads and judges the dead letters that the log refers to its leader.
+//! Reads the dead letters that the log refers to its leader, checks their permissions, and proposes how to route them.
 //!
-//! Any node can take over, because only the first resolution of each has an effect.
+//! A new leader can safely repeat this work, because only the first resolution of a dead letter has an effect.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use crate::replica::content::{self, Stored};
 use crate::replica::failure::Failure;
 
 const TICK: Duration = Duration::from_millis(50);
-/// Dead letters that share a commit.
+/// The most dead letters that share a commit.
 const BATCH: usize = 256;
-/// The part of those for one creator, however many queues it has.
+/// The most dead letters in a batch from the queues of one creator, however many queues that creator has.
 const CREATOR_SHARE: usize = 64;
-/// The queues that are visited under one lock.
+/// The most queues that are visited while the state is locked.
 const VISITS_MAX: usize = 2048;
 
 type Reader = dyn AnnexReader<Publish>;
 
-/// Runs until it is cancelled.
+/// Resolves the referred dead letters whenever this node is the leader. Runs until it is cancelled.
 pub(crate) async fn resolve_referrals(restored: Restored, reader: Arc<Reader>) {
     let mut last = ShareId::default();
     loop {
@@ -58,7 +58,8 @@ fn next_batch(broker: &Broker, last: &mut ShareId) -> Vec<(Referral, Stored)> {
     broker.replica().read(|state| select(state, last).into_iter().map(with_content).collect())
 }
 
-/// Takes letters from the queues that follow `last`, and moves `last` on so that each queue comes first in turn.
+/// Takes letters from the queues that follow `last`, and advances `last` so that the next batch starts at another
+/// queue.
 fn select(state: &State, last: &mut ShareId) -> Vec<Referral> {
     let mut batch = Vec::new();
     let mut taken = HashMap::<Option<Box<str>>, usize>::new();
@@ -83,7 +84,8 @@ fn select(state: &State, last: &mut ShareId) -> Vec<Referral> {
     batch
 }
 
-/// A letter that cannot be resolved holds up only its own queue. It fails if no letter was resolved.
+/// Resolves a batch and commits the results. A letter that cannot be resolved delays only its own queue, and fails the
+/// call only if no other letter was resolved.
 async fn propose(broker: &Broker, reader: &Reader, batch: Vec<(Referral, Stored)>) -> Result<(), Failure> {
     broker.owners().catch_up_with_users().await?;
     let mut commits = Vec::with_capacity(batch.len());
@@ -130,7 +132,7 @@ async fn resolve(
     };
 
     let Provenance { is_relayed, mqtt_key, .. } = referral.letter.provenance();
-    // The key of a message from MQTT may be cut.
+    // The routing key of a message from MQTT may be truncated, so the full key is rebuilt from its topic.
     let first_key: Box<str> =
         if original.annex.is_empty() { original.message.topic.replace('/', ".").into() } else { origin.key };
     let read_key: Option<Box<str>> = is_relayed.then(|| mqtt_key.unwrap_or(first_key));

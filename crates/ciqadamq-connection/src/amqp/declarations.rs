@@ -1,7 +1,7 @@
-//! Declares a durable queue as the backend's for a login that shows its right only by declaring it.
+//! Declares a durable queue as the backend's, for a login that turns out to be a backend only when it declares one.
 //!
-//! The log knows a session's trust from its login on. Such a declaration therefore goes through a second session of the
-//! same user, which is trusted and ends at once.
+//! The log fixes a session's trust at its login. Such a declaration therefore goes through a second session of the same
+//! user, which is trusted and ends at once.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
 
 impl QueueClient {
-    /// Whether a request that the user's permissions have allowed shows that the user is a backend.
+    /// Whether this request, which the user's permissions have allowed, shows that an untrusted login is a backend.
     pub(super) fn shows_backend(&self, queue: &str, request: &QueueRequest) -> bool {
         let accounts = self.broker.env().accounts();
         self.session.trust == Trust::None
@@ -43,7 +43,8 @@ impl QueueClient {
         self.broker.replica().submit(flush, propose).await
     }
 
-    /// The caller must not be cancelled.
+    /// Proposes a declaration through a temporary trusted session. Do not cancel the call, or that session stays
+    /// attached.
     pub(super) async fn declare_as_backend(&self, queue: &str, request: &QueueRequest) -> Result<Commit, Failure> {
         let replica = self.broker.replica();
         let own = replica.read(|state| self.session.logged(state).map(|own| (own.owner.clone(), own.details.clone())));
@@ -65,7 +66,7 @@ impl QueueClient {
         let mailbox = Arc::new(Mailbox::new(self.broker.scx().clone(), id));
         let attached = replica.attach(attach, None, Client::new(NonZeroU16::MIN, true), mailbox, Flush::Later).await?;
         let commit = self.propose_request(attached.connection, queue, request, Flush::Now).await;
-        // The log applies a node's proposals in order.
+        // The log applies a node's proposals in order, so the declaration takes effect before the session ends.
         replica.detach(attached.connection, Detach::default());
         commit
     }

@@ -1,4 +1,4 @@
-//! Keeps the routing keys of events to superusers. This holds in every exchange, and also without the ACL.
+//! Restricts the routing keys of events to superusers, in every exchange and even without the ACL.
 
 use ciqadamq_core::{Binding, ExchangeName, QueueConnection as _, QueueError, QueueRequest};
 
@@ -12,7 +12,8 @@ impl QueueClient {
         self.check_event_key("publish", key)
     }
 
-    /// Events start in the MQTT exchange. One that has left it is checked when it is delivered.
+    /// Checks bindings to the MQTT exchange, where events start. An event that reaches another exchange is checked when
+    /// it is delivered.
     pub(super) fn check_binding_key(&self, binding: &Binding) -> Result<(), QueueError> {
         if binding.source == ExchangeName::Mqtt { self.check_event_key("subscribe", &binding.key) } else { Ok(()) }
     }

@@ -112,7 +112,8 @@ impl QueueClient {
         broker.replica().detach(session.connection, Detach::default());
         broker.replica().hurry();
         if is_orderly {
-            // The client's next connection finds its messages back in their queues. Without a quorum it has none.
+            // Wait until the unacknowledged messages are back in their queues, so that the client's next connection
+            // finds them. This fails without a quorum, but then the client cannot connect again either.
             drop(broker.replica().catch_up().await);
         }
         guarded(self.hooks.client_disconnected(close.reason_for_hooks())).await;

@@ -65,7 +65,7 @@ impl QueueClient {
         Ok(())
     }
 
-    /// Waits out an election, and fails if the connection may not publish.
+    /// Waits for an election in progress to end, and fails if the connection may not publish.
     pub(super) async fn check_publisher(&self) -> Result<(), QueueError> {
         let replica = self.broker.replica();
         let availability = replica.hold().await;
@@ -102,7 +102,7 @@ impl QueueClient {
     /// Hands the messages whose commits are done to their direct recipients.
     pub(super) async fn complete_publications(&mut self, outcomes: &mut Vec<PublishOutcome>) -> Result<(), QueueError> {
         while let Some((entry, ())) = self.pipeline.pop().await {
-            // The client gets no verdict on a later message either.
+            // After a failure, the client gets no outcome for any later message either.
             let outcome = self.complete(entry).await.inspect_err(|_| self.pipeline.clear());
             outcomes.push(outcome.map_err(unavailable)?);
         }
@@ -134,8 +134,10 @@ impl QueueClient {
         }
     }
 
-    /// The ACL lets only a superuser name a recipient. The `addressee` of a message for a session's queue is part of its
-    /// topic, so the topic decides. One that a hook has set stays for the ACL to see.
+    /// Checks a message against the ACL, and reports a refusal.
+    ///
+    /// The ACL lets only a superuser name a recipient. A message for a session's queue has its `addressee` in its
+    /// topic, so the ACL checks the topic and does not see that recipient. It does see a recipient that a hook has set.
     async fn authorize(&self, message: &Message, addressee: Option<ClientId>) -> Result<(), QueueError> {
         let principal = self.session.principal.as_deref();
         let sender =

@@ -16,11 +16,11 @@ use crate::delivery::message::{Delivery, Message};
 use crate::replica::content::Stored;
 use crate::replica::failure::Failure;
 
-/// This node's hold on a queue. When it is dropped, the unacknowledged messages return to their places.
+/// This node's exclusive use of a bridge queue. Dropping it returns the unacknowledged messages to the queue, in order.
 ///
-/// It hands out at most 4,096 stored messages or 16 MiB before they are acknowledged. QoS 0 messages bypass the log, and it
-/// pauses once it has handed out the same amount of those. Further ones wait in a mailbox, which drops them as that of a slow
-/// client does.
+/// The consumer hands out at most 4,096 stored messages or 16 MiB before they are acknowledged. QoS 0 messages bypass
+/// the log and have a separate limit of the same size. Beyond that limit they wait in a mailbox, which drops messages
+/// when it is full, as a slow client's mailbox does.
 pub struct BridgeConsumer {
     broker: Arc<Broker>,
     mailbox: Arc<Mailbox>,
@@ -47,17 +47,17 @@ enum Receipt {
 }
 
 impl BridgeMessage {
-    /// Its publisher.
+    /// The message's publisher.
     pub fn from(&self) -> &From {
         &self.message.from
     }
 
-    /// Its topic, flags and content.
+    /// The message's topic, flags and content.
     pub fn publish(&self) -> &Publish {
         &self.message.publish
     }
 
-    /// For [`BridgeConsumer::acknowledge`].
+    /// The receipt to pass to [`BridgeConsumer::acknowledge`].
     pub fn receipt(&self) -> BridgeReceipt {
         self.receipt
     }
@@ -70,7 +70,8 @@ impl BridgeConsumer {
         Self { broker, mailbox, connection, unstored_messages: 0, unstored_bytes: 0 }
     }
 
-    /// Waits until [`Self::take`] may have messages. It may be cancelled, and does not end for the loss of the quorum.
+    /// Waits until [`Self::take`] may have messages. The call may be cancelled. It does not return when the quorum is
+    /// lost.
     pub async fn ready(&self) {
         poll_fn(|cx| {
             self.mailbox.with(|state| {
@@ -97,7 +98,8 @@ impl BridgeConsumer {
         if !self.has_room() {
             return Ok(Vec::new());
         }
-        // These go first, so that the window has every stored message that they follow.
+        // Take the direct messages before the window, so that the window includes every stored message that precedes
+        // them.
         let direct = self.mailbox.with(|state| {
             state.is_signalled = false;
             state.queue.drain()
@@ -138,7 +140,9 @@ impl BridgeConsumer {
         self.unstored_messages < WINDOW.get().into() && self.unstored_bytes < WINDOW_BYTES
     }
 
-    /// The log has a QoS 0 message only if it came while the queue had no consumer. It has no Packet Identifier.
+    /// Takes the stored messages that are ready to be sent, with their Packet Identifiers.
+    ///
+    /// A QoS 0 message has no Packet Identifier. The log has one only if it arrived while the queue had no consumer.
     fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>) {
         let replica = self.broker.replica();
         let (mut packet_ids, mut stored) = (Vec::new(), Vec::new());
@@ -150,7 +154,8 @@ impl BridgeConsumer {
                     packet_ids.push(packet_id);
                     stored.push(Stored::new(&replica.log, delivery));
                 } else if let Some(packet_id) = packet_id {
-                    // A plugin has addressed it to the session, past the filter.
+                    // A plugin has addressed this message directly to the session, bypassing the filter, so it is
+                    // dropped.
                     outbox.settled(packet_id, delivery.qos);
                 }
             }

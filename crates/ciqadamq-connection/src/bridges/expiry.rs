@@ -1,6 +1,6 @@
-//! Gives a bridge's messages their time in the stores of retained and archived messages.
+//! Sets how long a bridge's messages stay in the stores of retained and archived messages.
 //!
-//! The path of a message asks the publisher's session for that time, so each bridge gets a session object of its own.
+//! The publish path asks the publisher's session for that time, so each bridge gets a session object of its own.
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ struct FixedExpiry {
     others: FitterType,
 }
 
-/// A session that no table or gauge knows.
+/// Builds a session object whose messages expire after `expiry`. It is in no session table and counts in no gauge.
 pub(super) async fn session(broker: &Broker, expiry: Duration) -> Result<EngineSession, Failure> {
     let view = View { node: broker.scx().node.id(), ..View::default() };
     let plain = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;

@@ -1,19 +1,21 @@
 //! Tells whether the log may refuse a message.
 //!
-//! The log judges each message by itself. If it refused one and took the next, the repeat of the first would be out of
-//! order. A bridge therefore proposes nothing behind a message that may be refused.
+//! The log accepts or refuses each message separately. If it refused one message and accepted the next, the retry of
+//! the first would be out of order. A bridge therefore waits for the outcome of a message that may be refused before it
+//! proposes another.
 
 use ciqadamq_core::{PolicyValue, QueueStatus};
 use ciqadamq_session_state::{Overflow, State, Usage};
 
 use crate::replica::Replica;
 
-/// The backend's queues close once they hold half of a store that is three quarters full. These leave a margin for the
-/// messages of other publishers. A full store has its own margin, because it takes a tenth more from a plugin.
+/// The backend's queues refuse messages once they hold half of a store that is three quarters full. These two
+/// percentages are lower, to leave a margin for the messages of other publishers. The limit of the store itself needs
+/// no margin, because the store takes a tenth more from a plugin.
 const BACKEND_PERCENT: u64 = 45;
 const STORE_PERCENT: u64 = 70;
 
-/// What the store will take.
+/// The messages and bytes that the store is expected to accept.
 #[derive(Default)]
 pub(super) struct Headroom(Usage);
 
@@ -30,7 +32,7 @@ impl Headroom {
         })
     }
 
-    /// Returns whether there was room for a message of this size.
+    /// Subtracts a message of this size, and returns whether there was room for it.
     pub(super) fn spend(&mut self, bytes: usize) -> bool {
         let left = self.0.messages.checked_sub(1).zip(self.0.bytes.checked_sub(bytes as u64));
         self.0 = left.map(|(messages, bytes)| Usage { messages, bytes }).unwrap_or_default();
@@ -38,18 +40,20 @@ impl Headroom {
     }
 }
 
-/// Whether a named queue that gets the topic is close to a limit at which it rejects. `ahead` may reach it first.
+/// Whether a named queue that receives the topic is close to a limit at which it rejects messages. `ahead` is what the
+/// bridge has already proposed, which may reach the queue first.
 pub(super) fn has_nearly_full_queue(replica: &Replica, topic: &str, ahead: Usage) -> bool {
     let find = |state: &State| {
         let matches = state.matches(topic, "");
         let mut queues = matches.queues.iter().filter_map(|id| state.queue(&state.group(*id)?.0.filter));
         queues.any(|queue| is_nearly_full(&queue, ahead))
     };
-    // The estimate needs no lock, and exists unless a stream or a named queue may match.
+    // The estimate needs no lock. It is `None` only if a stream or a named queue may match, and only then is the state
+    // read.
     replica.log.estimate(topic).is_none() && replica.read(find)
 }
 
-/// The other half of a limit is the margin for other publishers.
+/// Whether a queue that may reject messages is at least half full. The other half is the margin for other publishers.
 fn is_nearly_full(queue: &QueueStatus, ahead: Usage) -> bool {
     let policy = |key: &str| queue.policies.definition.get(key);
     let is_half_full = |own: Option<u64>, key: &str, used: u64| {

@@ -21,10 +21,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other nodes have to claim a queue, once all are up. They may have another configuration.
 const CLAIM_WAIT: Duration = Duration::from_secs(30);
 
-/// Runs on every node until it is cancelled, also in a build without bridges.
+/// Removes the bridge queues that no node has declared. Runs on every node until it is cancelled, even in a build
+/// without bridges.
 pub(super) async fn remove_undeclared(broker: Arc<Broker>, declared: Arc<Mutex<BTreeSet<QueueName>>>) {
     let replica = broker.replica();
-    // An epoch lasts until the session's next connection, and names no other session.
+    // The epoch identifies one offline period of one session: it changes at the next connection, and is never reused.
     let mut first_seen: BTreeMap<state::Epoch, Instant> = BTreeMap::new();
     loop {
         let members = replica.log.members();
@@ -40,7 +41,8 @@ pub(super) async fn remove_undeclared(broker: Arc<Broker>, declared: Arc<Mutex<B
     }
 }
 
-/// Ends the bridges' sessions if there are no others, and if their queues are empty. The bridges come back by themselves.
+/// Ends the bridges' sessions if they are the only sessions and their queues are empty. The bridges later create their
+/// sessions again.
 pub(crate) async fn end_if_idle(broker: &Broker) -> Result<(), Failure> {
     let client_ids: Vec<_> = broker.replica().read(|state| {
         let is_empty = |session: &state::Session| session.queued() + session.in_flight().len() == 0;
@@ -61,7 +63,7 @@ struct Unclaimed {
 }
 
 impl Unclaimed {
-    /// The handle is stale if a node has attached meanwhile.
+    /// Ends the session. If a node has attached to it meanwhile, the handle is stale and the log refuses the request.
     async fn end(&self, replica: &Replica) {
         let request = Request::End { publish_will: false };
         let ending =
@@ -76,7 +78,8 @@ impl Unclaimed {
     }
 }
 
-/// The offline sessions that this node has not declared. It finds none while a node that might claim them is down.
+/// The offline bridge sessions that this node has not declared. The result is empty while any node is down, because
+/// that node might claim them.
 fn unclaimed(replica: &Replica, members: &[state::NodeId], declared: &Mutex<BTreeSet<QueueName>>) -> Vec<Unclaimed> {
     if replica.log.availability() != Availability::Leased {
         return Vec::new();

@@ -19,12 +19,12 @@ use crate::publish::{Entry, Origin, Outcome, Pipeline};
 use crate::replica::failure::Failure;
 use crate::sessions::session::EngineSession;
 
-/// After a failure, each message waits for the one before it for this long.
+/// For this long after a failure, each message is proposed only when the previous one is committed.
 const CAUTION: Duration = Duration::from_secs(2);
 /// The longest string in an MQTT packet.
 const STRING_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Publishes without an ACL check. Unlike other plugins' messages, one that the log refuses reaches nobody.
+/// Publishes without an ACL check. A message that the log refuses reaches nobody, unlike the messages of other plugins.
 pub struct BridgePublisher {
     stored_expiry: Duration,
     restored: Restored,
@@ -38,9 +38,9 @@ pub struct BridgePublisher {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unpublishable {
-    /// Its topic is no valid Topic Name.
+    /// The topic is not a valid Topic Name.
     Topic,
-    /// It is larger than `mqtt.max_packet_size`.
+    /// The message is larger than `mqtt.max_packet_size`.
     Size,
 }
 
@@ -49,7 +49,7 @@ impl BridgePublisher {
         Self { stored_expiry, restored, phase, session: None, pipeline: Pipeline::new(0), failed_at: None }
     }
 
-    /// Whether the node is shutting down. It then waits a few seconds for this publisher to be dropped.
+    /// Whether the node is shutting down. The node then waits a few seconds for this publisher to be dropped.
     pub fn is_draining(&self) -> bool {
         *self.phase.borrow() == Phase::Draining
     }
@@ -152,7 +152,8 @@ impl BridgePublisher {
         Ok(())
     }
 
-    /// Stops at the first message that fails. No hook reports it as dropped, because the bridge tries again.
+    /// Waits for the staged messages and delivers them, up to the first one that fails. No hook reports that message as
+    /// dropped, because the bridge tries again.
     async fn complete(&mut self, broker: &Broker, published: &mut usize) -> Result<(), Failure> {
         while self.pipeline.wait().await {
             let Some((Entry::Message(staged), ())) = self.pipeline.pop().await else { continue };
@@ -174,7 +175,8 @@ async fn run_hooks(broker: &Broker, from: &From, publish: &Publish) -> Arc<Messa
     if !publish.retain || from.username.is_none() {
         return Arc::new(Message::new(from.clone(), publish));
     }
-    // A user of that name would own the Retained Message, and that user's limit would then stop the bridge.
+    // Remove the user name. A user of that name would otherwise own the Retained Message, and that user's limit would
+    // then stop the bridge.
     let id = Id::new(from.node_id, from.lid, from.local_addr, from.remote_addr, from.client_id.clone(), None);
     Arc::new(Message::new(From::from_bridge(id), publish))
 }

@@ -23,7 +23,8 @@ use crate::replica::{Flush, Replica};
 /// The most unacknowledged messages of a consumer. The loss of its node can repeat that many.
 pub(super) const WINDOW: NonZeroU16 = NonZeroU16::new(4096).unwrap();
 pub(super) const WINDOW_BYTES: u64 = 16 << 20;
-/// A session that has been ended stays away this long, so that a restore can begin. Its group waits two seconds for it.
+/// How long a node waits before it recreates a session that has been ended, so that a restore can begin. The session's
+/// group waits two seconds for it to return.
 const RETURN_DELAY: Duration = Duration::from_secs(1);
 
 /// A durable queue that at most one node consumes at a time.
@@ -73,7 +74,7 @@ impl BridgeQueue {
         Self { name, restored, phase, presence: Presence::Never }
     }
 
-    /// Whether the node is shutting down. It then waits a few seconds for this queue to be dropped.
+    /// Whether the node is shutting down. The node then waits a few seconds for this queue to be dropped.
     pub fn is_draining(&self) -> bool {
         *self.phase.borrow() == Phase::Draining
     }
@@ -125,10 +126,10 @@ impl BridgeQueue {
         let mailbox = Arc::new(Mailbox::new(broker.scx().clone(), id));
         let attached = replica.attach(attach, holder, Client::new(WINDOW, true), mailbox.clone(), Flush::Now).await?;
         self.presence = Presence::Exists;
-        // From here on, dropping it detaches.
+        // From here on, an early return drops the consumer, which detaches from the session.
         let consumer = BridgeConsumer::new(broker.clone(), mailbox, attached.connection);
         if !attached.is_present {
-            // At QoS 1, every unacknowledged message returns to the group with the end of the connection.
+            // At QoS 1, every unacknowledged message returns to the group when the connection ends.
             let options = Options { qos: QoS::AtLeastOnce, is_v5: true, ..Options::default() };
             let request = Request::Subscribe(Subscription { key: self.name.group.clone(), options });
             replica.request(attached.connection, request, Flush::Now).await?.done().await?;

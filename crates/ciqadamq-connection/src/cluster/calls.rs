@@ -32,7 +32,7 @@ enum Call {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Response {
-    /// One for each Client Identifier.
+    /// One entry for each requested Client Identifier, in the same order.
     counts: Vec<Option<Counts>>,
     subscriptions: Vec<SubsSearchResult>,
 }
@@ -44,7 +44,7 @@ struct Counts {
     in_flight: usize,
 }
 
-/// Makes these calls, and responds to them.
+/// Sends each [`Call`] to another node, and responds to the calls of other nodes.
 pub(crate) struct Calls {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
@@ -96,7 +96,7 @@ impl Calls {
         }
     }
 
-    /// Replaces the counts of the replica by those of the connections' node.
+    /// Replaces the replica's counts in `rows` with the counts of `node`, which has these connections.
     pub(crate) async fn add_counts(&self, node: NodeId, rows: Vec<&mut SessionInfo>) {
         let call = Call::Count(rows.iter().map(|row| row.clientid.clone()).collect());
         for (counts, row) in self.ask(node, call).await.counts.into_iter().zip(rows) {
@@ -106,7 +106,7 @@ impl Calls {
         }
     }
 
-    /// Empty if the node does not respond.
+    /// Calls a node, which may be this one. The response is empty if the node does not respond.
     async fn ask(&self, node: NodeId, call: Call) -> Response {
         let Some(peers) = self.peers.as_ref().filter(|_| node != self.env.scx().node.id()) else {
             return self.respond(call).await;

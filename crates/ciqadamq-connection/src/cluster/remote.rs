@@ -29,7 +29,7 @@ pub(crate) enum Header {
     Retain { msg_id: Option<MsgID>, expiry: Option<Duration> },
     /// From cluster version 2 on: the identities of the targets in the `Deliver` header that follows.
     Identities(Vec<SessionIdentity>),
-    /// From cluster version 6 on: a message with a list, for the clean subscribers of these users' topics.
+    /// From cluster version 6 on: a message with a list of userids, for the clean subscribers of these users' topics.
     DeliverToUsers { barrier: u64, copies: Vec<ListedCopy> },
 }
 
@@ -45,7 +45,7 @@ impl Header {
         postcard::to_extend(self, frame).ok()
     }
 
-    /// Also returns the rest of the frame.
+    /// Reads the header of a frame, and returns it with the rest of the frame.
     fn decode(frame: &[u8]) -> Option<(Self, &[u8])> {
         let (first, rest) = postcard::take_from_bytes(frame).ok()?;
         let Self::Identities(identities) = first else { return Some((first, rest)) };
@@ -94,7 +94,7 @@ impl Remote {
             (store.retain_sync_mode(), store.need_sync())
         };
         match mode {
-            // All nodes share this store, as they do the log.
+            // All nodes share this store, so they already have the message. The log's retained store is of this kind.
             RetainSyncMode::Full if !needs_sync => {}
             RetainSyncMode::Full => self.send_retained(retained, expiry).await,
             RetainSyncMode::TopicOnly => {

@@ -37,7 +37,7 @@ pub(crate) enum Call {
     ReadQueue(String, QueueQuery),
     PurgeQueue(String),
     Incidents,
-    /// The topic of a message with a list, and some of its userids.
+    /// Asks which of these userids have subscribed to their topic. The string is the topic of a message with a list.
     Subscribed(String, BTreeSet<String>),
 }
 
@@ -110,7 +110,7 @@ impl Surveys {
         Findings { history: self.env.recorder().history_of(client_id), filters }
     }
 
-    /// Those of the users who have a session on this node that has subscribed to their topic.
+    /// Returns the userids that have a session on this node with a subscription to their topic.
     async fn subscribed(&self, template: &str, userids: BTreeSet<String>) -> Vec<String> {
         let mut subscribed = Vec::new();
         for userid in userids {
@@ -129,7 +129,7 @@ impl Surveys {
         subscribed
     }
 
-    /// This node, and its samples that are later than `since`.
+    /// Returns this node's id, and its samples that are later than `since`.
     pub(crate) fn samples(&self, since: i64) -> (NodeId, Vec<Sample>) {
         (self.env.scx().node.id(), self.timeline.since(since))
     }

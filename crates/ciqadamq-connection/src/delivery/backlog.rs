@@ -1,7 +1,7 @@
 //! The node's budget for direct messages that are queued beyond `max_mqueue_len`.
 //!
 //! A queue may grow only while it is smaller than what is left of the budget. The longest queues therefore stop first,
-//! and clients that take nothing cannot use up the memory that the others need.
+//! and clients that do not read cannot use up the memory that the others need.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use crate::delivery::message::Delivery;
 use crate::delivery::queue::{Limit, Mark, Queue};
 use crate::delivery::retained::Cursor;
 
-/// The budget is at most this many full queues.
+/// The size of the budget, in multiples of one queue's byte limit.
 const QUEUES_MAX: usize = 6;
 
 pub(crate) struct Backlog {
@@ -62,7 +62,8 @@ impl Backlog {
         Limit { bytes: self.per_queue.bytes.min(left), ..self.per_queue }
     }
 
-    /// Charges those of the last `count` messages that are beyond the length limit. Each message is charged once.
+    /// Charges the budget for the last `count` messages, as far as they exceed the length limit. A message is charged
+    /// only once, however many queues hold it.
     fn charge(&self, queue: &Queue, count: usize) {
         let surplus = queue.counts().0.saturating_sub(self.per_queue.messages);
         for Delivery { message, .. } in queue.newest_first().take(count.min(surplus)) {

@@ -1,4 +1,4 @@
-//! The way into a connection's task: direct messages, news from the log, and the request to close.
+//! The inbox of a connection's task: direct messages, signals from the log, and the request to close.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,16 +13,17 @@ use rmqtt::types::Id;
 use crate::delivery::queue::Queue;
 use crate::sessions::close::Close;
 
-/// It exists before the connection has its session, so that no message falls between the two.
+/// The inbox of one connection. It is created before the connection gets its session, so that no message is lost in
+/// between.
 pub(crate) struct Mailbox {
     pub(crate) id: Id,
-    /// Set when its login is proposed.
+    /// Set when the login is proposed.
     pub(crate) connection: OnceLock<ConnectionId>,
-    /// Set when its login is accepted.
+    /// Set when the login is accepted.
     pub(crate) outbox: OnceLock<Outbox>,
     /// The log's messages that were sent and are not acknowledged.
     logged_in_flight: AtomicUsize,
-    /// Its part of [`crate::delivery::memory::Memory::buffered_bytes`].
+    /// This connection's part of [`crate::delivery::memory::Memory::buffered_bytes`].
     buffered_bytes: AtomicUsize,
     scx: ServerContext,
     state: Mutex<State>,
@@ -39,10 +40,10 @@ pub(crate) struct State {
     pub(crate) waker: Option<Waker>,
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
-    /// When its buffers were last filled anew.
+    /// When the connection's buffers last began to fill or shrank by more than half. `None` while they are empty.
     pub(crate) buffered_since: Option<Instant>,
     pub(crate) close: Option<Box<Close>>,
-    /// It takes no more messages.
+    /// Whether the connection has ended, so that the mailbox accepts no more messages.
     pub(crate) has_ended: bool,
 }
 
@@ -82,7 +83,7 @@ impl Mailbox {
         });
     }
 
-    /// Asks the connection to end. The first request counts.
+    /// Asks the connection to end. If it is asked more than once, the first reason is kept.
     pub(crate) fn request_close(&self, close: Box<Close>) {
         self.with(|state| {
             state.close.get_or_insert(close);
@@ -90,7 +91,7 @@ impl Mailbox {
         });
     }
 
-    /// The log has taken the session from this connection, and deals with its Will.
+    /// Closes a connection whose session the log has taken away. The log handles the Will in that case.
     pub(crate) fn supersede(&self, reason: CloseReason) {
         self.with(|state| {
             state.close.get_or_insert_with(|| Close::by_log(reason));
@@ -111,7 +112,8 @@ impl Mailbox {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    /// A buffer keeps its memory until it is empty, so a small change is no sign that the client keeps up.
+    /// Records the size of the connection's buffers. A buffer keeps its memory until it is empty, so a small change
+    /// does not show that the client keeps up, and does not reset [`State::buffered_since`].
     pub(crate) fn set_buffered_bytes(&self, bytes: usize) {
         let before = self.buffered_bytes.swap(bytes, Ordering::Relaxed);
         if before == 0 || bytes < before / 2 {

@@ -13,12 +13,12 @@ use rmqtt::utils::timestamp_millis;
 
 /// Approximate memory of a queued message, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: usize = 384;
-/// The same for a User Property.
+/// Approximate memory of a User Property, apart from its name and value.
 const PROPERTY_OVERHEAD: usize = 64;
-/// rmqtt walks topics recursively, so this limit applies even without an ACL.
+/// The most levels in a topic or filter. rmqtt walks topics recursively, so this limit applies even without an ACL.
 const LEVELS_MAX: usize = 1000;
 
-/// One copy serves all recipients.
+/// A published message. All its recipients share one copy.
 pub(crate) struct Message {
     pub(crate) from: From,
     pub(crate) publish: Publish,
@@ -42,7 +42,7 @@ impl Message {
         Self { from, publish, charge: OnceLock::new() }
     }
 
-    /// Stands in where a hook needs a message whose content is gone.
+    /// An empty message, for a hook that needs a message whose content is gone.
     pub(crate) fn placeholder() -> Self {
         let packet = CodecPublish {
             dup: false,
@@ -56,7 +56,8 @@ impl Message {
         Self::new(From::from_system(Id::from(0, Default::default())), packet.into())
     }
 
-    /// A message with a list, as if it had been published to this user's topic. It shares the payload.
+    /// Copies a message with a list of userids, as if it had been published to this user's topic. The copy shares the
+    /// payload.
     pub(crate) fn for_user(&self, userid: &str) -> Self {
         let mut publish = self.publish.clone();
         if let Some(topic) = topic_of_user(&publish.topic, userid) {
@@ -70,7 +71,7 @@ impl Message {
         self.publish.properties.as_ref()?.message_expiry_interval
     }
 
-    /// How long it may wait in a queue. A zero `expiry_max` means no limit.
+    /// How long the message may wait in a queue. A zero `expiry_max` means no limit.
     pub(crate) fn lifetime(&self, expiry_max: Duration) -> Duration {
         let own = Duration::from_secs(self.expiry_interval().map_or(u32::MAX, NonZeroU32::get).into());
         if expiry_max.is_zero() { own } else { own.min(expiry_max) }
@@ -105,7 +106,7 @@ impl Message {
         }
     }
 
-    /// Adds its size to `used` for as long as it exists. Only the first call counts.
+    /// Adds the message's size to `used` until the message is dropped. Later calls have no effect.
     pub(crate) fn charge_to(&self, used: &Arc<AtomicUsize>) {
         self.charge.get_or_init(|| {
             used.fetch_add(self.size(), Ordering::Relaxed);
@@ -135,16 +136,17 @@ pub(crate) struct Delivery {
     pub(crate) qos: QoS,
     pub(crate) retain: bool,
     pub(crate) subscription_ids: Option<Box<[u32]>>,
-    /// The log's last id when this was queued. The session's messages in the log up to that one go first.
+    /// The log's last id when this delivery was queued. The session's messages in the log up to that id are sent first.
     pub(crate) follows: u64,
-    /// The log has taken it from a group.
+    /// Whether the log assigned the message from a shared group.
     pub(crate) is_shared: bool,
 }
 
 impl Delivery {
-    /// How much longer it may wait than this node's default allows. It was stored under other settings, or is retained.
+    /// How much longer the delivery may wait than this node's default allows. That is above 0 for a message that is
+    /// retained or was stored under other settings.
     pub(crate) fn extension(&self, expiry_max: Duration) -> Millis {
-        /// The longest Message Expiry Interval that leaves room for the default.
+        /// The longest extension. It is half the range of a Message Expiry Interval, so that the default can be added.
         const LONGEST: Millis = i32::MAX as Millis * 1000;
         match (self.message.expiry_interval(), self.message.publish.create_time) {
             (None, Some(_)) => self.expires_at.saturating_sub(self.message.expires_at(expiry_max)).clamp(0, LONGEST),
@@ -152,7 +154,8 @@ impl Delivery {
         }
     }
 
-    /// The copy of a Retained Message, whose Message Expiry Interval is the time that it has left. That time comes last.
+    /// Returns a copy of a Retained Message, and the time that it has left. If the copy has a Message Expiry Interval,
+    /// that interval is set to the time left.
     pub(crate) fn to_retained(&self, now: Millis) -> (From, Publish, Option<Duration>) {
         let (from, mut publish) = self.to_publish(None);
         let left = (self.expires_at < Millis::MAX).then(|| Duration::from_millis((self.expires_at - now) as u64));
@@ -178,9 +181,9 @@ impl Delivery {
 /// Why a delivery is dropped. rmqtt's `Reason` has only a text for a message that is too large.
 #[derive(Clone)]
 pub(crate) enum DropCause {
-    /// It is over its recipient's Maximum Packet Size.
+    /// The message exceeds its recipient's Maximum Packet Size.
     TooLarge,
-    /// Its recipient has lost the right to read it.
+    /// The recipient has lost the right to read the message.
     Forbidden,
     Other(Reason),
 }
@@ -195,7 +198,7 @@ impl DropCause {
         }
     }
 
-    /// The reason that `$events/dropped` gives, if it reports this.
+    /// The reason that `$events/dropped` gives. `None` if this cause creates no event.
     pub(crate) fn loss(&self) -> Option<LossReason> {
         match self {
             Self::TooLarge => Some(LossReason::TooLarge),
@@ -217,7 +220,7 @@ pub(crate) fn is_malformed(publish: &Publish) -> bool {
     !properties.subscription_ids.is_empty() || has_malformed_properties(texts, properties.response_topic.as_deref())
 }
 
-/// Checks a client's message or Will for what no ACL may allow.
+/// Checks a client's message or Will for the faults that are refused regardless of the ACL.
 pub(crate) fn validate(publish: &Publish, allow_control_characters: bool) -> Result<(), Violation> {
     let violation = |code: u8, reason: &'static str| Err(Violation { code, reason });
     if topic_name_fault(&publish.topic).is_some() || is_too_deep(&publish.topic) {
@@ -240,7 +243,7 @@ pub(crate) fn validate(publish: &Publish, allow_control_characters: bool) -> Res
     Ok(())
 }
 
-/// Such a message frees memory, so the memory alarm lets it pass.
+/// Whether a message deletes a Retained Message. That frees memory, so the memory alarm lets such a message pass.
 pub(crate) fn clears_retained(publish: &CodecPublish) -> bool {
     publish.retain && publish.payload.is_empty()
 }
@@ -249,7 +252,7 @@ pub(crate) fn is_too_deep(topic: &str) -> bool {
     topic.len() >= LEVELS_MAX && topic.split('/').count() > LEVELS_MAX
 }
 
-/// An interval as the log holds it. `u32::MAX` never ends.
+/// Converts an interval to the seconds that the log stores. `u32::MAX` means forever.
 pub(crate) fn seconds(interval: Duration) -> u32 {
     interval.as_secs().try_into().unwrap_or(u32::MAX)
 }

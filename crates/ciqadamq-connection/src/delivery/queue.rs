@@ -15,13 +15,13 @@ use self::cursors::Cursors;
 use crate::delivery::message::{Delivery, Message};
 use crate::delivery::retained::Cursor;
 
-/// Messages that a loop over a whole queue handles before it lets other tasks run.
+/// The number of messages that a loop over a whole queue handles before it lets other tasks run.
 pub(crate) const BATCH: usize = 32;
-/// Entries for which an empty collection keeps its memory.
+/// An empty collection keeps its memory if its capacity is at most this.
 const IDLE_CAPACITY: usize = 8;
-/// The messages from which a queue's memory is estimated.
+/// The number of messages that are sampled to estimate a queue's memory.
 const SAMPLES: usize = 16;
-/// The Packet Identifiers above those of the log.
+/// The number of Packet Identifiers for direct messages. They lie above the range that the log uses.
 const DIRECT_IDS: u16 = u16::MAX - PACKET_IDS;
 
 /// A queue is full when it has reached both limits.
@@ -48,16 +48,16 @@ pub(crate) struct Outbound {
     pub(crate) dup: bool,
 }
 
-/// What the connection can take.
+/// Limits on what the connection can send now.
 #[derive(Clone, Copy)]
 pub(crate) struct Window {
-    /// Further QoS 1 and 2 messages.
+    /// How many more QoS 1 and 2 messages may be in flight.
     pub(crate) quota: usize,
     /// No new message is sent while more bytes than this are in flight.
     pub(crate) bytes_max: usize,
     /// A larger message waits for memory.
     pub(crate) message_bytes_max: u32,
-    /// A hook needs the messages in flight.
+    /// Whether to keep the messages in flight, because a hook needs them.
     pub(crate) keeps_sent: bool,
 }
 
@@ -69,16 +69,17 @@ pub(crate) struct Mark(u64);
 pub(crate) struct Queue {
     waiting: VecDeque<Delivery>,
     waiting_bytes: usize,
-    /// For QoS 0 and for fan-out: how many of the first waiting messages are known to be of another kind.
+    /// How many messages at the front are known not to be QoS 0 (first) and not to be broadcasts (second). The search
+    /// for a message to drop resumes there.
     searched: [usize; 2],
     in_flight: HashMap<NonZeroU16, InFlight>,
     in_flight_bytes: usize,
-    /// The part of those that is kept in memory.
+    /// The part of `in_flight_bytes` whose messages are kept in memory.
     kept_bytes: usize,
-    /// `None` without a cursor, as most connections are.
+    /// `None` while there is no cursor, which saves memory for most connections.
     cursors: Option<Box<Cursors>>,
     pushed: u64,
-    /// Counts through [`DIRECT_IDS`].
+    /// The offset of the next Packet Identifier. It wraps at [`DIRECT_IDS`].
     next_id: u16,
 }
 
@@ -92,16 +93,16 @@ impl Queue {
         (self.waiting.len(), self.in_flight.len())
     }
 
-    /// The size of the messages and cursors that it holds.
+    /// The size of the messages and cursors that the queue holds.
     pub(crate) fn bytes(&self) -> usize {
         self.waiting_bytes + self.kept_bytes + self.cursor_bytes()
     }
 
-    /// Estimates the memory that it takes. The queues that hold a message share its size.
+    /// Estimates the queue's memory. The size of a message is divided among the queues that hold it.
     pub(crate) fn memory_bytes(&self) -> usize {
         let waiting = self.waiting.iter().step_by(self.waiting.len() / SAMPLES + 1);
         let in_flight = self.in_flight.values().take(SAMPLES).filter_map(|sent| sent.delivery.as_ref());
-        let entries: usize = (self.waiting.len() + self.in_flight.len()) * size_of::<Delivery>();
+        let entries = (self.waiting.len() + self.in_flight.len()) * size_of::<Delivery>();
         entries + own_share(self.waiting_bytes, waiting) + own_share(self.kept_bytes, in_flight) + self.cursor_bytes()
     }
 
@@ -128,7 +129,7 @@ impl Queue {
         dropped
     }
 
-    /// The position of the message that makes room for a new one. `None` if the new one is worth less than all.
+    /// The position of the message to drop in favour of `new`. `None` if `new` itself must be dropped.
     fn victim_for(&mut self, new: &Delivery, is_fanout: impl Fn(&str) -> bool) -> Option<usize> {
         if new.qos == QoS::AtMostOnce {
             return None;
@@ -158,10 +159,11 @@ impl Queue {
         Mark(self.pushed)
     }
 
-    /// Inserts messages ahead of all that were appended since `mark`, regardless of the limit. The mark moves behind them.
+    /// Inserts messages ahead of all that were appended since `mark`, regardless of the limit, and moves the mark past
+    /// the inserted messages.
     ///
-    /// A Retained Message that is also among the appended ones follows that copy instead, because older values of its
-    /// topic may precede it.
+    /// If a Retained Message is also among the appended messages, it is inserted after that copy instead. Older values
+    /// of its topic may precede that copy, and the client must not get them after the latest value.
     pub(crate) fn insert(&mut self, mark: &mut Mark, deliveries: Vec<Delivery>) {
         let later = self.waiting.split_off(self.position(*mark));
         self.searched = [0; 2];
@@ -200,12 +202,12 @@ impl Queue {
         !self.waiting.is_empty() || self.cursors.is_some()
     }
 
-    /// Whether [`take_cursor`](Self::take_cursor) has one.
+    /// Whether [`take_cursor`](Self::take_cursor) would return a cursor.
     pub(crate) fn can_read_cursor(&self, window: Window) -> bool {
         self.due_cursor().is_some_and(|cursor| self.fits(window, cursor.qos(), cursor.next_bytes()))
     }
 
-    /// The cursor whose messages are next. Call [`put_page`](Self::put_page) before the next `pop`.
+    /// Removes the cursor whose messages are next. Call [`put_page`](Self::put_page) before the next `pop`.
     pub(crate) fn take_cursor(&mut self, window: Window) -> Option<Cursor> {
         let cursor = self.can_read_cursor(window).then(|| self.cursors.as_mut()?.pop())?;
         self.cursors.take_if(|all| all.len() == 0);
@@ -250,7 +252,7 @@ impl Queue {
         self.in_flight.get_mut(&id)
     }
 
-    /// Ends an exchange.
+    /// Removes a message in flight, because its QoS 1 or 2 exchange has ended.
     pub(crate) fn settle(&mut self, id: NonZeroU16) -> Option<InFlight> {
         let sent = self.in_flight.remove(&id)?;
         self.in_flight_bytes -= sent.size as usize;
@@ -278,13 +280,13 @@ impl Queue {
         expired
     }
 
-    /// Removes all that waits.
+    /// Removes all waiting messages and cursors.
     pub(crate) fn purge(&mut self) -> Vec<Delivery> {
         self.cursors = None;
         self.expire(Millis::MAX)
     }
 
-    /// Removes everything. An empty message stands for one in flight that was not kept.
+    /// Removes everything. A message in flight that was not kept is returned as an empty message.
     pub(crate) fn drain(&mut self) -> Vec<Delivery> {
         (self.waiting_bytes, self.in_flight_bytes, self.kept_bytes) = (0, 0, 0);
         self.searched = [0; 2];
@@ -328,7 +330,8 @@ impl Queue {
         Some(delivery)
     }
 
-    /// [`can_pop`](Self::can_pop) has checked that there is one.
+    /// Finds an unused Packet Identifier. The loop ends because [`can_pop`](Self::can_pop) has checked that there is
+    /// one.
     fn free_id(&mut self) -> NonZeroU16 {
         loop {
             let id = NonZeroU16::MIN.saturating_add(PACKET_IDS + self.next_id);
@@ -346,7 +349,7 @@ impl InFlight {
     }
 }
 
-/// One queue's share of `bytes`, if its messages have as many holders as these samples.
+/// Estimates one queue's share of `bytes`, assuming that its messages are shared as widely as these samples.
 fn own_share<'a>(bytes: usize, samples: impl Iterator<Item = &'a Delivery>) -> usize {
     let mut sampled: f64 = 0.0;
     let mut own: f64 = 0.0;

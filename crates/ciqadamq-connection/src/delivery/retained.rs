@@ -43,7 +43,7 @@ impl Cursor {
         &self.subscription
     }
 
-    /// The highest QoS of its messages.
+    /// The highest QoS of the cursor's messages.
     pub(crate) fn qos(&self) -> QoS {
         self.subscription.opts.qos()
     }

@@ -26,35 +26,35 @@ use crate::env::Env;
 use crate::replica::Flush;
 use crate::sessions::Sessions;
 
-/// The direct recipients of a message, who do not have it yet.
+/// The direct recipients of a message that has not been delivered to them yet.
 pub(crate) struct Routed {
     pub(crate) message: Arc<Message>,
-    /// Its number in rmqtt-message-storage.
+    /// The message's id in rmqtt-message-storage.
     pub(crate) msg_id: Option<MsgID>,
     /// The clean subscribers on this node.
     pub(crate) local: Vec<(Arc<Mailbox>, Delivery)>,
     /// The other nodes with clean subscribers.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) targets: Vec<Target>,
-    /// All recipients, also those in the log. Another node counts as one.
+    /// The number of all recipients, including those in the log. Each other node counts as one.
     pub(crate) count: usize,
     /// The groups in the log that `count` leaves out.
     further_groups: usize,
-    /// The offline readers of streams among `count`. They cause no work.
+    /// How many of `count` are offline readers of streams. They cause no work.
     idle_readers: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
-    /// It changes a Retained Message in the log, which also delivers it to clean sessions.
+    /// Whether the message changes a Retained Message in the log. The log then delivers it to clean sessions too.
     pub(crate) is_retained: bool,
     pub(crate) listed: Option<Box<Listed>>,
 }
 
-/// What a message with a list has beside its recipients.
+/// The additional routing results of a message with a list of userids.
 #[derive(Default)]
 pub(crate) struct Listed {
     /// For each of [`Routed::nodes`], the users whose topics may have clean subscribers there.
     pub(crate) by_node: BTreeMap<NodeId, Vec<ListedCopy>>,
-    /// The users of whom no session has subscribed to their topic.
+    /// The users that have no session with a subscription to their topic.
     pub(crate) without_session: Vec<UserId>,
 }
 
@@ -84,7 +84,7 @@ impl Routed {
         }
     }
 
-    /// The same for a message with a list.
+    /// Like [`Self::nowhere`], for a message with a list of userids.
     pub(crate) fn to_list(message: Arc<Message>, without_session: Vec<UserId>) -> Self {
         Self { listed: Some(Box::new(Listed { without_session, ..Listed::default() })), ..Self::nowhere(message) }
     }
@@ -102,14 +102,14 @@ impl Routed {
         }
     }
 
-    /// The bytes that it counts as while it waits for its commit. This limits the work that one connection can put into
-    /// one log entry.
+    /// The bytes that the message counts as while it waits for its commit. Each recipient adds to them, which limits
+    /// the work that one connection can put into one log entry.
     pub(crate) fn weight(&self) -> usize {
         const RECIPIENT_BYTES: usize = 64;
         self.message.size() + self.work() * RECIPIENT_BYTES
     }
 
-    /// The copies that it causes.
+    /// The number of copies that the message causes.
     pub(crate) fn work(&self) -> usize {
         self.count + self.further_groups - self.idle_readers
     }
@@ -118,7 +118,7 @@ impl Routed {
         !self.nodes.is_empty() || !self.targets.is_empty()
     }
 
-    /// Whether a later retained message, which the log delivers, could overtake it.
+    /// Whether a later retained message, which the log delivers, could overtake this message.
     pub(crate) fn can_be_overtaken(&self) -> bool {
         !self.is_retained && (!self.local.is_empty() || self.is_for_other_nodes())
     }
@@ -140,30 +140,31 @@ pub(crate) struct Target {
 /// The part of a message's delivery that goes through the log.
 pub(crate) struct Plan {
     pub(crate) audience: Audience,
-    /// Goes with [`Audience::Direct`].
+    /// The identity of the session that [`Audience::Direct`] names.
     pub(crate) addressee: Option<SessionIdentity>,
     pub(crate) members: Vec<(ShareId, SessionId)>,
     pub(crate) flush: Flush,
     pub(crate) has_recipients: bool,
-    /// Set if it only queues QoS 0 for offline sessions, so that nobody waits: the replica's last id at routing.
+    /// The replica's last id when the message was routed. It is set only if the plan just queues a QoS 0 message for
+    /// offline sessions, in which case nobody waits for the commit.
     pub(crate) unawaited: Option<u64>,
     /// The users of a message with a list.
     pub(crate) users: Vec<ListedUser>,
-    /// Its only recipient is a named queue, which may then refuse it.
+    /// Whether the only recipient is a named queue, which may then refuse the message.
     pub(crate) is_for_one_queue: bool,
 }
 
-/// When a message goes through the log, apart from QoS 1 and 2 for persistent sessions and groups.
+/// Says when a message goes through the log. At QoS 1 and 2, a message for persistent sessions or groups always does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Logging {
     IfNeeded,
-    /// Also at QoS 0, because it must keep its place among the publisher's uncommitted messages.
+    /// The message is logged even at QoS 0, because it must keep its place among the publisher's uncommitted messages.
     InOrder,
-    /// Also without recipients, because it opens a QoS 2 exchange or goes to a named queue.
+    /// The message is logged even without recipients, because it opens a QoS 2 exchange or goes to a named queue.
     Always,
-    /// Always, because it changes a Retained Message.
+    /// The message is always logged, because it changes a Retained Message.
     Retained,
-    /// Always, and for clean sessions too.
+    /// The message is a Will, which is always logged, even for clean sessions.
     Will,
 }
 
@@ -205,7 +206,7 @@ struct Found {
     groups: Vec<Group>,
     newest_epoch: u64,
     last_id: u64,
-    /// For rmqtt-message-storage.
+    /// The names of the recipients, for rmqtt-message-storage.
     names: ForwardedRecipients,
 }
 
@@ -248,7 +249,7 @@ impl Routing {
         &*self.router
     }
 
-    /// Adds or replaces a clean session's subscription. The other nodes hear of a new one.
+    /// Adds or replaces a clean session's subscription. A new subscription is announced to the other nodes.
     pub(crate) async fn add_route(
         &self,
         id: &Id,
@@ -312,7 +313,8 @@ impl Routing {
         (routed, plan)
     }
 
-    /// The result of [`find`] without the state's lock, if the log has no recipient or finds them all itself.
+    /// Computes the result of [`find`] without locking the state. That is possible only if the log has no recipient for
+    /// the message, or finds all recipients itself.
     fn estimate(&self, Message { publish, .. }: &Message, logging: Logging) -> Option<Found> {
         if publish.target_clientid.is_some() {
             return None;
@@ -345,7 +347,7 @@ impl Routing {
         }
     }
 
-    /// A chosen member that gets the message directly is added to `found`.
+    /// Chooses a member of each group. A member that gets the message directly is added to `found`.
     async fn choose_members(&self, message: &Message, found: &mut Found) -> Choices {
         let mut choices = Choices::default();
         // Without a choice in the command, the log gives the message to the next member that has room.
@@ -467,7 +469,8 @@ fn can_log(state: &State, log: &SessionLog) -> bool {
 }
 
 impl Found {
-    /// A named queue gets every message through the log. It misses a QoS 0 message that the log cannot take.
+    /// Counts the matching named queues. A named queue gets every message through the log, so it misses a QoS 0 message
+    /// that the log cannot take.
     fn add_queues(&mut self, state: &State, log: &SessionLog, queues: usize, publish: &rmqtt::types::Publish) {
         let is_acknowledged = publish.qos != QoS::AtMostOnce;
         if queues > 0 && (is_acknowledged || can_log(state, log)) {

@@ -14,7 +14,7 @@ use crate::env::Env;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
-/// Buffers count after this time. A client that keeps up has emptied them by then.
+/// A connection's buffers count only after this time, because a client that keeps up has emptied them by then.
 const BUFFER_GRACE: Duration = Duration::from_secs(1);
 
 /// The memory that is to be freed.
@@ -26,7 +26,7 @@ pub(crate) enum Scope {
 
 struct Candidate<T> {
     owner: T,
-    /// How far its client is behind.
+    /// How far the client is behind.
     queued_bytes: usize,
     memory_bytes: usize,
 }
@@ -51,7 +51,7 @@ pub(crate) fn shed(
     chosen.len()
 }
 
-/// `None` if closing the connection would free nothing.
+/// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
 fn measure(mailbox: &Arc<Mailbox>, scope: Scope) -> Option<Candidate<Arc<Mailbox>>> {
     mailbox.with(|state| {
         let is_slow = state.buffered_since.is_some_and(|since| since.elapsed() >= BUFFER_GRACE);
@@ -68,10 +68,10 @@ fn measure(mailbox: &Arc<Mailbox>, scope: Scope) -> Option<Candidate<Arc<Mailbox
 
 fn choose<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes: usize) -> Vec<Candidate<T>> {
     let total: usize = candidates.iter().map(|candidate| candidate.memory_bytes).sum();
-    let mut wanted: usize = excess_bytes.min(total.saturating_sub(kept_bytes));
+    let mut wanted = excess_bytes.min(total.saturating_sub(kept_bytes));
     candidates.sort_unstable_by_key(|candidate| Reverse(candidate.queued_bytes));
     candidates.retain(|candidate| {
-        let is_needed: bool = wanted > 0;
+        let is_needed = wanted > 0;
         wanted = wanted.saturating_sub(candidate.memory_bytes);
         is_needed
     });

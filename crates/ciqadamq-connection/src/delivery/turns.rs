@@ -7,10 +7,11 @@ use rmqtt::types::HashMap;
 use serde::Deserialize;
 
 const PLUGIN: &str = "rmqtt-shared-subscription";
-/// All turns are forgotten at this many groups, because nothing reports the end of one.
+/// At this many groups, all turns are reset. Nothing reports the end of a group, so the map would otherwise grow
+/// forever.
 const GROUPS_MAX: usize = 10_000;
 
-/// The turns for QoS 0 messages. The log keeps those for the others, and knows which members have room.
+/// Each group's turn for QoS 0 messages. The log keeps the turns for QoS 1 and 2, and knows which members have room.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<HashMap<ShareId, usize>>);
 
@@ -19,7 +20,8 @@ struct Settings {
     strategy: Option<String>,
 }
 
-/// What rmqtt-shared-subscription's strategy keeps together, also among the messages that wait in a group.
+/// Which messages must go to the same member under rmqtt-shared-subscription's strategy. The log applies this also to
+/// the messages that wait in a group.
 pub(crate) fn affinity(scx: &ServerContext) -> Option<Affinity> {
     match Settings::read(scx)?.strategy.as_deref()? {
         "hash_topic" => Some(Affinity::Topic),
@@ -35,7 +37,7 @@ impl Settings {
 }
 
 impl Turns {
-    /// `None` if the strategy ties a message to a member, so that the plugin must choose.
+    /// Returns `None` if the strategy ties a message to a member, in which case the plugin must choose.
     pub(crate) fn if_configured(scx: &ServerContext) -> Option<Self> {
         let strategy = Settings::read(scx)?.strategy;
         let is_any_member =
@@ -43,7 +45,7 @@ impl Turns {
         is_any_member.then(Self::default)
     }
 
-    /// The index of the next of these members. There must be at least one.
+    /// Returns the index of the member whose turn it is. `members` must be at least 1.
     pub(crate) fn next(&self, group: ShareId, members: usize) -> usize {
         let mut turns = self.0.lock();
         if turns.len() >= GROUPS_MAX && !turns.contains_key(&group) {

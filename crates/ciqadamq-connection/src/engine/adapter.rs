@@ -202,7 +202,7 @@ async fn forward(
     let message = Arc::new(Message::new(from, publish));
     let copy = message.clone();
     let publishing = async move {
-        // Plugins start before the sessions are there.
+        // Plugins start before the sessions are restored.
         let broker = restored.wait().await?;
         let Ok(_turn) = broker.events().wait_turn(&copy).await else { return Ok(0) };
         let publish = broker.replica().in_log_time(copy.publish.clone());

@@ -3,8 +3,8 @@
 //! rmqtt-sys-topic publishes each event from a task of its own, so a later event can overtake an earlier one. A hook
 //! therefore gives each event a [`Turn`], which its message waits for.
 //!
-//! A login that follows a connection on another node waits until that node has sent its events. If the node is too late
-//! for that, it does not publish the end of the old connection.
+//! If the client's previous connection was on another node, its login waits until that node has sent the old
+//! connection's events. If that node is too slow, it does not publish the end of the old connection at all.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -31,17 +31,18 @@ use crate::sessions::view::View;
 
 pub(crate) const SERVICE: &str = "client-events";
 
-/// Just before rmqtt-sys-topic (0).
+/// The priority of our hooks. They run just before those of rmqtt-sys-topic, which have priority 0.
 const PRIORITY: Priority = 1;
 /// The longest wait of a login for the node of the previous connection.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
-/// How long after that login the previous node may begin to publish. The rest of the wait is for the delivery.
+/// The previous node must begin to publish within this time after the new login. That leaves the rest of
+/// [`HANDOVER_WAIT`] for the delivery.
 const HANDOVER_MILLIS: Millis = 500;
-/// A connection that ended this long ago has sent its events.
+/// A connection that ended at least this long ago is assumed to have sent its events.
 const RECENT_MILLIS: Millis = 2000;
-/// A turn is given up if its message has not come after this time, because a plugin has rewritten it.
+/// A turn is abandoned if its message has not arrived after this time. That happens if a plugin rewrites the message.
 const CLAIM_WAIT: Duration = Duration::from_secs(5);
-/// Further events of one client get no turn.
+/// The most unclaimed turns of one client. Further events get no turn, and may be published out of order.
 const TURNS_MAX: usize = 64;
 const POLL: Duration = Duration::from_millis(10);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ enum Kind {
     Terminated,
 }
 
-/// A place in the order of a client's events. Dropping it lets the next one go on.
+/// A place in the order of a client's events. Dropping it lets the next event be published.
 pub(crate) struct Turn {
     previous: Option<oneshot::Receiver<()>>,
     _done: oneshot::Sender<()>,
@@ -65,7 +66,7 @@ pub(crate) struct Turn {
 struct Line {
     /// The turns whose messages have not come yet, and when each was given out.
     unclaimed: VecDeque<(Kind, Turn, Instant)>,
-    /// Ends with the latest turn.
+    /// A channel that closes when the latest turn is dropped.
     last: Option<oneshot::Receiver<()>>,
     /// The logins on other nodes that wait for these events.
     followers: usize,
@@ -99,7 +100,8 @@ impl ClientEvents {
         register.start().await;
     }
 
-    /// Waits until the previous connection's events are out, if a plugin reports them. It gives up after a second.
+    /// Waits until the previous connection's events are published, if a plugin reports such events. Gives up after
+    /// [`HANDOVER_WAIT`].
     pub(crate) async fn follow(&self, previous: &View, epoch: Epoch) {
         let scx = self.env.scx();
         if ![SYS_TOPIC, WEB_HOOK].iter().any(|plugin| scx.plugins.is_active(plugin)) {
@@ -118,14 +120,14 @@ impl ClientEvents {
                 debug!(client_id = &*previous.client_id, %error, "the previous node did not finish its events");
             }
         }
-        // The events are dated in milliseconds, and the new connection's must be later.
+        // Events carry a timestamp in milliseconds, and the new connection's events must have a later one.
         sleep(Duration::from_millis(1)).await;
     }
 
-    /// Waits until a plugin's message may be published. Hold the turn until that is done.
+    /// Waits until a plugin's message may be published. Hold the returned turn until the message is published.
     ///
     /// # Errors
-    /// If the message is an event that would follow a newer one.
+    /// Fails if the message reports the end of a connection and the client may already be connected to another node.
     pub(crate) async fn wait_turn(&self, message: &Message) -> Result<Option<Turn>, Outdated> {
         let event = message.from.is_system().then(|| parse(&message.publish.topic)).flatten();
         let Some((client_id, kind)) = event else { return Ok(None) };
@@ -138,7 +140,7 @@ impl ClientEvents {
         Ok(Some(turn))
     }
 
-    /// Frees what is done or given up. Runs until it is cancelled.
+    /// Removes finished and abandoned turns. Runs until it is cancelled.
     pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -166,11 +168,12 @@ impl ClientEvents {
         })
     }
 
-    /// Whether the client is not connected elsewhere, or that login is still waiting.
+    /// Whether the end of a connection may still be published. That is so if the client is not connected to another
+    /// node, or if its login there is still waiting for this node.
     async fn may_report_end(&self, client_id: &str) -> bool {
         let replica = self.sessions.replica();
         let deadline = Instant::now() + COMMIT_WAIT;
-        // Without a lease, the replica may not know of the login.
+        // Without a lease, the replica may not know of a login on another node.
         while replica.hold().await != Availability::Leased {
             if Instant::now() >= deadline {
                 return false;
@@ -192,7 +195,8 @@ impl ClientEvents {
         false
     }
 
-    /// Returns when the connection has ended and its events are published. Hold the result until they have arrived.
+    /// Returns when the connection has ended and its events are published. Hold the result until the events have
+    /// reached the other nodes.
     pub(crate) async fn hand_over<'a>(&'a self, Handover { client_id, epoch }: &'a Handover) -> Follower<'a> {
         let follower = Follower::new(self, client_id);
         if let Some(session) = self.sessions.table().get(client_id).filter(|session| session.handle.epoch.0 <= *epoch) {
@@ -203,13 +207,14 @@ impl ClientEvents {
     }
 }
 
-/// The event is not to be published.
+/// The error for an event that must not be published, because it could follow a newer one.
 pub(crate) struct Outdated;
 
 impl Turn {
     async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
-            // The channel only ever closes. After the limit, the event goes out of order.
+            // Nothing is sent on the channel: it closes when the previous turn ends. After the timeout, the event is
+            // published out of order.
             drop(timeout(2 * COMMIT_WAIT, previous).await);
         }
     }
@@ -222,7 +227,7 @@ impl Line {
     }
 }
 
-/// Counts a waiting login, also if its call is cancelled.
+/// Counts a waiting login until it is dropped, so that the count stays right if the call is cancelled.
 pub(crate) struct Follower<'a> {
     events: &'a ClientEvents,
     client_id: &'a str,

@@ -1,8 +1,8 @@
 //! Topics with `$` at the start of a later level, such as Homie's `homie/lamp/$state`.
 //!
 //! MQTT gives `$` a meaning only in the first level. rmqtt cannot parse it in any other, and its wildcards do not match
-//! it. rmqtt's router and stores therefore get such topics with U+0000 in its place, which no valid topic contains.
-//! Hooks get the real topic, so [`super::plugin_acl`] applies the topic rules of the official plugins.
+//! it. rmqtt's router and stores therefore get such topics with U+0000 in place of the `$`. No valid topic contains
+//! that character. Hooks get the real topic, so [`super::plugin_acl`] applies the topic rules of the official plugins.
 
 mod router;
 mod stores;

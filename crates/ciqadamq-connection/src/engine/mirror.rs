@@ -12,20 +12,24 @@ use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 use crate::delivery::message::Message;
 use crate::sessions::session::{EngineSession, Session};
 
-/// Shows these lengths until the next sweep.
+/// Makes the session show these numbers of waiting and unacknowledged messages until the next sweep.
 pub(crate) fn fill(session: &Session, counts: (usize, usize)) {
     resize(&session.engine, counts);
     session.is_mirrored.store(true, SeqCst);
 }
 
-/// Reaching the collections takes several cache misses, so the sweep skips those that nobody has filled.
+/// Removes the placeholders. A session that was not filled is skipped, because reaching its collections takes several
+/// cache misses.
 pub(crate) fn clear(session: &Session) {
     if session.is_mirrored.swap(false, SeqCst) {
         resize(&session.engine, (0, 0));
     }
 }
 
-/// The collections count their entries in the node's gauges. That is undone here, because the real queue counts too.
+/// Adds or removes placeholders until the collections have these lengths.
+///
+/// The collections count their entries in the node's gauges. This function undoes that, because the real queue already
+/// counts its messages there.
 pub(crate) fn resize(engine: &EngineSession, (waiting, in_flight): (usize, usize)) {
     let (queue, stats, blank) = (engine.deliver_queue(), &engine.scx.stats, LazyCell::new(Message::placeholder));
     while queue.len() > waiting && queue.pop().is_some() {
@@ -34,7 +38,7 @@ pub(crate) fn resize(engine: &EngineSession, (waiting, in_flight): (usize, usize
     while queue.len() < waiting && queue.push((blank.from.clone(), blank.publish.clone())).is_ok() {
         stats.message_queues.dec();
     }
-    // A reader holds the lock, and has just had the window resized.
+    // If the lock is taken, a reader holds it, and the window has just been resized for that reader.
     let Ok(mut window) = engine.out_inflight().try_write() else { return };
     if window.len() == in_flight {
         return;

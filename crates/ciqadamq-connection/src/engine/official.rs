@@ -10,7 +10,7 @@ pub(crate) const HTTP_API: &str = "rmqtt-http-api";
 pub(crate) const SYS_TOPIC: &str = "rmqtt-sys-topic";
 pub(crate) const WEB_HOOK: &str = "rmqtt-web-hook";
 
-/// The settings in use. `None` if the plugin does not run, and `Null` if it does not tell them.
+/// A plugin's current settings. `None` if the plugin does not run, and `Null` if it does not report them.
 pub(crate) async fn settings(scx: &ServerContext, plugin: &str) -> Option<Value> {
     if scx.plugins.is_active(plugin) { Some(scx.plugins.get_config(plugin).await.unwrap_or_default()) } else { None }
 }
@@ -25,9 +25,9 @@ pub(crate) async fn disconnects_at_expiry(scx: &ServerContext) -> bool {
     false
 }
 
-/// Whether rmqtt-auth-jwt is told to refuse a token that has expired.
+/// Whether rmqtt-auth-jwt is configured to refuse a token that has expired.
 ///
-/// It reads the plugin's file, because the settings that the plugin reports lack this one.
+/// This reads the plugin's file, because the settings that the plugin reports lack this one.
 pub(crate) fn validates_token_expiry(scx: &ServerContext) -> bool {
     let read = || scx.plugins.read_config_with_required::<Value>(AUTH_JWT, false, &[]).ok();
     scx.plugins.is_active(AUTH_JWT) && read().is_none_or(|(settings, _)| settings["validate_claims"]["exp"] == true)

@@ -1,8 +1,8 @@
-//! Applies the topic rules of the official plugins in their place.
+//! Applies the topic rules of the official plugins, instead of letting the plugins apply them.
 //!
-//! The plugins compare a Topic Filter as if it were a topic, so their rule `a/+` grants `a/#`. They cannot match a `$` in a
-//! later level, and they take a wildcard in a client id for part of the rule. rmqtt-acl also fills in `%u` and `%c` only
-//! some time after CONNACK, and sees neither Wills nor stored subscriptions.
+//! The plugins compare a Topic Filter as if it were a topic, so their rule `a/+` grants `a/#`. They cannot match a `$`
+//! in a later level, and they treat a wildcard in a client id as part of the rule. rmqtt-acl also fills in `%u` and
+//! `%c` only some time after CONNACK, and sees neither Wills nor stored subscriptions.
 
 mod hooks;
 mod lists;
@@ -24,7 +24,8 @@ use super::official::{self, ACL};
 use crate::env::Env;
 use crate::sessions::session::Session;
 
-/// rmqtt-http-api can start the plugin or reload its file, and no hook reports that.
+/// How long the rules of rmqtt-acl are cached. rmqtt-http-api can start that plugin or reload its file, and no hook
+/// reports that.
 const RULES_LIFETIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +37,7 @@ enum Action {
 /// The current rules of rmqtt-acl.
 pub(crate) struct FileAcl {
     scx: ServerContext,
-    /// With the time at which they were read.
+    /// The cached rules, with the time at which they were read.
     rules: RwLock<Option<(Arc<Rules>, Instant)>>,
 }
 
@@ -47,12 +48,12 @@ impl FileAcl {
         acl
     }
 
-    /// Whether the plugin has been seen to run. It cannot be stopped.
+    /// Whether rmqtt-acl has been seen to run. This never becomes `false` again, because that plugin cannot be stopped.
     pub(crate) fn is_in_force(&self) -> bool {
         self.rules.read().is_some()
     }
 
-    /// `None` if the plugin does not run.
+    /// Returns the rules, or `None` if rmqtt-acl does not run.
     async fn rules(&self) -> Option<Arc<Rules>> {
         let known = self.rules.read().clone();
         if let Some((rules, _)) = known.filter(|(_, read_at)| read_at.elapsed() < RULES_LIFETIME) {
@@ -93,7 +94,8 @@ pub(crate) async fn may_publish_will(
     is_allowed
 }
 
-/// Judges only a login for which no hook can allow a request before rmqtt-acl is asked.
+/// Whether the rules of rmqtt-acl allow an action. A login always passes if an earlier hook could have allowed its
+/// request before rmqtt-acl was asked.
 async fn allows(env: &Env, engine: &EngineSession, principal: Option<&Principal>, action: Action, topic: &str) -> bool {
     let Some((acl, principal)) = env.file_acl().zip(principal) else { return true };
     let Some(rules) = acl.rules().await else { return true };
@@ -112,7 +114,7 @@ fn applies(rule_filter: &str, is_allow: bool, request: &str) -> bool {
     if is_allow { filter_contains(rule_filter, request) } else { filters_overlap(rule_filter, request) }
 }
 
-/// The same for a rule that names one exact topic or Topic Filter.
+/// Like [`applies`], for a rule that names one exact topic or Topic Filter.
 fn applies_exactly(rule_text: &str, is_allow: bool, request: &str) -> bool {
     rule_text == request || !has_wildcard(rule_text) && applies(rule_text, is_allow, request)
 }

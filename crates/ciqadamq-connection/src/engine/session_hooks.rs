@@ -26,7 +26,7 @@ impl Reports {
         Self { env, sessions }
     }
 
-    /// Runs until it is cancelled.
+    /// Fires the hooks for each report. Runs until it is cancelled.
     pub(crate) async fn fire_reports(self) {
         loop {
             let reports = self.sessions.replica().reports.take().await;
@@ -73,7 +73,7 @@ impl Reports {
                 if let Some(session) =
                     self.sessions.table().get(&view.client_id).filter(|session| session.mailbox.is_superseded())
                 {
-                    // ClientDisconnected comes first.
+                    // Let the connection fire ClientDisconnected before SessionTerminated fires here.
                     session.wait_gone(DISCONNECT_GRACE).await;
                 }
                 if let Some(engine) = self.sessions.engine_of(view) {

@@ -16,10 +16,11 @@ use crate::sessions::view::View;
 /// Subscribers that are copied under one lock.
 const PAGE: usize = 256;
 
-/// A message in the streams of these filters.
+/// A message that was queued in the streams of these filters.
 pub(crate) struct Broadcast(Vec<Box<str>>, Stored);
 
-/// Counts the dropped messages as their hooks would, and returns the new ones. The caller holds the state's lock.
+/// Counts the dropped messages as their hooks would, and returns the newly queued broadcasts. The caller holds the
+/// state's lock.
 pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog, metrics: &Metrics) -> Vec<Broadcast> {
     let mut queued = Vec::new();
     for notice in notices {
@@ -44,7 +45,8 @@ pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog
     queued
 }
 
-/// Runs until it is cancelled. It has its own task, because one broadcast can keep it busy for seconds.
+/// Fires OfflineMessage for each broadcast, until it is cancelled. This needs a task of its own, because one broadcast
+/// can take seconds.
 pub(crate) async fn fire_offline_hooks(env: Arc<Env>, sessions: Arc<Sessions>) {
     loop {
         for broadcast in sessions.replica().broadcasts.take().await {
@@ -61,7 +63,7 @@ async fn fire(env: &Env, sessions: &Sessions, Broadcast(filters, stored): &Broad
         let views: Vec<View> = sessions.replica().read(|state| {
             let page = state.offline_readers(filters, last, PAGE);
             after = page.last().map(|session| session.handle().session);
-            // A session with a later epoch has connected or subscribed since.
+            // A session with a later epoch has connected or subscribed since the message was published.
             let waiting = page.into_iter().filter(|session| session.handle().epoch.0 < stored.delivery.payload.0);
             waiting
                 .filter(|session| !session.recipients(&publish.topic, &from.client_id).is_empty())

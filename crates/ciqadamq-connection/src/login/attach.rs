@@ -54,7 +54,7 @@ struct Holder {
     identity: state::SessionIdentity,
     has_expired: bool,
     has_will: bool,
-    /// It is persistent, and has subscriptions or messages.
+    /// Whether the session is persistent and has subscriptions or messages.
     has_queue: bool,
 }
 
@@ -150,7 +150,7 @@ impl Logins {
             self.owners.recheck(&attempt.who.username);
             attempt.refuse(&failure)
         })?;
-        // A reload during the login has not seen this connection.
+        // A reload of the trusted users during the login has missed this connection.
         self.env.accounts().close_if_trust_changed(&session);
         Ok((session, attached))
     }
@@ -239,7 +239,8 @@ impl Attempt<'_> {
         })
     }
 
-    /// `None` if the user directory cannot tell yet, or if the user's topic permissions are being replaced.
+    /// Decides whether the login resumes or replaces the holder's session, or is refused. Returns `None` if the user
+    /// directory cannot tell yet, or if the user's topic permissions are being replaced.
     fn claim(&self, holder: &Holder) -> Option<state::Claim> {
         let Some(admission) = self.owners.admission() else { return Some(state::Claim::Resume) };
         let (owner, standing) = self.owners.judge(&holder.view.client_id, &holder.view.owner);
@@ -272,7 +273,8 @@ impl Attempt<'_> {
         })
     }
 
-    /// Limits which sessions of other users a service user may discard, where offline Client Identifiers are reused.
+    /// Checks that a service user may discard another user's session, as happens when offline Client Identifiers are
+    /// reused.
     async fn check_service_user(&self, holder: &Holder) -> Result<(), Failure> {
         let Some(service) = self.who.principal.as_deref().and_then(Principal::service) else { return Ok(()) };
         let owner = &holder.view.owner;
@@ -283,7 +285,7 @@ impl Attempt<'_> {
         if standing == Standing::Revoked {
             return Ok(());
         }
-        // The service knows nothing of the other users, so its permission cannot cover their sessions.
+        // The service knows only service users, so it cannot permit discarding the session of any other kind of user.
         if owner.principal.as_deref().and_then(Principal::service).is_none() {
             return Err(Refusal::NotOwner.into());
         }
@@ -303,7 +305,8 @@ impl Attempt<'_> {
             }
             return Ok(());
         };
-        // Logins can overtake each other, and the client has usually given up the earlier one.
+        // This login arrived first but was overtaken. Refuse it, because the client has usually given up the earlier
+        // attempt.
         if predecessor.arrival > self.login.arrival {
             return Err(Refusal::Stale.into());
         }
@@ -320,7 +323,7 @@ impl Attempt<'_> {
         if predecessor.wait_gone(LOCK_WAIT).await { Ok(()) } else { Err(Failure::TimedOut) }
     }
 
-    /// Puts the attached connection into the table, and its principal behind the Client Identifier.
+    /// Adds the attached connection to the table, and registers its principal under the Client Identifier.
     async fn enter(&self, attached: Attached, holder: Option<Holder>) -> Result<Arc<Session>, Failure> {
         let login = self.login;
         let replica = self.sessions.replica();

@@ -19,10 +19,10 @@ use crate::sessions::close::CREDENTIAL_EXPIRED;
 
 /// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
 const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
-/// Keeps the timer of a credential that expires in the far future within its range.
+/// The longest lifetime of a credential. It keeps the timer from overflowing for an expiry in the far future.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// `departure` ends if the client leaves meanwhile.
+/// Runs the hooks that authenticate a login. `departure` completes if the client disconnects meanwhile.
 pub(crate) async fn authenticate(
     broker: &Broker,
     mut info: ConnectInfo,
@@ -46,7 +46,7 @@ pub(crate) async fn authenticate(
         return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "foreign_client_id", detail));
     }
     let (admission, tag) = (broker.owners().admission(), login_tag(info.id()));
-    // In a storm of logins, no password is hashed for a client that has left.
+    // Abandon the login when the client leaves, so that a storm of logins hashes no passwords for departed clients.
     let watch_socket = async {
         departure.await;
         if let Some(admission) = admission {
@@ -92,8 +92,10 @@ fn discard_will(info: &mut ConnectInfo) {
     }
 }
 
-/// When the connection must end because its credential does. An expired credential is refused here, because
-/// rmqtt-auth-jwt accepts one for a minute or longer, and its holder could empty the session's queue.
+/// Returns when the connection must end because its credential expires.
+///
+/// A credential that has already expired is refused here. rmqtt-auth-jwt accepts one for a minute or longer, and its
+/// holder could empty the session's queue in that time.
 pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
     let Some(expire_at) = login.auth_info.as_ref().and_then(|auth| auth.expire_at) else { return Ok(None) };
     let disconnects = official::disconnects_at_expiry(broker.scx()).await;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// A client gets one refusal in this time.
+/// A repeated login gets one refusal in each such interval.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// It may be this many refusals ahead of that rate.
+/// The number of refusals that are sent without a pause before that rate applies.
 const BURST: u32 = 10;
-/// A new login replaces the one that has its slot.
+/// The size of the hash table of refused logins. A new login replaces the one that has its slot.
 const SLOTS: usize = 16_384;
 
-/// Stands for all that a client repeats: its address, Client Identifier and credentials.
+/// A hash of what a client sends again in a repeated login: its address, Client Identifier and credentials.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LoginKey(u64);
 

@@ -1,4 +1,5 @@
-//! Samples the backend's queues. Only a message's content has its date, so a scrape cannot read their ages itself.
+//! Samples the backend's queues. A scrape cannot compute their ages itself, because a message's publish time is only in
+//! its stored content.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -11,24 +12,24 @@ use super::{Holder, NEAR_LIMIT};
 use crate::replica::Replica;
 use crate::replica::content::Stored;
 
-/// The queues in a sample, which limits the number of series.
+/// The most queues in a sample. This limits the number of metric series.
 const QUEUES_MAX: usize = 500;
 const SENDERS_MAX: usize = 100;
-/// The messages that one sample reads. The other queues keep their earlier dates until their turn.
+/// The most messages that one sample reads. The other queues keep their earlier dates until a later sample reads them.
 const READS_MAX: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct Backlogs {
     latest: Mutex<Arc<Sample>>,
-    /// Held across the reads, so that samples take turns.
+    /// The lock is held across the reads, so that only one sample runs at a time.
     dates: tokio::sync::Mutex<HashMap<ShareId, Date>>,
 }
 
 #[derive(Default)]
 pub(crate) struct Sample {
-    /// Those that need attention come first, and then the longest.
+    /// The queues that need attention come first, and then the longest.
     pub(crate) queues: Vec<Backlog>,
-    /// The number of the backend's queues, with those that are not listed.
+    /// The number of the backend's queues, including those that are not listed.
     pub(crate) queue_count: usize,
     /// Some of the users who are near their quota.
     pub(crate) senders: Vec<Sender>,
@@ -41,7 +42,7 @@ pub(crate) struct Backlog {
     pub(crate) consumers: usize,
     pub(crate) is_delaying: bool,
     pub(crate) length_ratio: f64,
-    /// The age of its first message. 0 if it is empty.
+    /// The age of the queue's first message, or 0 if the queue is empty.
     pub(crate) oldest_secs: u64,
 }
 
@@ -93,7 +94,7 @@ impl Backlog {
     }
 }
 
-/// Also returns the number of all.
+/// Returns the queues to sample, most urgent first, and the number of all the backend's queues.
 fn select(state: &State) -> (Vec<SharedQueue<'_>>, usize) {
     let mut queues: Vec<_> = state.backend_queues().collect();
     let count = queues.len();
@@ -119,7 +120,8 @@ fn senders(state: &State) -> Vec<Sender> {
     .collect()
 }
 
-/// Returns the dates of these queues. It first reads those that were read longest ago.
+/// Returns the date of each queue's first message. It reads up to [`READS_MAX`] changed messages, starting with the
+/// queues that were read longest ago.
 async fn read_dates<'a>(
     firsts: impl Iterator<Item = &'a (ShareId, Stored)>,
     known: &HashMap<ShareId, Date>,
@@ -137,7 +139,7 @@ async fn read_dates<'a>(
     }
     outdated.sort_by_key(|(read_at, ..)| *read_at);
     for (_, id, first) in outdated.into_iter().take(READS_MAX) {
-        // A message that cannot be read has waited at least from now on.
+        // If the message cannot be read, its age is counted from now.
         let published_at = first.published_at().await.unwrap_or(now);
         dates.insert(id, Date { payload: Some(first.delivery.payload), published_at, read_at: now });
     }

@@ -10,7 +10,7 @@ use prometheus::{GaugeVec, IntGauge, IntGaugeVec, Opts};
 use super::backlogs::{Backlog, Backlogs};
 use super::incidents::{Incidents, Severity};
 
-/// A group's filter can be far longer than a queue's name.
+/// The longest `name` label. A group's filter can be far longer than a queue's name.
 const LABEL_BYTES_MAX: usize = 255;
 
 /// A name, its help text and its value.
@@ -30,7 +30,7 @@ const QUEUE_GAUGES: [QueueGauge; 6] = [
 pub(crate) struct Gauges {
     backlogs: Arc<Backlogs>,
     incidents: Arc<Incidents>,
-    /// Only their descriptions are used. Each scrape fills gauges of its own.
+    /// These gauges only supply the descriptions. Each scrape fills new gauges.
     described: Vec<GaugeVec>,
     queue_count: IntGauge,
     users_near_limit: IntGaugeVec,

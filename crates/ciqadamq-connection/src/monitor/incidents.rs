@@ -11,10 +11,10 @@ use super::limits::Limit;
 
 /// An incident is forgotten this long after it last happened.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(300);
-/// A further incident replaces the least severe and oldest one.
+/// The most incidents that are kept. A further one replaces the oldest of the least severe.
 const INCIDENTS_MAX: usize = 100;
 
-/// The order of variants and fields is the wire format, as in the next type.
+/// How serious an incident is. The order of the variants is the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Severity {
     /// The limit is nearly reached.
@@ -25,7 +25,7 @@ pub(crate) enum Severity {
     Refusal,
 }
 
-/// All that one limit has done to one holder lately.
+/// The recent warnings, losses or refusals of one holder at one limit. The order of the fields is the wire format.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Incident {
     pub(crate) severity: Severity,
@@ -34,7 +34,7 @@ pub(crate) struct Incident {
     pub(crate) reason: String,
     pub(crate) limit: Limit,
     pub(crate) count: u64,
-    /// The time since it last happened.
+    /// The time since the incident last happened.
     pub(crate) age_secs: u64,
 }
 
@@ -48,7 +48,9 @@ impl Incident {
 }
 
 impl Incidents {
-    /// Counts a repetition. A new incident needs its `limit`, which takes work to describe, and is left out without one.
+    /// Records an incident, or counts its repetition.
+    ///
+    /// `limit` is optional because it is expensive to describe. A new incident is ignored without it.
     pub(crate) fn note(&self, severity: Severity, holder: &Holder, reason: &str, count: u64, limit: Option<Limit>) {
         let now = Instant::now();
         let mut all = self.0.lock();

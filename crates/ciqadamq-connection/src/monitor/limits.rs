@@ -5,20 +5,20 @@ use serde::{Deserialize, Serialize};
 
 use super::Holder;
 
-/// The order of the fields is the wire format.
+/// A description of a limit for the operator. The order of the fields is the wire format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Limit {
     /// See [`Holder::known_name`].
     pub(crate) known_name: String,
     /// For a sender's quota: the queue in which the messages wait.
     pub(crate) queue: Option<Holder>,
-    /// The limit and its value, in words. `None` if the cause is no limit.
+    /// The limit and its value, in words. `None` if the cause is not a limit.
     pub(crate) text: Option<String>,
     pub(crate) setting: Option<String>,
 }
 
 impl Limit {
-    /// It may visit all groups and queues.
+    /// Describes the limit behind `cause`. This can be slow, because it may visit all groups and queues.
     pub(crate) fn describe(state: &State, limits: &Limits, holder: &Holder, cause: DiscardCause) -> Self {
         let mut limit = Self {
             known_name: holder.known_name(state).into(),
@@ -52,7 +52,8 @@ impl Limit {
     }
 }
 
-/// The queue that holds most of what the senders' quotas count, under the version that sums them over all queues.
+/// The backend's queue with the most messages. It is the one to blame for a sender's quota under a cluster version that
+/// sums the quota over all queues.
 pub(crate) fn longest_backend_queue(state: &State) -> Option<Holder> {
     let waiting = state.backend_queues().filter(|queue| queue.load.messages > 0);
     waiting.max_by_key(|queue| queue.load.messages).map(|queue| Holder::of(queue.holder))
@@ -100,7 +101,7 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
     })
 }
 
-/// Such as `100 messages or 4096 bytes`.
+/// Formats limits, for example as `100 messages or 4096 bytes`.
 pub(crate) fn amounts(messages: Option<u64>, bytes: Option<u64>) -> String {
     let parts = [messages.map(count_messages), bytes.map(|bytes| format!("{bytes} bytes"))];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" or ")

@@ -12,10 +12,11 @@ use crate::cluster::surveys::Call;
 use crate::connections::Connections;
 
 const PROBLEMS_MAX: usize = 100;
-/// A client that polls with `basic.get` has no consumer either, and takes a message sooner than this.
+/// A queue without a consumer is reported only when its first message is this old. A client that polls with `basic.get`
+/// is not a consumer, but takes a message sooner than this.
 const UNSERVED_SECS: u64 = 5;
 const OLD_SECS: u64 = 300;
-/// The part of the store at which the backend's queues are reported. The shipped alert uses the same value.
+/// The backend's queues are reported once they hold this fraction of the store. The shipped alert uses the same value.
 const BACKEND_RATIO: f64 = 0.35;
 
 /// The most urgent kinds come first.
@@ -28,7 +29,7 @@ struct Facts<'a> {
     sample: &'a Sample,
     /// The names that the operator knows for the senders in `sample`, if the user directory has them.
     sender_names: &'a [Option<String>],
-    /// Those of all nodes.
+    /// The incidents of all nodes.
     incidents: &'a [Incident],
 }
 

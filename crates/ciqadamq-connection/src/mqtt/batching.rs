@@ -7,9 +7,11 @@ use ciqadamq_protocol::Millis;
 
 const PERIOD: Millis = 1000;
 const BYTES_MIN: usize = 4 * 1024;
-/// This keeps a fast link busy between two writes. More would only cost memory when the client stops reading.
+/// The highest limit for the kernel's send queue. It keeps a fast link busy between two writes, and more would only
+/// cost memory when the client stops reading.
 const KERNEL_BYTES_MAX: usize = 256 * 1024;
-/// The part of a period's bytes that may wait. Waiting bytes count as written, so a larger part would feed on itself.
+/// The bytes that may wait are a period's bytes divided by this. Waiting bytes count as written, so a larger fraction
+/// would make the allowance keep growing.
 const SHARE: usize = 4;
 
 #[derive(Default)]
@@ -17,12 +19,12 @@ pub(super) struct Batching {
     period_start: Millis,
     written: usize,
     written_before: usize,
-    /// The limit that the kernel has, or 0.
+    /// The limit that is set in the kernel, or 0 if none is set.
     kernel_limit: usize,
 }
 
 impl Batching {
-    /// The size of the next batch. The socket has taken the previous one.
+    /// Returns the size of the next batch. Call it when the socket has taken the previous batch.
     pub(super) fn begin(&mut self, now: Millis) -> usize {
         let elapsed = now.saturating_sub(self.period_start);
         if elapsed >= PERIOD {
@@ -33,7 +35,8 @@ impl Batching {
         self.allowance()
     }
 
-    /// Counts a batch, and returns the kernel's limit if that must change. Steps of four make changes rare.
+    /// Counts a batch, and returns the kernel's new limit if that must change. The limit is a power of four, so that it
+    /// rarely changes.
     pub(super) fn end(&mut self, bytes: usize) -> Option<usize> {
         self.written = self.written.saturating_add(bytes);
         let limit = 1 << (self.allowance().min(KERNEL_BYTES_MAX).ilog2() & !1);

@@ -18,11 +18,12 @@ use crate::replica::content::Stored;
 use crate::replica::failure::COMMIT_WAIT;
 use crate::sessions::close::Close;
 
-/// A client that has been silent for less than this counts as seen at the end of its connection.
+/// If the client has been silent for less than this, the end of its connection counts as the time it was last seen.
 const IDLE_MILLIS_MIN: u64 = 100;
 
 impl Client {
-    /// Until then the node acts as if it had not noticed the loss. A takeover, a revocation or a drain ends the wait.
+    /// Waits until this lost connection may be ended. Until then the node acts as if it had not noticed the loss. A
+    /// takeover, a revocation or a drain ends the wait.
     pub(super) async fn wait_for_turn_to_end(&mut self) {
         let close_requested = poll_fn(|cx| {
             self.session.mailbox.with(|state| {
@@ -37,7 +38,7 @@ impl Client {
         }
     }
 
-    /// The session is free before this waits for the socket.
+    /// Ends the connection. The session is released first, so that it does not have to wait for the socket to close.
     pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
@@ -51,7 +52,7 @@ impl Client {
         self.count_buffers();
         broker.subscriptions().remove_routes(&session).await;
         guarded(self.leave(&close)).await;
-        // A hook that panics must not leave the session attached.
+        // Detach again, in case a hook in `leave` has panicked. The session must not stay attached.
         broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
         session
             .principal
@@ -88,7 +89,7 @@ impl Client {
         let reports_in_flight = expiry_secs > 0
             && !self.broker.env().unused_hooks().undelivered
             && !matches!(close.reason, Reason::ConnectKicked(_));
-        // Detaching returns the shared messages to their groups.
+        // Collect these before detaching, which returns the shared messages to their groups.
         let in_flight = if reports_in_flight { self.stored_in_flight() } else { Vec::new() };
         self.detach(Detach { publish_will: close.publish_will, expiry_secs: Some(expiry_secs), truncate: has_stalled })
             .await;
@@ -106,7 +107,8 @@ impl Client {
         }
     }
 
-    /// Also completes what the client has published. A failure of that is logged, and the connection is ending already.
+    /// Detaches from the session, and completes the messages that the client has published. A message that fails is
+    /// only logged, because the connection is already ending.
     async fn detach(&mut self, detach: Detach) {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         let idle_millis = self.socket.now().saturating_sub(self.socket.last_read());
@@ -121,7 +123,7 @@ impl Client {
         let info = self.engine.connect_info().await.ok().filter(|_| detach.publish_will);
         let delay = info.and_then(|info| Some(info.last_will()?.will_delay_interval().unwrap_or_default()));
         if delay.is_some_and(|delay| delay.is_zero() || detach.expiry_secs == Some(0)) {
-            // The Will follows the connection's messages, on every node.
+            // The Will must arrive after the connection's other messages, on every node.
             drop(self.drain_pipeline().await);
             broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
             if !session.mailbox.is_superseded() {
@@ -162,7 +164,8 @@ impl Client {
         })
     }
 
-    /// The hook takes a whole window at once, so connections that end together wait for each other's memory.
+    /// Reads the unacknowledged messages for OfflineInflightMessages. That hook takes a whole window at once, so a
+    /// large window first waits for memory, in case many connections end together.
     async fn read_in_flight(&self, in_flight: Vec<(NonZeroU16, Stored)>) -> Vec<OutInflightMessage> {
         let memory = self.broker.env().memory();
         let bytes = in_flight.iter().map(|(_, stored)| stored.delivery.size as usize).sum();

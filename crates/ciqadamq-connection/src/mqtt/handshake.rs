@@ -45,7 +45,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     let identify = |client_id: &str, username: Option<&str>| -> Id {
         let listener = if matches!(transport, Transport::Tcp) { TCP_LISTENER } else { OTHER_LISTENER };
         let username = username.map(|name| broker.owners().admission().map_or(name, |auth| auth.username_of(name)));
-        // Copies, because queued messages hold the id and would otherwise hold the whole CONNECT.
+        // Copy the strings. Queued messages hold the id, and a slice would keep the whole CONNECT in memory.
         let username = username.map(|name| name.to_string().into());
         Id::new(broker.scx().node.id(), listener, Some(local), Some(peer), client_id.to_string().into(), username)
     };
@@ -108,7 +108,8 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     }))
 }
 
-/// Decodes the CONNECT, and gives a client without a Client Identifier a random one. An anonymous client loses its credentials.
+/// Decodes the CONNECT, and gives a client without a Client Identifier a random one. If the client counts as anonymous,
+/// its credentials are removed.
 async fn read_connect(
     socket: &mut Socket,
     admission: Option<&dyn Admission>,
@@ -144,7 +145,7 @@ async fn read_connect(
     Ok(Request { info, is_bridge: bridge, has_assigned_id })
 }
 
-/// Always returns `None`.
+/// Reports a denial, sends the refusing CONNACK and closes the socket. Always returns `None`.
 async fn refuse(
     broker: &Broker,
     mut socket: Socket,
@@ -161,7 +162,7 @@ async fn refuse(
     None
 }
 
-/// Ends when the client has left without sending anything after its CONNECT.
+/// Completes if the client disconnects without having sent anything after its CONNECT. Otherwise it never completes.
 async fn departure(socket: &mut Socket) {
     if socket.mqtt.has_input() || poll_fn(|cx| socket.poll_read(cx)).await.is_ok() {
         pending().await

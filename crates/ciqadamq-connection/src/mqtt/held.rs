@@ -21,7 +21,7 @@ pub(super) struct Held {
     bytes: usize,
     /// When the first packet may go on. `None` if it has not asked for a turn yet.
     pub(super) turn: Option<Instant>,
-    /// The first packet waits for the end of a memory alarm.
+    /// Whether the first packet waits for the end of a memory alarm.
     awaits_memory: bool,
     /// Why the input has ended. The connection closes after the last packet.
     pub(super) end: Option<Box<Close>>,
@@ -41,7 +41,8 @@ impl Held {
         self.awaits_memory
     }
 
-    /// The size of its messages. Any other packet is the last, because it pauses reading.
+    /// The size of the held PUBLISH packets. A packet of another type can only be the last one, because it pauses
+    /// reading.
     pub(super) fn message_bytes(&self) -> usize {
         let other = self.packets.back().filter(|event| !matches!(event, Event::Publish(_)));
         self.bytes - other.map_or(0, weight)
@@ -52,13 +53,13 @@ impl Held {
         self.turn.is_none_or(|turn| turn <= Instant::now())
     }
 
-    /// Takes a packet, or returns it if it need not wait.
+    /// Holds a packet, or returns it if it need not wait.
     pub(super) fn offer(&mut self, event: Event) -> Option<Event> {
         match &event {
-            // The response to the first copy serves both.
+            // Drop the duplicate, because the response to the held first copy serves both.
             Event::DuplicatePublish(packet_id) if self.has_publish(*packet_id) => {}
             Event::Release { packet_id, .. } if self.has_publish(*packet_id) => self.push_back(event),
-            // The alarm must not keep a consumer out.
+            // A consumer must be able to subscribe during a memory alarm.
             Event::Subscribe { .. } | Event::Unsubscribe { .. } if self.awaits_memory => return Some(event),
             Event::Publish(_) | Event::Subscribe { .. } | Event::Unsubscribe { .. } | Event::Disconnect { .. } => {
                 self.push_back(event);
@@ -68,14 +69,14 @@ impl Held {
         None
     }
 
-    /// Puts a PUBLISH before all others until its turn.
+    /// Holds a PUBLISH ahead of all other packets until its turn.
     pub(super) fn hold(&mut self, event: Event, turn: Instant) {
         self.bytes += weight(&event);
         self.packets.push_front(event);
         self.turn = Some(turn);
     }
 
-    /// The same until the memory alarm ends. The packet asks for its turn after that.
+    /// Holds a PUBLISH ahead of all other packets until the memory alarm ends. The packet then asks for its turn.
     pub(super) fn hold_for_memory(&mut self, event: Event) {
         self.bytes += weight(&event);
         self.packets.push_front(event);
@@ -100,7 +101,8 @@ impl Held {
     }
 }
 
-/// The size of any other packet is not known, so it pauses reading.
+/// The bytes that a packet counts as. Only the size of a PUBLISH is known, so any other packet counts as [`BYTES_MAX`]
+/// and pauses reading.
 fn weight(event: &Event) -> usize {
     let Event::Publish(packet) = event else { return BYTES_MAX };
     let properties = packet.properties.iter().map(|all| {

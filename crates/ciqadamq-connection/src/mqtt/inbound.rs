@@ -68,7 +68,7 @@ impl Client {
         }
     }
 
-    /// `None` if there is no whole packet, or if reading must pause.
+    /// Decodes the next packet. Returns `None` if there is no whole packet, or if reading must pause.
     fn decode_packet(&mut self) -> Flow<Option<Event>> {
         if !self.has_input || !self.may_read() {
             return Ok(None);
@@ -132,7 +132,7 @@ impl Client {
             Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
             Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
             Event::Ping => {
-                // The client is probably idle, and need not keep room for its next message.
+                // A client that pings is probably idle, so free the memory that was kept for its next message.
                 if self.logged.in_flight.is_empty() {
                     self.logged.in_flight.shrink_to_fit();
                 }
@@ -166,7 +166,7 @@ impl Client {
         for (filter, mut options) in filters {
             let filter = with_share_prefix(filter);
             let is_shared = filter.starts_with("$share/");
-            // MQTT-3.8.3-4
+            // A Shared Subscription must not set No Local (MQTT-3.8.3-4).
             if is_shared && options.no_local {
                 return Err(self
                     .violation(Violation { code: code::PROTOCOL_ERROR, reason: "No Local in a Shared Subscription" }));
@@ -203,7 +203,7 @@ impl Client {
                 Ok(request) => match changes.unsubscribe(request).await {
                     Ok(true) => code::SUCCESS,
                     Ok(false) => code::NO_SUBSCRIPTION_EXISTED,
-                    // MQTT 3 has no UNSUBACK that refuses.
+                    // Close the connection, because an MQTT 3 UNSUBACK cannot report a failure.
                     Err(error) => return Err(Close::new(code::UNSPECIFIED_ERROR, error.into())),
                 },
             });

@@ -20,19 +20,20 @@ use crate::replica::failure::Failure;
 const BATCH_BYTES: usize = 128 * 1024;
 /// The usual bytes of a PUBLISH apart from its topic and payload.
 const PUBLISH_OVERHEAD: usize = 16;
-/// Exchanges for which the empty table keeps its memory.
+/// The empty table of messages in flight keeps its memory if its capacity is at most this.
 const IDLE_CAPACITY: usize = 3;
 /// The window may exceed Receive Maximum by this much, which hides the commit time of acknowledgements.
 const WINDOW_SLACK: u16 = 1024;
-/// Well below the number of Packet Identifiers, so that none is reused before the end of its exchange is on disk.
+/// The largest window. It is well below the number of Packet Identifiers, so that none is reused before the end of its
+/// exchange is on disk.
 const WINDOW_MAX: NonZeroU16 = NonZeroU16::new(32_768).unwrap();
 
 /// The connection's progress with the messages in the log.
 #[derive(Default)]
 pub(super) struct Logged {
-    /// The oldest one that waits. Newer direct messages wait behind it.
+    /// The oldest message that waits in the log. Newer direct messages wait behind it.
     next: Option<PayloadId>,
-    /// It is worth asking the log again, although the log has sent no signal.
+    /// Whether to ask the log again, although the log has sent no signal.
     is_due: bool,
     /// The messages that this connection has sent, and whether the client has sent PUBREC. The log has their content.
     pub(super) in_flight: HashMap<NonZeroU16, bool>,
@@ -40,15 +41,15 @@ pub(super) struct Logged {
 
 enum Next {
     Direct(Outbound),
-    /// The Packet Identifier and the DUP flag.
+    /// A message from the log, with its Packet Identifier and DUP flag.
     Logged(Option<NonZeroU16>, bool),
 }
 
-/// An exchange that has ended.
+/// A QoS 1 or 2 exchange that has ended.
 struct Settled {
     /// Whether the client had sent PUBREC. `None` if this connection has not sent the message.
     was_received: Option<bool>,
-    /// `None` if no hook needs it, or if the exchange is unknown.
+    /// The message. `None` if no hook needs it, or if the exchange is unknown.
     message: Option<Acknowledged>,
 }
 
@@ -57,11 +58,11 @@ enum Acknowledged {
     Logged(Stored),
 }
 
-/// What is left of a batch.
+/// The bytes that a batch may still take.
 struct Budget {
-    /// By the size of messages in their queue.
+    /// Counted by the size that messages have in their queue.
     queued: usize,
-    /// By their approximate size on the link.
+    /// Counted by the approximate size of messages on the wire.
     encoded: usize,
 }
 
@@ -81,7 +82,7 @@ impl Budget {
 }
 
 impl Logged {
-    /// The connection may have room again for a message that waits in the log.
+    /// Notes that the connection may have room again for a message that waits in the log.
     pub(super) fn resume(&mut self) {
         self.is_due |= self.next.is_some();
     }
@@ -150,7 +151,8 @@ impl Client {
         Ok(())
     }
 
-    /// PUBACK, PUBCOMP, or a PUBREC that refuses the message. A refusal counts as no delivery.
+    /// Handles a PUBACK, a PUBCOMP, or a PUBREC that refuses the message. A refused message does not count as
+    /// delivered.
     pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) {
         self.logged.resume();
         let Settled { was_received, message } = if is_logged(packet_id) {
@@ -172,7 +174,7 @@ impl Client {
         self.hooks.message_acked(from, &publish).await;
     }
 
-    /// An earlier connection may have sent the message.
+    /// Settles a message in the log. An earlier connection may have sent the message.
     fn settle_logged(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) -> Settled {
         let replica = self.broker.replica();
         let has_hook = !self.broker.env().unused_hooks().delivery;
@@ -194,7 +196,8 @@ impl Client {
         Settled { was_received, message: in_log.flatten().map(Acknowledged::Logged) }
     }
 
-    /// PUBREC. After PUBREL the client forgets the message, so the log yields the PUBREL only after the commit.
+    /// Handles a PUBREC. The client forgets the message once it gets PUBREL, so the log yields the PUBREL only after
+    /// the PUBREC is committed.
     pub(super) fn on_received(&mut self, packet_id: NonZeroU16) {
         let mark =
             |is_received: Option<&mut bool>| is_received.map(|is_received| !std::mem::replace(is_received, true));
@@ -203,7 +206,8 @@ impl Client {
             let is_known = replica
                 .with_outbox(&self.session.mailbox, |outbox| outbox.is_some_and(|outbox| outbox.received(packet_id)));
             replica.hurry();
-            // The exchange of a superseded connection goes on elsewhere. A PUBREL from here would end it too early.
+            // If this connection is superseded, its successor continues the exchange. A PUBREL from here would end the
+            // exchange too early.
             (mark(self.logged.in_flight.get_mut(&packet_id)), is_known || self.session.mailbox.is_superseded())
         } else {
             let is_new = self
@@ -227,7 +231,7 @@ impl Client {
 
     fn budget(&self, batch_bytes: usize) -> Budget {
         let encoded = match self.pacer.room() {
-            // Only QoS 0 messages can be sent.
+            // The pacer has no room, so only QoS 0 messages can be sent, and it does not limit those.
             0 => batch_bytes,
             room => batch_bytes.min(room),
         };
@@ -256,7 +260,7 @@ impl Client {
         })
     }
 
-    /// The next messages of both kinds, oldest first.
+    /// The next direct and logged messages, oldest first.
     async fn take_merged(&mut self, budget: Budget) -> Flow<Vec<Outbound>> {
         let (order, stored) = self.merge(budget);
         Ok(arrange(order, self.load(&stored).await?))
@@ -272,7 +276,8 @@ impl Client {
         }
     }
 
-    /// Loads messages one by one after `failure`, unless another node has a copy. The log drops those that are damaged.
+    /// Loads messages one by one after a batch has failed, and skips the unreadable ones. The log drops those that are
+    /// damaged. This fails instead if the failure may be temporary, or if another node has a copy.
     async fn load_readable(&self, stored: &[Stored], failure: Failure) -> Flow<Vec<Option<Delivery>>> {
         error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
         if failure.can_pass() || !self.broker.replica().log.has_only_copy() {
@@ -288,7 +293,8 @@ impl Client {
         Ok(loaded)
     }
 
-    /// Also writes the PUBRELs that are due.
+    /// Takes the next direct and logged messages, and returns their order and the logged ones. Also writes the PUBRELs
+    /// that are due.
     fn merge(&mut self, mut budget: Budget) -> (Vec<Next>, Vec<Stored>) {
         let has_room = self.pacer.room() > 0;
         let mut window = self.window();
@@ -343,7 +349,7 @@ impl Client {
         if waits_for_memory {
             broker.env().memory().signal_when_there_is_room(&session.mailbox);
         } else if logged.next.is_some() && window.quota > 0 && !logged.is_due {
-            // Only the window holds the next message back.
+            // Only the session's window in the log holds the next message back, so commit the acknowledgements now.
             broker.replica().hurry();
         }
         (order, stored)
@@ -382,7 +388,7 @@ fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>)
     batch.collect()
 }
 
-/// Asks the log only if there is a limit.
+/// Whether a message in the log is larger than `bytes_max`. The log is asked only if there is a limit.
 fn exceeds(log: &SessionLog, id: PayloadId, bytes_max: u32) -> bool {
     bytes_max < u32::MAX && log.payload(id).is_some_and(|payload| payload.size() > bytes_max as usize)
 }

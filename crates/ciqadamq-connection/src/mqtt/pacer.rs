@@ -1,11 +1,11 @@
 //! Limits the QoS 1 and 2 bytes on their way to the client to what it receives in about a second. No I/O and no clock.
 //!
-//! A response such as PUBACK waits behind all of them, also if they are in a proxy's buffer, where the socket cannot see
-//! them. Only the client's acknowledgements show how fast they arrive.
+//! A response such as PUBACK waits behind all of those bytes, even if they are in a proxy's buffer, where the socket
+//! cannot see them. Only the client's acknowledgements show how fast they arrive.
 //!
 //! The limit is the number of bytes that were acknowledged in one *round*: a second, plus 1.5 times the time that an
 //! acknowledgement takes on an empty link. It doubles with each round trip while the link keeps up, as TCP's window
-//! does. A client may also hold its acknowledgements back, so the limit opens when none comes.
+//! does. A client may also hold its acknowledgements back, so the limit is raised if none arrives.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -20,14 +20,16 @@ const FIRST_ESTIMATE: usize = 16 * 1024;
 const LATENCY_MAX: Millis = 30_000;
 /// After this many rounds at the limit, sending pauses until the link is empty, to measure its latency again.
 const ROUNDS_BETWEEN_PROBES: u8 = 8;
-/// The silence after which the limit opens, and the time between its further steps.
+/// The time without an acknowledgement after which the limit is raised, and the time between further raises.
 const PATIENCE: Millis = 1000;
-/// The same for a client that has acknowledged before. Its silence is more likely a gap in the link.
+/// The first such wait for a client that has acknowledged before. It is longer, because that client's silence is more
+/// likely an outage of the link.
 const PATIENCE_WITH_HISTORY: Millis = 4000;
-/// A large message gets the time to arrive at this rate, in bytes per millisecond, up to [`TRANSFER_MAX`].
+/// The wait is extended by the time that the oldest message needs at this rate, in bytes per millisecond, but by at
+/// most [`TRANSFER_MAX`].
 const SLOW_RATE: Millis = 8;
 const TRANSFER_MAX: Millis = 10_000;
-/// Entries for which the empty queue keeps its memory.
+/// The capacity that the queue keeps when it is empty.
 const IDLE_CAPACITY: usize = 8;
 
 #[derive(Default)]
@@ -40,10 +42,10 @@ pub(super) struct Pacer {
     round: Round,
     /// The bytes that arrive in a round. `None` before the first acknowledgement.
     estimate: Option<usize>,
-    /// Allowed in addition until the next acknowledgement.
+    /// The bytes that [`Self::widen`] has allowed beyond the limit, until the next acknowledgement.
     extra: usize,
     latency: Millis,
-    /// The oldest message was sent on an empty link, at the time `silent_since`.
+    /// Whether the oldest message was sent on an empty link, at `silent_since`, so that it measures the latency.
     is_probing: bool,
     rounds_at_limit: u8,
     silent_since: Millis,
@@ -78,7 +80,7 @@ impl Pacer {
         self.bytes_in_transit += bytes;
     }
 
-    /// Takes the first acknowledgement of a message: PUBACK or PUBREC.
+    /// Records the first acknowledgement of a message: PUBACK or PUBREC.
     pub(super) fn acknowledged(&mut self, packet_id: NonZeroU16, now: Millis) {
         if self.overtaken.remove(&packet_id) {
             return;

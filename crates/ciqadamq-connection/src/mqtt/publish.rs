@@ -75,7 +75,8 @@ impl Client {
         Ok(())
     }
 
-    /// Forgets a QoS 2 message of the client.
+    /// Handles a PUBREL for a persistent session: makes the log forget the Packet Identifier of the client's QoS 2
+    /// message.
     pub(super) async fn release_inbound(&self, packet_id: NonZeroU16) -> Result<Commit, Failure> {
         self.broker.replica().request(self.session.connection, Request::Release(packet_id), Flush::Now).await
     }
@@ -87,19 +88,22 @@ impl Client {
         ack: Option<Ack>,
         failure: &Failure,
     ) -> Flow<Response> {
-        // Without a Reason Code the client would take the message for stored. So it would from the response to a repeat.
+        // Disconnect unless the client will see a Reason Code, because it would otherwise assume that the message was
+        // stored. The same holds if a repeat of the message is already waiting for its own response.
         let disconnect = !self.is_v5
             || self.session.mailbox.is_superseded()
             || ack.is_none_or(|ack| self.waiting_code(ack.packet_id).is_some());
         self.refuse(message, ack, Refused { disconnect, ..Refused::unstored(failure) }).await
     }
 
-    /// Comes before the hooks, so that no bridge takes a message that the client will send again.
+    /// Refuses a message because the node has no lease. This runs before the hooks, so that no bridge forwards a
+    /// message that the client will send again.
     async fn refuse_without_lease(&mut self, publish: Publish, ack: Option<Ack>) -> Flow {
         let message = Message::new(From::from_custom(self.engine.id.clone()), publish);
         self.broker.env().report_unstored(&message, &Failure::NoQuorum);
         if message.publish.dup {
-            // Its first copy may be in the log, so the client must get no verdict.
+            // The first copy of this message may be in the log, so close the connection and neither accept nor refuse
+            // it.
             return Err(Failure::NoQuorum.into());
         }
         let response = self.refuse_unstored(&message, ack, &Failure::NoQuorum).await?;
@@ -107,12 +111,13 @@ impl Client {
         Ok(())
     }
 
-    /// From any other login than a superuser's, the property of a list is an ordinary one.
+    /// Removes the list of userids from a superuser's message, and returns it. For any other login, the list's User
+    /// Property is an ordinary one.
     fn take_list(&self, publish: &mut Publish) -> Result<Option<UserList>, Refused> {
         if !self.is_superuser && !self.principal.as_ref().is_some_and(|principal| principal.subject().superuser) {
             return Ok(None);
         }
-        // Only an acknowledgement or a DISCONNECT can tell the backend.
+        // QoS 0 has no acknowledgement, so only a DISCONNECT can tell the backend that its list is invalid.
         let disconnect = publish.qos == QoS::AtMostOnce;
         let list = self.broker.publisher().take_list(publish, None);
         list.map_err(|fault| Refused { disconnect, ..Refused::list(fault) })
@@ -126,7 +131,8 @@ impl Client {
     ) -> Result<Staged, Failure> {
         let replica = self.broker.replica();
         let publish = &message.publish;
-        // The protocol machine detects repeats on one connection. A persistent session remembers them too.
+        // The protocol machine detects repeats on one connection. A persistent session must also detect them across
+        // connections.
         let exchange = ack.filter(|ack| ack.qos == QoS::ExactlyOnce && self.session.is_persistent);
         let inbound =
             exchange.map(|ack| Inbound { packet_id: ack.packet_id, fingerprint: (fingerprint(publish) >> 32) as u32 });
@@ -134,7 +140,7 @@ impl Client {
             replica.read(|state| self.session.logged(state).is_some_and(|session| session.has_unreleased(inbound)))
         });
         let commit = if is_repeat {
-            // The first copy may be in memory only.
+            // If the disk has failed, the first copy may be in memory only, and the repeat must not be acknowledged.
             replica.check_disk().map(|()| None)
         } else if publish.delay_interval.is_some() {
             Box::pin(self.delay(message, inbound)).await
@@ -156,14 +162,15 @@ impl Client {
         }
     }
 
-    /// Applies the user's limits, and rmqtt-delayed's on the number of all delayed messages.
+    /// Applies the user's limits on delayed messages, and rmqtt-delayed's limit on the number of all of them.
     async fn limit_delay(&mut self, publish: &mut Publish) -> Flow<Result<(), Refused>> {
         let delays = self.broker.delays().clone();
         let user = self.principal.as_ref().filter(|principal| !principal.subject().superuser);
         if let Some(user) = user.filter(|_| !self.is_superuser)
             && let Err(refused) = delays.check_user(user, publish)
         {
-            // Without a Reason Code the client would take the message for stored.
+            // MQTT 3 has no Reason Code, so the client would assume that the message was stored unless it is
+            // disconnected.
             return Ok(Err(Refused { disconnect: !self.is_v5, ..refused }));
         }
         if !delays.logs(publish) || delays.verdict(self.pipeline.len()).await == Verdict::Delay {
@@ -179,7 +186,8 @@ impl Client {
         Ok(Ok(()))
     }
 
-    /// Before cluster version 3, rmqtt-delayed keeps the message, and the log records only its exchange.
+    /// Stores a delayed message in the log. Before cluster version 3, rmqtt-delayed keeps the message, and the log
+    /// records only its QoS 2 exchange.
     async fn delay(&self, message: &Message, inbound: Option<Inbound>) -> Result<Option<Commit>, Failure> {
         if self.broker.delays().logs(&message.publish) {
             return self.broker.delays().propose(message, Some((self.session.connection, inbound))).await.map(Some);

@@ -15,7 +15,7 @@ pub(super) enum Response {
     /// PUBCOMP, and whether the identifier was known.
     Complete(NonZeroU16, bool),
     Pong,
-    /// A QoS 0 message.
+    /// No response, as for a QoS 0 message.
     None,
 }
 

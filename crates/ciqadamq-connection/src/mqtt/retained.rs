@@ -8,7 +8,7 @@ use crate::delivery::retained::PageLimit;
 use crate::replica::content::Stored;
 
 impl Client {
-    /// Does nothing unless a cursor is first in the queue.
+    /// Reads one page of Retained Messages into the mailbox. Does nothing unless a cursor is first in the queue.
     pub(super) async fn read_retained(&mut self, page_bytes: usize) -> Flow {
         let window = self.window();
         let Some(mut cursor) = self.session.mailbox.with(|state| state.queue.take_cursor(window)) else {

@@ -18,7 +18,7 @@ use crate::replica::SKEW_TOLERATED;
 pub(super) struct Clock {
     /// The log time.
     now: Millis,
-    /// How far the wall clock is ahead of it. `None` if no hook needs the wall clock.
+    /// How far the wall clock is ahead of the log time. `None` if no hook needs the wall clock.
     skew: Option<Millis>,
 }
 
@@ -65,7 +65,8 @@ impl Client {
         Ok(())
     }
 
-    /// rmqtt and its plugins compare a message's date with the wall clock, so they are shown the date on that clock.
+    /// Fires MessageExpiryCheck. rmqtt and its plugins compare a message's creation time with the wall clock, so that
+    /// time is shifted by `skew` during the call.
     async fn check_expiry(&self, from: &From, publish: &mut Publish, skew: Millis) -> MessageExpiryCheckResult {
         let created = publish.create_time;
         publish.create_time = created.map(|time| time.saturating_add(skew));
@@ -124,14 +125,14 @@ fn expiry(
     expiry_max: Duration,
     now: Millis,
 ) -> Result<Expiry, Dropped> {
-    // A QoS 2 exchange that has begun is completed (MQTT-4.3.3-7).
+    // A QoS 2 exchange that has begun must be completed, even if the message has expired (MQTT-4.3.3-7).
     let has_begun = *dup && delivery.qos == QoS::ExactlyOnce;
     if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
         return Err(DropCause::Other(Reason::MessageExpiration).into());
     }
     let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
     Ok(match delivery.message.expiry_interval() {
-        // A Retained Message is true for as long as its publisher says.
+        // A Retained Message stays valid for as long as its publisher says, so the node's limit does not shorten it.
         Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
         Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
             let cut = own.get() - seconds(expiry_max);

@@ -39,7 +39,7 @@ pub(super) struct Socket {
 
 struct Stall {
     since: Instant,
-    /// The length of the kernel's send queue at that time.
+    /// The length of the kernel's send queue when the stall began.
     unsent_bytes: Option<usize>,
 }
 
@@ -84,7 +84,7 @@ impl Socket {
         if bytes > 0
             && let Some(limit) = self.batching.end(bytes)
         {
-            // Without the limit, responses only wait longer.
+            // A failure is harmless: without the limit, responses only wait longer.
             self.stream.limit_unsent_bytes(limit).ok();
         }
     }
@@ -104,7 +104,7 @@ impl Socket {
         })
     }
 
-    /// Whether input has arrived of which the runtime does not know yet.
+    /// Whether the kernel has input that tokio may not have reported yet.
     pub(super) fn has_unread_input(&self) -> bool {
         self.stream.unread_bytes().is_some_and(|bytes| bytes > 0)
     }
@@ -133,7 +133,7 @@ impl Socket {
         if self.stall.take().is_some() {
             self.is_broken = true;
             self.mqtt.consume(self.mqtt.output().len());
-            // Without the reset, the kernel only frees its queue later.
+            // A failure is harmless: without the reset, the kernel only frees its queue later.
             self.stream.reset_on_drop().ok();
         }
     }
@@ -150,7 +150,7 @@ impl Socket {
         self.stall.as_ref().filter(|_| !timeout.is_zero()).map(|stall| stall.since + timeout)
     }
 
-    /// The client has acknowledged a message, so it is reading.
+    /// Restarts the stall's clock. Call it when the client acknowledges a message, which shows that it is reading.
     pub(super) fn note_progress(&mut self) {
         if let Some(stall) = &mut self.stall {
             stall.since = Instant::now();

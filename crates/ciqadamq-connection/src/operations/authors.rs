@@ -1,4 +1,4 @@
-//! Says who changes a queue or an exchange, where the log cannot tell that from a session.
+//! Determines the user who changes a queue or an exchange, where the log cannot tell that from a session.
 
 use ciqadamq_core::QueueRequest;
 use ciqadamq_session_state::{Author, Creator, Feature};

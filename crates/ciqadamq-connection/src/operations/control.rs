@@ -35,7 +35,7 @@ impl Connections {
 #[async_trait]
 impl SessionControl for Connections {
     async fn list(&self, query: &SessionQuery) -> Vec<SessionInfo> {
-        // This interface cannot say that a short page has a successor.
+        // The visits are not limited, because this interface cannot say that more sessions follow a short page.
         let page = self.search(Search { query, online: None, visits_max: usize::MAX }).await;
         page.items.into_iter().map(|session| session.info).collect()
     }
@@ -108,7 +108,7 @@ impl SessionOwners for Connections {
             .until(DISCONNECT_GRACE, || replica.read(|state| !state.session(client_id).is_some_and(may_end)))
             .await
         {
-            // Its detach may be on its way through a slow log. If this fails, the owner stays.
+            // The detach may still be on its way through a slow log. If catching up fails, the session keeps its owner.
             drop(timeout(CALL_WAIT, replica.catch_up()).await);
         }
     }

@@ -96,7 +96,7 @@ pub(crate) async fn change(
         _ if *name == ExchangeName::Default => {
             return Err(QueueError::Denied("the default exchange cannot be changed".into()));
         }
-        // These need no log, so they work under every cluster version.
+        // Declaring a built-in exchange needs no log entry, so it works under every cluster version.
         (ExchangeRequest::Declare(wanted), Some(existing)) => {
             return existing.difference(wanted).map_or(Ok(()), |field| Err(QueueError::ExchangeDiffers(field)));
         }
@@ -114,7 +114,7 @@ pub(crate) async fn change(
     let outcome = match commit.await.map_err(unavailable)?.done().await {
         Ok(committed) => {
             committed.durable().map_err(unavailable)?;
-            // A publisher's node looks for exchanges and bindings in its own replica.
+            // Wait for every node, because a publisher's node looks for exchanges and bindings in its own replica.
             replica.reach_everywhere(committed.index).await.map_err(unavailable)?;
             Ok(committed.reply)
         }

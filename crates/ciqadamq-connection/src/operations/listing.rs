@@ -7,7 +7,8 @@ use crate::env::AMQP_LISTENER;
 use crate::replica::Replica;
 use crate::sessions::view::View;
 
-/// An owner's sessions are sorted under the replica's lock. With more than this, a scan finds them instead.
+/// The most sessions of one owner that are sorted under the replica's lock. If the owner has more, a scan finds them
+/// instead.
 const SORTED_MAX: usize = 2000;
 /// The most sessions or topics that one page of the REST API looks at.
 pub(crate) const VISITS_MAX: usize = 50_000;
@@ -25,12 +26,12 @@ impl Search<'_> {
             Some(found) => Page::new(found, None),
             None => self.scan(replica).await,
         };
-        // One more than the limit shows that there is a further page.
+        // The search takes one session more than the limit, to find out whether there is a further page.
         if page.items.len() > self.query.limit {
             page.items.truncate(self.query.limit);
             page.next = page.items.last().map(|last| last.info.clientid.clone());
         }
-        // A session alone does not know the broadcasts that wait for it.
+        // Recount the queued messages with the state, because a session's own count leaves out the waiting broadcasts.
         for SessionDetails { info, .. } in &mut page.items {
             let queued = replica.read(|state| Some(state.queued(state.session(&info.clientid)?)));
             info.queued = queued.unwrap_or(info.queued);

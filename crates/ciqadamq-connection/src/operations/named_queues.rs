@@ -87,7 +87,7 @@ async fn change(
     complete(replica, name, &request, commit).await
 }
 
-/// Checks a request, and returns it as the cluster version in force takes it.
+/// Checks a request, and converts it to a form that the current cluster version supports.
 pub(crate) fn within_version(replica: &Replica, request: QueueRequest) -> Result<QueueRequest, QueueError> {
     if let Some(binding) = request.binding() {
         binding.validate()?;
@@ -124,7 +124,7 @@ pub(crate) async fn complete(
     let outcome = match commit.done().await {
         Ok(committed) if is_change(request) => {
             committed.durable().map_err(unavailable)?;
-            // A publisher's node looks for bindings in its own replica.
+            // Wait for every node, because a publisher's node looks for bindings in its own replica.
             replica.reach_everywhere(committed.index).await.map_err(unavailable)?;
             Ok(committed.reply)
         }

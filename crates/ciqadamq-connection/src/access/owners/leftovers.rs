@@ -12,7 +12,7 @@ use crate::replica::Flush;
 use crate::replica::failure::Failure;
 
 impl Owners {
-    /// Has the users checked that own retained or delayed messages.
+    /// Schedules a check of each user that owns retained or delayed messages.
     pub(super) async fn recheck_owners_of_messages(&self) {
         let retaining = |state: &State, after: &str| -> Vec<Box<str>> {
             let names = state.retained_by_user().range::<str, _>((Excluded(after), Unbounded));

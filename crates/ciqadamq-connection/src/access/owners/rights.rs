@@ -14,7 +14,8 @@ const NO_CLIENT_ID: &str = "{client_id}";
 impl Owners {
     /// Removes the subscriptions that an offline session may no longer have.
     ///
-    /// A user without topic permissions may be between two changes. Its session keeps them, and causes no events.
+    /// A user without topic permissions may be about to get new ones. Its session is therefore suspended instead: it
+    /// keeps its subscriptions, and causes no events.
     pub(super) async fn apply_rights(&self, client_id: &str) -> Result<(), Failure> {
         let replica = self.sessions.replica();
         let found = replica.read(|state| {
@@ -27,7 +28,7 @@ impl Owners {
             (who, Standing::Valid) => (who, false),
             (who, Standing::Kept) => {
                 let lacks_row = kept::lacks_topic_row(&who);
-                // Without a principal, the user's record decides.
+                // Without a principal, `may_keep` takes the rights from the user's record in the directory.
                 (Identity { principal: None, ..who }, lacks_row)
             }
             (_, Standing::Revoked | Standing::Unknown) => return Ok(()),
@@ -51,7 +52,7 @@ impl Owners {
         }
     }
 
-    /// Waits until this node has every change of the users that was acknowledged.
+    /// Waits until this node has applied every acknowledged change to the user directory.
     pub(crate) async fn catch_up_with_users(&self) -> Result<(), Failure> {
         let Some(directory) = &self.directory else { return Ok(()) };
         directory.up_to_date().await.map_err(Failure::other)
@@ -59,8 +60,9 @@ impl Owners {
 
     /// Whether a dead letter may enter the MQTT exchange with `key`.
     ///
-    /// If it has come from there with `read_key`, its queue's creator must be able to read that too. The creator could
-    /// otherwise send other users' messages to a topic of its own.
+    /// If the message came from the MQTT exchange, `read_key` is the key that it had there, and the creator of its
+    /// queue must be allowed to read that key too. The creator could otherwise send other users' messages to a topic of
+    /// its own.
     pub(crate) fn may_dead_letter(
         &self,
         creator: &Creator,
@@ -70,8 +72,8 @@ impl Owners {
         if key.starts_with('$') {
             return Ok(false);
         }
-        let has_reserved_origin: bool = read_key.is_some_and(|key| key.starts_with('$'));
-        let has_acl: bool = self.env.accounts().has_acl();
+        let has_reserved_origin = read_key.is_some_and(|key| key.starts_with('$'));
+        let has_acl = self.env.accounts().has_acl();
         let (admission, user) = match (creator, self.admission().zip(self.directory.as_ref())) {
             (Creator::Administrator, _) => return Ok(true),
             (Creator::User(name), Some((admission, directory))) => {
@@ -84,7 +86,7 @@ impl Owners {
             return Ok(true);
         }
         let subject = Subject::of(&user, NO_CLIENT_ID);
-        let may_use_keys: bool = match user.permissions() {
+        let may_use_keys = match user.permissions() {
             _ if !has_acl => true,
             Some(own) => {
                 own.write_to(&subject, &ExchangeName::Mqtt, key).allowed
@@ -109,7 +111,7 @@ impl Owners {
         }
         let user = directory.account(&owner.username).map_err(Failure::other)?;
         let user = user.filter(|user| user.superuser || !names_event(topic));
-        // The service was asked when the message was accepted.
+        // A service user's HTTP service already allowed the message when the broker accepted it.
         let is_service_user = || self.judge(client_id, owner).0.principal.is_some_and(|who| who.service().is_some());
         let user = user.filter(|user| !user.disabled);
         Ok(user.is_some_and(|user| admission.may_publish_as(&user, client_id, topic) || is_service_user()))

@@ -6,9 +6,9 @@ use crate::delivery::retained::Cursor;
 
 #[derive(Default)]
 pub(super) struct Cursors {
-    /// Each with the number of messages between it and the previous cursor, or the front of the queue.
+    /// Each cursor, with its gap: the number of messages between it and the previous cursor or the front of the queue.
     all: VecDeque<(usize, Cursor)>,
-    /// The sum of those numbers.
+    /// The sum of all gaps.
     last_position: usize,
     bytes: usize,
 }
@@ -32,7 +32,7 @@ impl Cursors {
         self.all.front().filter(|(gap, _)| *gap == 0).map(|(_, cursor)| cursor)
     }
 
-    /// `position` is at least [`Self::last_position`].
+    /// Appends a cursor. `position` must be at least [`Self::last_position`].
     pub(super) fn push(&mut self, position: usize, cursor: Cursor) {
         self.bytes += cursor.memory_bytes();
         self.all.push_back((position - self.last_position, cursor));

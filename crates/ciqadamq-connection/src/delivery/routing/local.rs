@@ -16,7 +16,8 @@ type Subscribers = Vec<(Arc<Mailbox>, Delivery)>;
 /// Turns the subscriptions that match one message into deliveries.
 struct Search<'a> {
     table: &'a Table,
-    /// A route names a Client Identifier, which may change hands meanwhile. Sessions from this number on are left out.
+    /// Only sessions with a lower serial number get the message. A route names a Client Identifier, and a newer session
+    /// may take that identifier during the search.
     horizon: u64,
     template: Delivery,
 }
@@ -33,9 +34,10 @@ impl Routing {
         }
     }
 
-    /// `None` unless the topic is known to match at most one filter, so that no subscriptions must be merged.
+    /// Finds the subscribers through the filter cache. Returns `None` unless the topic is known to match at most one
+    /// filter, in which case no subscriptions need merging.
     ///
-    /// The cache knows a topic with a `$` level only in its escaped form, so such a topic is always searched for.
+    /// The cache knows a topic with a `$` level only in its escaped form, so such a topic always needs a full search.
     fn cached_subscribers(&self, search: &Search<'_>) -> Option<Subscribers> {
         let mut found = Some(Vec::new());
         let mut visit = |filter: &str| found = self.subscribers_of(filter, search);
@@ -43,7 +45,7 @@ impl Routing {
         found.filter(|_| is_known)
     }
 
-    /// `None` if the filter is gone, or if the router must choose a member of a group.
+    /// The subscribers of one filter. `None` if the filter is gone, or if the router must choose a member of a group.
     fn subscribers_of(&self, filter: &str, search: &Search<'_>) -> Option<Subscribers> {
         let relations = self.router.relations().get(filter)?;
         let node = self.env.scx().node.id();

@@ -42,13 +42,13 @@ impl SessionEntry {
             .read(|state| state.session(&self.id.client_id).map(|session| View::with_broadcasts(state, session)))
     }
 
-    /// Answers a plugin's requests until it drops the sender or the session changes hands.
+    /// Answers a plugin's requests until the plugin drops the sender or another connection takes the session.
     ///
     /// Sending a response fails only if the plugin no longer waits for it.
     async fn answer(mut self, id: Id, mut requests: Rx) {
         while let Some(request) = requests.next().await.filter(|_| self.view().is_some_and(|view| view.id() == id)) {
             match request {
-                // The failure is logged.
+                // `publish` has already logged a failure.
                 Request::Forward(from, publish) => drop(self.publish(from, publish).await),
                 Request::Closed(reason) => {
                     self.local().inspect(|session| session.mailbox.request_close(Close::by_plugin(reason)));
@@ -127,7 +127,8 @@ impl Entry for SessionEntry {
 
     fn session(&self) -> Option<EngineSession> {
         if let Some(session) = self.local() {
-            // Automatic subscription asks for the session at every CONNECT, and does not read the lengths.
+            // Skip updating the queue lengths while a subscription is being made. Automatic subscription asks for the
+            // session at every CONNECT, and does not read them.
             if session.mailbox.with(|state| state.subscribing == 0) {
                 mirror::fill(&session, self.parts.sessions.counts(&session));
             }

@@ -1,4 +1,4 @@
-//! A router that takes `$` in any level.
+//! A router that accepts `$` in any level.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,8 @@ use rmqtt::utils::Counter;
 
 use super::{escape, escape_name, unescape};
 
-/// The keys of [`Router::relations`] and the two `list_` methods show the escaped filters.
+/// Escapes topics and filters for the wrapped router, and unescapes its results. The keys of [`Router::relations`] and
+/// the two `list_` methods still show the escaped filters.
 pub(crate) struct EscapingRouter(pub(crate) Box<dyn Router>);
 
 #[async_trait]
@@ -29,7 +30,7 @@ impl Router for EscapingRouter {
     async fn matches(&self, id: Id, topic: &TopicName) -> Result<SubRelationsMap> {
         let topic = escape_name(topic);
         let mut nodes = self.0.matches(id, &topic).await?;
-        // Only such a topic matches an escaped filter.
+        // Only an escaped topic can match an escaped filter.
         if matches!(topic, Cow::Owned(_)) {
             nodes.values_mut().flatten().for_each(|(filter, ..)| unescape(filter));
         }

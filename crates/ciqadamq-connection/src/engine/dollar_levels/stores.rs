@@ -27,7 +27,7 @@ pub(crate) async fn wrap_stores(scx: &ServerContext) {
     }
 }
 
-/// Only the keys are escaped. Each message keeps its real topic.
+/// Wraps the store of Retained Messages. Only the keys are escaped, and each message keeps its real topic.
 struct Retainer(Box<dyn RetainStorage>);
 
 #[async_trait]
@@ -137,7 +137,7 @@ impl MessageManager for Archive {
     }
 }
 
-/// The store compares the filter of a group with the one that `get` is given.
+/// Escapes the filters of groups, because the store compares them with the escaped filter that `get` passes.
 fn escaped(mut recipients: ForwardedRecipients) -> ForwardedRecipients {
     for (filter, _) in recipients.iter_mut().filter_map(|(_, group)| group.as_mut()) {
         *filter = escape_name(filter).into_owned();

@@ -1,4 +1,4 @@
-//! The hooks. Each comes just before its plugin's.
+//! The hooks that apply the topic rules. Each runs just before the hook of the plugin whose rules it applies.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ pub(crate) async fn add_hooks(env: &Env) {
 #[derive(Clone)]
 enum Rules {
     File(Arc<FileAcl>),
-    /// In the credential of each login.
+    /// The rules are a list in the credential of each login.
     List {
         scx: ServerContext,
         plugin: &'static str,
@@ -75,7 +75,7 @@ impl Handler for Rules {
             Parameter::ClientSubscribeCheckAcl(session, subscribe) => (session, Request::Subscribe(subscribe)),
             _ => return (true, acc),
         };
-        // Each plugin upholds an earlier refusal.
+        // The official plugins never overturn an earlier refusal, so this hook does not either.
         if is_refusal(&acc) {
             return (true, acc);
         }
@@ -91,7 +91,8 @@ impl Handler for Rules {
 async fn decide_by_file(acl: &FileAcl, session: &Session, request: Request<'_>) -> Option<HookResult> {
     let rules = acl.rules().await?;
     let is_allowed = rules.allows(&Client::of(session).await, request.action(), request.topic());
-    // The plugin's own Reason Code is the first, and clients have had the second for the filters that it cannot parse.
+    // Keep the Reason Codes that clients already see: the plugin refuses with Unspecified Error, and a filter that it
+    // cannot parse has always been refused with Not Authorized.
     let code = match has_dollar_level(request.topic()) {
         false => SubscribeAckReason::UnspecifiedError,
         true => SubscribeAckReason::NotAuthorized,
@@ -114,7 +115,7 @@ async fn decide_by_list(
     }
     let is_allowed = match lists::decide(login, &session.id, request) {
         Some(is_allowed) => is_allowed,
-        // No rule applies, but the plugin would take one for a match.
+        // No rule applies, but the plugin would wrongly find a match, so the request must not reach it.
         None if request.matches_in_plugin(login).await => false,
         None => return None,
     };

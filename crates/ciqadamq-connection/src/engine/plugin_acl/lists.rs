@@ -36,7 +36,8 @@ fn fits(rule: &Rule, request: Request<'_>) -> bool {
 }
 
 fn covers(rule: &Rule, id: &Id, topic: &str) -> bool {
-    // The plugin has filled in its placeholders already, so these wildcards may be the client's own.
+    // The plugin has already filled in its placeholders, so a wildcard in the rule may come from the client's own name
+    // or id.
     let is_widened = |text: &str| is_allow(rule) && wild_names(id).any(|name| text.contains(name));
     match (&rule.topic.eq_topic_filter, rule.topic.topic_filter.as_ref().map(ToString::to_string)) {
         (Some(exact), _) => !is_widened(exact) && applies_exactly(exact, is_allow(rule), topic),

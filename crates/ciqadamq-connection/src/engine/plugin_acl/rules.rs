@@ -14,7 +14,7 @@ const CLIENT_ID: &str = "%c";
 /// The settings of the plugin.
 pub(super) struct Rules {
     all: Vec<Rule>,
-    /// `disconnect_if_pub_rejected`
+    /// The plugin's setting `disconnect_if_pub_rejected`.
     pub(super) disconnects: bool,
 }
 
@@ -43,7 +43,7 @@ struct Who {
 
 struct Pattern {
     text: String,
-    /// It was written as `{ eq = TEXT }`.
+    /// Whether the pattern was written as `{ eq = TEXT }`.
     is_exact: bool,
 }
 
@@ -126,14 +126,15 @@ impl Pattern {
         if self.is_exact { applies_exactly(&text, is_allow, topic) } else { applies(&text, is_allow, topic) }
     }
 
-    /// Whether a value would reach beyond one level of the client's own, or into the broker's topics.
+    /// Whether filling in `value` would widen the pattern. That is so if the value is not exactly one plain level, or
+    /// if it would start the topic with `$`.
     fn is_widened_by(&self, placeholder: &str, value: &str) -> bool {
         let is_one_level = !value.is_empty() && !value.contains(['/', '+', '#']);
         let is_reserved = self.text.starts_with(placeholder) && value.starts_with('$');
         is_reserved || !is_one_level && self.text.contains(placeholder)
     }
 
-    /// A placeholder inside a value stays as it is.
+    /// Replaces `%u` and `%c`. A placeholder inside a user name or client id is not replaced.
     fn fill(&self, username: &str, client_id: &str) -> Cow<'_, str> {
         if !self.text.contains('%') {
             return self.text.as_str().into();

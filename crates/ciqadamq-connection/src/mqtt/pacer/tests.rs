@@ -20,7 +20,7 @@ struct Link {
     arrived: VecDeque<(NonZeroU16, Millis)>,
 }
 
-/// What a stretch of time has shown.
+/// The measurements of one simulated run.
 struct Outcome {
     /// The longest time that a response would have waited in the buffer.
     delay: Millis,
