@@ -18,7 +18,7 @@ use self::traces::Traces;
 use crate::delivery::message::DropCause;
 use crate::sessions::close::Close;
 
-/// The filters or Reason Codes of one packet that a trace shows.
+/// The most filters or Reason Codes of one packet that a trace shows.
 const ITEMS_MAX: usize = 8;
 
 pub(crate) struct Recorder {
@@ -84,7 +84,7 @@ impl Recorder {
         self.sent(id, || publish_text(publish));
     }
 
-    /// The same for a message that takes work to build.
+    /// Like [`Self::sent_publish`], but builds the message only if a trace needs it.
     #[inline]
     pub(crate) fn sent_publish_with(&self, id: &Id, publish: impl Fn() -> Publish) {
         self.sent(id, || publish_text(&publish()));
@@ -119,7 +119,7 @@ impl Recorder {
         self.traces.record(id, "allowed", || format!("{action} {:?}", excerpt(subject)));
     }
 
-    /// Without a `reason`, the Reason Code is described.
+    /// Records a refused message. Without a `reason`, the record describes the Reason Code.
     pub(crate) fn refused_publish(&self, id: &Id, topic: &str, code: u8, reason: Option<&str>) {
         let reason = reason.map_or_else(|| code_text(code), Into::into);
         self.denied(id, Action::Publish, topic, &reason);

@@ -76,10 +76,10 @@ impl_send_sync! {
 
 struct Inner {
     node: Node,
-    /// A hash table would pause the log while it grows.
+    /// This is a tree, because a hash table would pause the log each time it grows.
     mailboxes: BTreeMap<ConnectionId, Arc<Mailbox>>,
     logins: HashMap<ConnectionId, oneshot::Sender<Result<Attached, Failure>>>,
-    /// By sequence number.
+    /// The tasks that wait for the result of a proposal, in the order of its sequence number.
     waiters: VecDeque<(u64, oneshot::Sender<Result<Committed, Failure>>)>,
     /// QoS 0 messages on their way to offline sessions: the sequence number, and the last id when they were routed.
     unawaited: VecDeque<(u64, u64)>,
@@ -96,7 +96,7 @@ pub(crate) enum Published {
     Event(content::Stored),
 }
 
-/// A connection has its session.
+/// The result of an accepted login: the connection now has its session.
 #[derive(Clone, Copy)]
 pub(crate) struct Attached {
     pub(crate) connection: ConnectionId,
@@ -175,7 +175,7 @@ impl Replica {
         }
     }
 
-    /// Why the store takes no message for offline sessions now. The log checks its quotas again.
+    /// Why the store takes no message for offline sessions now, if that is so. The log checks its quotas again.
     pub(crate) fn store_refusal(&self) -> Option<Failure> {
         self.log.fault().map(Failure::from).or(self.log.is_full().then_some(state::Refusal::StoreFull.into()))
     }
@@ -185,7 +185,7 @@ impl Replica {
         self.log.fault().inspect(|_| self.metrics.refused.inc()).map_or(Ok(()), |fault| Err(fault.into()))
     }
 
-    /// Runs `f`. Its proposals are sent at once, and its acknowledgements with the next batch.
+    /// Runs `f` on the node. Its proposals are sent at once, and its acknowledgements with the next batch.
     pub(crate) fn with_node<T>(&self, f: impl FnOnce(&mut Node, &State) -> T) -> T {
         self.read(|state| {
             let mut inner = self.inner.lock();
@@ -197,7 +197,8 @@ impl Replica {
         })
     }
 
-    /// Runs `f` on a connection's progress, which is `None` once it has lost its session. Other connections do not wait.
+    /// Runs `f` on a connection's outbox, which is `None` once the connection has lost its session. This does not block
+    /// other connections.
     pub(crate) fn with_outbox<T>(&self, mailbox: &Mailbox, f: impl FnOnce(Option<&mut OutboxGuard<'_>>) -> T) -> T {
         let (result, urgency) = self.read(|state| {
             let mut outbox = mailbox.outbox.get().and_then(|outbox| outbox.lock(state));
@@ -214,7 +215,7 @@ impl Replica {
         self.schedule(true);
     }
 
-    /// Runs until it is cancelled.
+    /// Sends the deferred changes after [`BATCH_DELAY`]. Runs until it is cancelled.
     pub(crate) async fn send_deferred(self: Arc<Self>) {
         loop {
             self.deferred.notified().await;
@@ -223,7 +224,7 @@ impl Replica {
         }
     }
 
-    /// Dates a message that a plugin has dated by the wall clock, if that is wrong, or not at all.
+    /// Sets a plugin's message to the log time if it has no creation time, or if the wall clock that dated it is wrong.
     pub(crate) fn in_log_time(&self, publish: Publish) -> Publish {
         let is_right = publish.create_time.is_some() && self.log.clock_skew().abs() < SKEW_TOLERATED;
         if is_right { publish } else { publish.create_time(self.log.now()) }
@@ -262,7 +263,8 @@ impl Replica {
         inner.mailboxes.get(&connection).cloned().zip(inner.node.identity(connection))
     }
 
-    /// Waits out an election. Afterwards the replica has every acknowledged subscription, or there is no quorum.
+    /// Waits for an election in progress to end. Afterwards the replica has every acknowledged subscription, or there
+    /// is no quorum.
     pub(crate) async fn hold(&self) -> Availability {
         match self.log.availability() {
             Availability::Waiting => Box::pin(self.log.settled()).await,
@@ -283,7 +285,7 @@ impl Replica {
         matches!(self.log.availability(), Availability::NoQuorum | Availability::Excluded)
     }
 
-    /// Asks for a session. The caller must not be cancelled, and must detach the connection in the end.
+    /// Attaches a connection to its session. Do not cancel the call, and detach the connection when it ends.
     pub(crate) async fn attach(
         &self,
         attach: Attach,
@@ -311,10 +313,11 @@ impl Replica {
         self.read(|state| {
             let mut inner = self.inner.lock();
             inner.logins.remove(&id);
-            let session: Option<&state::Session> =
+            let session =
                 inner.mailboxes.remove(&id).and_then(|_| inner.node.session(state, id));
             inner.node.detach(id, detach);
-            // The end of a plain clean session frees only its Client Identifier, and logins wait briefly for that.
+            // The end of a clean session without a Will or logged subscriptions can wait for the next batch. It frees
+            // only the Client Identifier, and logins wait briefly for that.
             let is_urgent = session.is_some_and(|session| {
                 session.is_persistent || session.has_will() || !session.subscriptions.is_empty()
             });
@@ -327,7 +330,7 @@ impl Replica {
         self.request_checked(id, request, None, flush).await
     }
 
-    /// The same for a message that may have an addressee.
+    /// Like [`Self::request`], for a message that may have an addressee.
     pub(crate) async fn request_checked(
         &self,
         id: ConnectionId,
@@ -390,7 +393,8 @@ impl Replica {
         proposed.await.map(drop)
     }
 
-    /// Whether such a message may be on its way to a session that has attached since, at this epoch.
+    /// Whether a message from [`Self::propose_unawaited`] may still be on its way to a session that has since attached
+    /// at `epoch`.
     pub(crate) fn has_unawaited_before(&self, epoch: u64) -> bool {
         self.inner.lock().unawaited.front().is_some_and(|(_, last_id)| *last_id < epoch)
     }
@@ -400,7 +404,8 @@ impl Replica {
         self.propose(Command::Beat, Flush::Later).await?.done().await
     }
 
-    /// Waits until this node has applied an entry and delivered its messages to the clean sessions. It gives up if the node is cut off.
+    /// Waits until this node has applied an entry and delivered its messages to the clean sessions. Gives up if the
+    /// node loses the quorum or is excluded.
     pub(crate) async fn reach(&self, index: u64) {
         let is_reached = || self.applied.load(Ordering::Acquire) >= index || self.is_cut_off();
         if !is_reached() {
@@ -409,7 +414,7 @@ impl Replica {
         self.published.handled(APPLY_WAIT).await;
     }
 
-    /// Waits until every node that may skip the log has applied an entry.
+    /// Waits until an entry is applied on every node that may route messages from its own replica, without the log.
     pub(crate) async fn reach_everywhere(&self, index: u64) -> Result<(), Failure> {
         timeout(APPLY_WAIT, self.log.applied_everywhere(index)).await.map_err(|_| Failure::TimedOut)
     }

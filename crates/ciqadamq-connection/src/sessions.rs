@@ -39,7 +39,7 @@ use crate::sessions::view::View;
 
 /// Connections that a drain closes at once.
 const CLOSE_BATCH: usize = 2048;
-/// The longest wait for them before the next batch.
+/// The longest wait for one batch of connections to close before the next batch starts.
 const CLOSE_BATCH_WAIT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Sessions {
@@ -49,7 +49,8 @@ pub(crate) struct Sessions {
     losses: Losses,
     contents: Contents,
     principals: Arc<Principals>,
-    /// The context of the objects that stand for offline sessions. It keeps them out of gauges and session storage.
+    /// A separate rmqtt context for the objects of offline sessions. It keeps them out of the gauges and session
+    /// storage.
     scratch: ServerContext,
     is_draining: AtomicBool,
 }
@@ -91,12 +92,13 @@ impl Sessions {
         &self.principals
     }
 
-    /// No login is accepted afterwards.
+    /// Starts the drain. No login is accepted afterwards.
     pub(crate) fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::SeqCst);
     }
 
-    /// Asks every connection to close. If all woke at once, the tasks of the logs and the API would wait behind them.
+    /// Asks every connection to close, in batches. If all connections woke at once, the tasks of the logs and the API
+    /// would wait behind them.
     pub(crate) async fn close_in_batches(&self) {
         let mut batch: Vec<Arc<Session>> = Vec::new();
         for session in self.table.all() {
@@ -166,13 +168,14 @@ impl Sessions {
         session.mailbox.counts(logged.unwrap_or_default())
     }
 
-    /// Tells the sessions that this node lists and counts: its own, and on the first live node those of down nodes.
+    /// Returns a predicate for the sessions that this node lists and counts. Those are its own sessions and, on the
+    /// first live node, also the sessions of nodes that are down.
     pub(crate) fn is_listed_here(&self, state: &State) -> impl Fn(&state::Session) -> bool + use<> {
         let is_listed = self.lists_node(state);
         move |session| is_listed(session.node)
     }
 
-    /// The counts of those sessions.
+    /// The totals of the sessions that this node lists.
     pub(crate) fn listed_totals(&self, state: &State) -> Totals {
         let is_listed = self.lists_node(state);
         let mut sum = Totals::default();
@@ -180,7 +183,8 @@ impl Sessions {
         sum
     }
 
-    /// Whether this node counts what belongs to no node: the messages in groups and streams, and delayed ones.
+    /// Whether this is the first live node. That node counts the messages that belong to no node: those in groups and
+    /// streams, and delayed ones.
     pub(crate) fn is_first(&self, state: &State) -> bool {
         state.live_processes().next() == Some(self.replica.log.process())
     }
@@ -221,7 +225,7 @@ impl Sessions {
             )
             .await
         };
-        // It awaits only locks that nobody writes after start-up.
+        // The future completes at once, because it awaits only locks that nobody writes after start-up.
         unconstrained(building).now_or_never()?.ok()
     }
 }

@@ -48,7 +48,7 @@ impl Buffer {
     /// Makes room for `len` bytes of output and returns the vector to push them to.
     pub fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
         if self.bytes.capacity() - self.bytes.len() < len {
-            // Moving no more than was consumed keeps the cost per byte constant.
+            // Compact only if that moves no more bytes than were consumed, which keeps the cost per byte constant.
             if self.consumed >= self.pending().len() {
                 self.compact();
             }

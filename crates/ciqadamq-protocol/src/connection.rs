@@ -108,7 +108,8 @@ impl Connection {
 
     /// Limits the Keep Alive. 0 means no limit. Call this between CONNECT and [`accept`](Self::accept).
     ///
-    /// An MQTT 5 client is told with Server Keep Alive. An MQTT 3 client cannot be, so only its Keep Alive of 0 is replaced.
+    /// An MQTT 5 client is told the limit with Server Keep Alive. An MQTT 3 client cannot be told, so its Keep Alive is
+    /// replaced only if it is 0.
     pub fn limit_keep_alive(&mut self, secs_max: u16) {
         let requested = self.requested.keep_alive_secs;
         if secs_max > 0 && (requested == 0 || requested > secs_max && self.writer.is_v5()) {
@@ -130,7 +131,7 @@ impl Connection {
         if matches!(self.reading, Reading::Disconnected | Reading::Stopped) {
             return;
         }
-        // `poll_event` reports an invalid header.
+        // An invalid header is ignored here, because `poll_event` reports it.
         let header = Header::parse(self.input.pending()).ok().flatten();
         self.input.append(bytes, header.map_or(0, Header::packet_len));
         self.last_input = now;
@@ -141,7 +142,7 @@ impl Connection {
         !self.input.pending().is_empty()
     }
 
-    /// The size of that input.
+    /// The number of buffered input bytes that have not been decoded.
     pub fn input_bytes(&self) -> usize {
         self.input.pending().len()
     }
@@ -215,7 +216,8 @@ impl Connection {
         self.acknowledge_with_reason(packet_id, qos, code, None);
     }
 
-    /// The same with a Reason String, which is left out for a client that wants none or has no room for it.
+    /// Like [`acknowledge`](Self::acknowledge), with a Reason String. The string is left out for a client that wants
+    /// none or has no room for it.
     pub fn acknowledge_with_reason(&mut self, packet_id: NonZeroU16, qos: QoS, code: u8, reason: Option<&str>) {
         let reason = reason.filter(|_| self.requested.wants_problem_info);
         match qos {

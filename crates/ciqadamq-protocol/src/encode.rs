@@ -63,7 +63,7 @@ pub(crate) struct Writer {
     pub aliases: Option<Box<ServerAliases>>,
 }
 
-/// What a PUBLISH has apart from its [`Outgoing`].
+/// The parts of a PUBLISH that the writer chooses for an [`Outgoing`].
 #[derive(Clone, Copy)]
 struct Form {
     expiry_secs: Option<u32>,
@@ -102,7 +102,7 @@ impl Writer {
         }
     }
 
-    /// The same with a Reason String, unless that makes the packet too large (MQTT-3.4.2-2).
+    /// Like [`Self::ack`], with a Reason String unless that makes the packet too large (MQTT-3.4.2-2).
     pub fn ack_with_reason(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8, reason: Option<&str>) {
         if reason.is_none_or(|reason| self.explained_ack(first_byte, packet_id, code, reason).is_err()) {
             self.ack(first_byte, packet_id, code);
@@ -154,7 +154,7 @@ impl Writer {
             }
             return Ok(());
         }
-        // The packet may fit without what the server has added.
+        // The packet may fit without the server's own expiry and new Topic Alias.
         let expiry_secs = expiry_secs.filter(|_| matches!(outgoing.expiry, Expiry::Publisher(_)));
         self.publish_with(outgoing, Form { expiry_secs, alias: alias.filter(|alias| matches!(alias, Alias::Known(_))) })
     }

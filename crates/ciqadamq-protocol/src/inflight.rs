@@ -24,7 +24,8 @@ impl Inbound {
         if exactly_once && self.unreleased.contains(&packet_id) {
             return Ok(Event::DuplicatePublish(packet_id));
         }
-        // An MQTT 3 client is not told the limit, so it applies only to the identifiers that must be stored.
+        // An MQTT 3 client is not told the limit, so for MQTT 3 it applies only to QoS 2, whose identifiers must be
+        // stored.
         let open = match version {
             Version::V5 => self.unacknowledged + self.unreleased.len(),
             _ if exactly_once => self.unreleased.len(),

@@ -3,22 +3,23 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-/// A shorter topic is no longer than its alias. The upper limit keeps a connection's table small.
+/// The lengths of the topics that get an alias. A shorter topic is no longer than its alias, and the upper limit keeps
+/// a connection's table small.
 const TOPIC_BYTES: RangeInclusive<usize> = 4..=256;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Alias {
-    /// The packet carries it together with the topic.
+    /// A new alias, which the packet carries together with the topic.
     New(u16),
-    /// The client knows it, so the packet has no topic.
+    /// An alias that the client knows, so the packet has no topic.
     Known(u16),
 }
 
-/// Once all aliases are in use, a new topic takes the one that was assigned longest ago.
+/// One connection's aliases. Once all are in use, a new topic takes the alias that was assigned longest ago.
 pub(crate) struct ServerAliases {
     max: u16,
     by_topic: HashMap<Box<str>, u16>,
-    /// By alias, from 1.
+    /// The topic of each alias, starting with alias 1.
     topics: Vec<Box<str>>,
     last: u16,
 }

@@ -75,8 +75,7 @@ impl Client {
         Ok(())
     }
 
-    /// Handles a PUBREL for a persistent session: makes the log forget the Packet Identifier of the client's QoS 2
-    /// message.
+    /// Makes the log forget the Packet Identifier of a QoS 2 message that the client has released.
     pub(super) async fn release_inbound(&self, packet_id: NonZeroU16) -> Result<Commit, Failure> {
         self.broker.replica().request(self.session.connection, Request::Release(packet_id), Flush::Now).await
     }
@@ -88,8 +87,8 @@ impl Client {
         ack: Option<Ack>,
         failure: &Failure,
     ) -> Flow<Response> {
-        // Disconnect unless the client will see a Reason Code, because it would otherwise assume that the message was
-        // stored. The same holds if a repeat of the message is already waiting for its own response.
+        // Close the connection unless the client will see the Reason Code, because it would otherwise assume that the
+        // message was stored. It would also assume that from a waiting response to a repeat of the message.
         let disconnect = !self.is_v5
             || self.session.mailbox.is_superseded()
             || ack.is_none_or(|ack| self.waiting_code(ack.packet_id).is_some());
@@ -102,8 +101,7 @@ impl Client {
         let message = Message::new(From::from_custom(self.engine.id.clone()), publish);
         self.broker.env().report_unstored(&message, &Failure::NoQuorum);
         if message.publish.dup {
-            // The first copy of this message may be in the log, so close the connection and neither accept nor refuse
-            // it.
+            // The first copy may be in the log, so close the connection without accepting or refusing the message.
             return Err(Failure::NoQuorum.into());
         }
         let response = self.refuse_unstored(&message, ack, &Failure::NoQuorum).await?;

@@ -21,12 +21,12 @@ impl QueuePolicies for Connections {
     }
 
     async fn change_policy(&self, name: PolicyName, policy: Option<QueuePolicy>) -> Result<bool, QueueError> {
-        let replica: &Replica = self.started().map_err(unavailable)?.replica();
+        let replica = self.started().map_err(unavailable)?.replica();
         change(replica, Operation::SetPolicy(name, policy.map(Box::new))).await.map_err(|failure| match failure {
             Failure::Refused(Refusal::TooManySubscribers) => {
                 QueueError::Invalid(format!("a cluster may have {POLICIES_MAX} policies"))
             }
-            // Trying again does not help.
+            // Report this as invalid and not as unavailable, because a retry does not help.
             Failure::OldVersion(_) => QueueError::Invalid(failure.to_string()),
             _ => unavailable(failure),
         })

@@ -40,7 +40,7 @@ pub(super) fn publisher(broker: &Broker) -> From {
     From::from_admin(Id::from(broker.scx().node.id(), PUBLISHER.into()))
 }
 
-/// Extends `results` by each message that is durable and delivered.
+/// Publishes the packets in order, and adds an entry to `results` for each message that is durable and delivered.
 async fn send(broker: &Broker, packets: Vec<Publish>, results: &mut Vec<PublishResult>) -> Result<(), Failure> {
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
@@ -73,7 +73,7 @@ async fn stage(
     let from = publisher(broker);
     let mut publish =
         broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
-    // Only a hook can have made the list invalid.
+    // The list was validated earlier, so this fails only if a hook has changed it.
     let list = broker.publisher().take_list(&mut publish, None).map_err(Failure::other)?;
     let message = Arc::new(Message::new(from, publish));
     let follows_commit = pipeline.has_uncommitted_messages();
@@ -86,7 +86,7 @@ async fn stage(
     }
 }
 
-/// Stops at the first message that fails.
+/// Waits for the staged messages and delivers them, up to the first one that fails.
 async fn complete(
     broker: &Broker,
     pipeline: &mut Pipeline<()>,

@@ -1,4 +1,4 @@
-//! Who uses a group or a named queue, and how it can lose messages.
+//! Describes the users of a group or a named queue, and the ways in which it can lose messages.
 
 use ciqadamq_core::{OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
 use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId, State, SubscriptionKey};

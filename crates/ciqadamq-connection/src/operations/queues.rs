@@ -11,7 +11,8 @@ use crate::replica::Replica;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
 
-/// A page ends with the message that reaches this size. Even without payloads, whole messages are read from the disk.
+/// A page ends with the message that reaches this size. This applies even to a page without payloads, because whole
+/// messages are read from the disk.
 const PAGE_BYTES: usize = 4 << 20;
 
 pub(super) async fn read(
@@ -105,11 +106,11 @@ pub(crate) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuer
     page
 }
 
-/// Discards them, and returns their number.
+/// Discards the direct messages that wait for a connection of this node, and returns their number.
 pub(crate) fn purge_direct(sessions: &Sessions, client_id: &str) -> usize {
     let Some(session) = sessions.table().get(client_id) else { return 0 };
     let purged = session.mailbox.with(|state| state.queue.purge());
-    // They may have held up messages of the log.
+    // Messages in the log may have been waiting behind the purged ones.
     session.mailbox.signal();
     purged.len()
 }

@@ -17,7 +17,8 @@ use crate::replica::Replica;
 /// Topics that a search looks at before it releases the replica's lock.
 const VISITS_PER_LOCK: usize = 1000;
 
-/// The page ends early when the search has looked at about `visits_max` topics.
+/// Returns a page of the Retained Messages that match `filter`. The page ends early when the search has looked at about
+/// `visits_max` topics.
 pub(super) async fn list(
     broker: &Broker,
     calls: &Calls,
@@ -26,7 +27,7 @@ pub(super) async fn list(
     limit: usize,
     visits_max: usize,
 ) -> Result<Page<RetainedInfo>> {
-    // One more than the limit shows that there is a further page.
+    // Ask for one item more than the limit, to find out whether there is a further page.
     let wanted = limit.saturating_add(1);
     let mut page = if broker.retention().logs_retained() {
         calls.refresh().await;
@@ -71,7 +72,7 @@ async fn search_log(
     Page::new(items, Some(position))
 }
 
-/// rmqtt's interface has no ordered pages.
+/// Searches a plugin's store. This loads and sorts all matches, because rmqtt's interface has no ordered pages.
 async fn search_plugin(broker: &Broker, filter: &str, after: &str, wanted: usize) -> Result<Vec<RetainedInfo>> {
     let mut all = load(broker, filter).await?;
     all.retain(|(topic, _)| **topic > *after);

@@ -48,7 +48,7 @@ pub(super) async fn list_delayed(
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
     let after = query.after.map(key_of);
-    // One more than the limit shows that there is a further page.
+    // Ask for one item more than the limit, to find out whether there is a further page.
     let wanted = query.limit.saturating_add(1);
     let mut items: Vec<_> = replica.read(|state| {
         let describe = |(delayed, topic)| describe_delayed(state, delayed, topic);
@@ -69,7 +69,7 @@ pub(super) async fn cancel_delayed(connections: &Connections, id: DelayedId) -> 
     Ok(commit.done().await?.durable()?.reply != Reply::Duplicate)
 }
 
-/// Also returns the queue's first message. The caller holds the state's lock.
+/// Describes a queue, and also returns its first message. The caller holds the state's lock.
 fn describe(replica: &Replica, summary: QueueSummary<'_>) -> (StoredQueue, Stored) {
     let mut queue = StoredQueue::default();
     (queue.kind, queue.name) = match summary.holder {
@@ -100,7 +100,7 @@ fn describe_account(Account { userid, memory_bytes, input, queued, .. }: Account
     account
 }
 
-/// Only a message's content has its date.
+/// Fills in when each queue's first message was published. That time is only in the message's stored content.
 async fn with_dates(all: Vec<(StoredQueue, Stored)>) -> Vec<StoredQueue> {
     let mut queues = Vec::with_capacity(all.len());
     for (mut queue, first) in all {

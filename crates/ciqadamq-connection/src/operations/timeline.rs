@@ -37,7 +37,7 @@ impl Timeline {
         self.samples.lock().0.iter().filter(|sample| sample.at > since).copied().collect()
     }
 
-    /// Runs until it is cancelled. It also sets the gauges of memory and free disk space.
+    /// Takes a sample at each interval, and sets the gauges of memory and free disk space. Runs until it is cancelled.
     pub(crate) async fn record(self: Arc<Self>) {
         loop {
             let sample = self.measure().await;

@@ -14,10 +14,11 @@ use crate::replica::{Commit, Committed};
 /// A message that is routed, and proposed if it needs the log.
 pub(crate) struct Staged {
     pub(crate) routed: Routed,
-    /// Replaced by `result` when it is done.
+    /// The pending commit. When it completes, its outcome moves to `result`.
     pub(super) commit: Option<Commit>,
     pub(super) result: Option<Result<Committed, Failure>>,
-    /// See [`Origin::is_best_effort`]. A Retained Message never is, because its subscribers must see the stored one.
+    /// See [`Origin::is_best_effort`]. This is never set for a Retained Message, because subscribers must not get a
+    /// value that was not stored.
     pub(super) is_best_effort: bool,
 }
 
@@ -26,23 +27,24 @@ pub(crate) struct Staged {
 pub(crate) struct Order {
     /// The log entry that other nodes must apply before they deliver the sender's direct messages.
     pub(super) barrier: u64,
-    /// Direct messages may be on their way to other nodes.
+    /// Whether direct messages may be on their way to other nodes.
     pub(super) has_forwarded: bool,
-    /// Some of them are for persistent sessions or members of groups.
+    /// Whether some of those messages are for persistent sessions or members of groups.
     pub(super) has_forwarded_to_targets: bool,
 }
 
-/// What became of a message. A failure is logged.
+/// What became of a message. A failure has already been logged.
 pub(crate) enum Outcome {
-    /// It is stored and delivered, for this many recipients.
+    /// The message is stored and delivered. The value is the number of its recipients.
     Published(usize),
     /// The log has an earlier copy of this QoS 2 message.
     Duplicate,
-    /// Only its direct recipients have it.
+    /// The log did not take the message, so only its direct recipients have it.
     Unstored(Failure),
-    /// Nobody has it. The sender passes this to [`Publisher::refuse`].
+    /// No recipient has the message. The sender must report that with [`Publisher::refuse`].
     Refused(Failure),
-    /// It may be in the log, so its sender must give no verdict on it or on a later message.
+    /// The message may or may not be in the log. Its sender must neither acknowledge nor refuse it or any later
+    /// message.
     Unknown(Failure),
 }
 
@@ -67,7 +69,8 @@ impl Staged {
 }
 
 impl Publisher {
-    /// Call it in the order of the sender's messages. It waits for the commit, if that is not done.
+    /// Waits for a message's commit if necessary, and hands the message to its direct recipients. Call it in the order
+    /// of the sender's messages.
     pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
         let Staged { mut routed, commit, mut result, is_best_effort } = staged;
         if let Some(commit) = commit {
@@ -102,12 +105,13 @@ impl Publisher {
         outcome
     }
 
-    /// Whether the log could deliver this message before the sender's earlier direct ones, which must then complete first.
+    /// Whether the log could deliver this message before the sender's earlier direct messages. If so, the caller must
+    /// complete those first.
     pub(crate) fn could_overtake<R>(&self, publish: &Publish, has_list: bool, pipeline: &Pipeline<R>) -> bool {
         if publish.retain && self.retention.logs_retained() {
             return true;
         }
-        // Lists, streams and named queues take QoS 0 messages into the log.
+        // A QoS 0 message goes through the log if it has a list of userids, or matches a stream or a named queue.
         let is_logged = |state: &State| {
             let matches: Matches = state.matches(&publish.topic, "");
             !matches.streams.is_empty() || !matches.queues.is_empty()
@@ -144,8 +148,8 @@ impl Publisher {
         Ok(Outcome::Published(recipients))
     }
 
-    /// Waits until every node has the message, and leaves it only the recipients that the log does not serve. From
-    /// version 3 on, each node hands it to its clean sessions in the order of the log.
+    /// Waits until every node has a retained message, and leaves in `routed` only the recipients that the log does not
+    /// serve. From cluster version 3 on, each node hands the message to its clean sessions in the order of the log.
     async fn complete_retained(&self, routed: &mut Routed, committed: Committed) -> Result<(), Failure> {
         self.replica.reach_everywhere(committed.index).await?;
         if Feature::RelayedRetained.is_in(committed.version) {

@@ -1,6 +1,7 @@
 //! Delayed messages. rmqtt-delayed parses their topics and has the settings, and the session log holds them.
 //!
-//! The leader publishes each one when it is due. Any node can take over, because only the first attempt has an effect.
+//! The leader publishes each one when it is due. A new leader can safely repeat that, because only the first attempt
+//! has an effect.
 
 mod sender;
 
@@ -33,12 +34,12 @@ use crate::sessions::view::View;
 
 const PLUGIN: &str = "rmqtt-delayed";
 const TICK: Duration = Duration::from_millis(100);
-/// Due messages that share a commit.
+/// The most due messages that share a commit.
 const BATCH: usize = 64;
-/// A day in 2001, or a delay of 31 years.
+/// A number from this value on is a Unix time and not a delay. The value is a day in 2001, or a delay of 31 years.
 const UNIX_TIME_MIN: u32 = 1_000_000_000;
 
-/// What happens to one more delayed message.
+/// What to do with a new delayed message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Delay,
@@ -106,7 +107,7 @@ impl Delays {
         Refused::new(code::QUOTA_EXCEEDED, reason)
     }
 
-    /// A number that is too large for a delay is the Unix time at which to publish, as in EMQX.
+    /// The delay of a message. A number that is too large for a delay is the Unix time at which to publish, as in EMQX.
     fn delay_secs(&self, publish: &Publish) -> u32 {
         let number = publish.delay_interval.unwrap_or_default();
         if number < UNIX_TIME_MIN {
@@ -127,7 +128,7 @@ impl Delays {
         }
     }
 
-    /// Proposes a delayed message. A client's comes with its connection, and its exchange if it has QoS 2.
+    /// Proposes a delayed message. For a client's message, `publisher` has the connection and, at QoS 2, the exchange.
     pub(crate) async fn propose(
         &self,
         message: &Message,
@@ -150,11 +151,12 @@ impl Delays {
         }
     }
 
-    /// Runs until it is cancelled.
+    /// Publishes the due messages whenever this node is the leader. Runs until it is cancelled.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut installed = Weak::new();
         loop {
-            // The plugin replaces rmqtt's sender whenever it is started or stopped.
+            // Install our sender again if it is gone. The plugin replaces rmqtt's sender whenever it is started or
+            // stopped.
             if installed.strong_count() == 0 && self.env.scx().extends.delayed_sender().await.enable() {
                 installed = Sender::install(&self).await;
             }
@@ -176,7 +178,7 @@ impl Delays {
         }
         let now = log.now();
         self.sessions.replica().read(|state| {
-            // A restore may not have brought their recipients back yet.
+            // Nothing is due during a restore, which may not have brought the recipients back yet.
             let is_due = |delayed: &Delayed| delayed.due_at <= now && !state.is_restoring();
             let due = state.delayed_after(None).map(|(delayed, _)| delayed).take_while(is_due).take(BATCH);
             let describe = |delayed: Delayed| Due {
@@ -213,7 +215,7 @@ impl Delays {
     async fn prepare(&self, message: Option<Message>) -> Option<Box<ciqadamq_session_state::Message>> {
         let Message { from, publish, .. } = message?;
         let engine = self.sessions.engine_of(&View { client_id: (*from.client_id).into(), ..View::default() })?;
-        // Its expiry starts when its delay ends.
+        // The message's expiry starts when its delay ends.
         let publish = publish.create_time(self.sessions.replica().log.now());
         self.publisher.prepare(&engine, Arc::new(Message::new(from, publish))).await
     }

@@ -38,7 +38,7 @@ impl Publisher {
         if values.peek().is_none() {
             return Ok(None);
         }
-        // The decoder has cut off further ones.
+        // The decoder has cut off the further properties, which may have held part of the list.
         if properties.len() > USER_PROPERTIES_MAX {
             return Err(ListFault::TooManyProperties);
         }
@@ -53,7 +53,7 @@ impl Publisher {
         if self.replica.has(Feature::UserLists) { Ok(Some(list)) } else { Err(ListFault::OldCluster) }
     }
 
-    /// [`Self::read_list`], which also removes the list, because no recipient may see it.
+    /// Like [`Self::read_list`], but also removes the list from the message, because no recipient may see it.
     pub(crate) fn take_list(&self, publish: &mut Publish, key: Option<&str>) -> Result<Option<UserList>, ListFault> {
         let list = self.read_list(publish, key);
         if let Some(properties) = publish.properties.as_mut().filter(|_| list != Ok(None)) {
@@ -95,9 +95,11 @@ impl Publisher {
         self.with_commit(staged, origin, Retain::No, plan).await
     }
 
-    /// Splits the users without a subscription in the log: those without any, and those with one of a clean session.
+    /// Looks at the users that have no subscription to their topic in the log. Returns those without any subscription,
+    /// and those whose clean session has one.
     ///
-    /// Only its own node knows the subscriptions of a clean session. If that node does not respond, the user has none.
+    /// Only a clean session's own node knows its subscriptions. If that node does not respond, the user counts as not
+    /// subscribed.
     async fn find_unsubscribed(&self, template: &str, list: &UserList) -> (Vec<UserId>, BTreeSet<String>) {
         let (mut unlogged, by_node) = self.replica.read(|state| {
             let unlogged = without_logged_subscription(state, template, list);

@@ -25,13 +25,13 @@ pub(crate) enum Origin<'a> {
     },
     /// The REST API.
     Api(&'a EngineSession),
-    /// rmqtt has given the message to the storage plugins already, and fires the hooks for its outcome.
+    /// Another plugin. rmqtt has already given the message to the storage plugins, and fires the hooks for its outcome.
     Plugin(Option<MsgID>),
 }
 
 /// The part of an AMQP message that MQTT has no place for.
 pub(crate) struct Envelope {
-    /// Whether it also goes to the subscribers of its topic.
+    /// Whether the message also goes to the MQTT subscribers of its topic.
     pub(crate) reaches_mqtt: bool,
     pub(crate) routing: Routing,
     pub(crate) priority: u8,
@@ -51,7 +51,8 @@ impl<'a> Origin<'a> {
         }
     }
 
-    /// Whether the direct recipients get a message that the log does not take. Its sender cannot repeat it.
+    /// Whether the direct recipients get a message even if the log does not take it. That is so if its sender will not
+    /// send it again.
     pub(super) fn is_best_effort(&self, qos: QoS) -> bool {
         match self {
             Self::Mqtt { .. } => qos == QoS::AtMostOnce,

@@ -17,7 +17,7 @@ use crate::replica::{Commit, Committed};
 const ENTRIES_MAX: usize = 1024;
 const BYTES_MAX: usize = 4 << 20;
 
-/// `R` is the sender's response to a packet.
+/// A sender's waiting entries, oldest first. `R` is the sender's response to a packet.
 pub(crate) struct Pipeline<R> {
     waiting: VecDeque<Waiting<R>>,
     totals: Weight,
@@ -27,9 +27,9 @@ pub(crate) struct Pipeline<R> {
 /// What a response waits for.
 pub(crate) enum Entry {
     Message(Staged),
-    /// Another change to the session.
+    /// The commit of a change to the session that is not a message.
     Commit(Commit),
-    /// The result of that, or `None` if it waits only for the earlier entries.
+    /// The result of such a commit, or `None` for a response that waits only for the earlier entries.
     Done(Option<Result<Committed, Failure>>),
 }
 
@@ -47,7 +47,8 @@ struct Weight {
     uncommitted: usize,
     /// Messages that a later Retained Message could overtake.
     overtakable: usize,
-    /// Those of them that any later message in the log could overtake, because it may have the same recipients.
+    /// Messages for persistent sessions or members of groups. Any later message in the log could overtake them, because
+    /// it may have the same recipients.
     targeted: usize,
 }
 
@@ -140,7 +141,7 @@ impl<R> Pipeline<R> {
         Poll::Ready(())
     }
 
-    /// The first entry, if it is done or overdue. It does not wait.
+    /// Removes the first entry, if it is done or overdue. This never waits.
     pub(crate) async fn pop(&mut self) -> Option<(Entry, R)> {
         if poll_fn(|cx| Poll::Ready(self.poll_front(cx))).await.is_pending() {
             let overdue = self.waiting.front_mut().filter(|first| first.deadline <= Instant::now())?;
@@ -160,7 +161,7 @@ impl<R> Pipeline<R> {
     /// Waits until [`Self::pop`] has an entry. Returns `false` if there is none.
     pub(crate) async fn wait(&mut self) -> bool {
         let Some(deadline) = self.deadline() else { return false };
-        // `pop` reports an entry that is overdue.
+        // A timeout is ignored here, because `pop` reports an overdue entry.
         timeout_at(deadline, poll_fn(|cx| self.poll_front(cx))).await.ok();
         true
     }

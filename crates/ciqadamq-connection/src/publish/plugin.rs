@@ -11,11 +11,13 @@ use super::{Order, Origin, Outcome, Publisher};
 use crate::delivery::message::Message;
 use crate::replica::failure::Failure;
 
-/// The longest wait of one message during a memory alarm. A bridge does not repeat a message that is refused.
+/// The longest wait of one message during a memory alarm. The message is then published anyway, because a bridge does
+/// not repeat a refused message.
 const ALARM_WAIT: Duration = Duration::from_secs(1);
 
 impl Publisher {
-    /// Returns the number of recipients. If the log fails, the direct ones still get the message.
+    /// Publishes a plugin's message, and returns the number of recipients. If the log fails, the direct recipients
+    /// still get the message.
     pub(crate) async fn publish_for_plugin(
         &self,
         message: Arc<Message>,
@@ -27,7 +29,7 @@ impl Publisher {
         let availability = self.replica.hold().await;
         let mut staged = self.stage(&message, None, Origin::Plugin(msg_id), false).await?;
         if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {
-            // The replica may lack subscribers.
+            // Without a lease the replica may lack subscribers, so the plugin must not be told of success.
             staged.result.get_or_insert(Err(Failure::NoQuorum));
         }
         match self.complete(staged, &mut Order::default()).await {
@@ -37,8 +39,10 @@ impl Publisher {
         }
     }
 
-    /// A plugin stores a Retained Message and publishes it in two steps, between which another may be stored. Storing it
-    /// again with its delivery keeps the stored one the last that subscribers get.
+    /// Decides whether a plugin's Retained Message is stored again as it is published.
+    ///
+    /// A plugin stores such a message and publishes it in two steps, and another message may be stored in between.
+    /// Storing it again ensures that the last value that subscribers get is also the stored one.
     pub(super) async fn renew_retained(&self, message: &Message) -> Retain {
         let can_log = self.replica.log.availability() == Availability::Leased && self.replica.store_refusal().is_none();
         if !(can_log && self.retention.logs_retained() && self.replica.has_operations()) {

@@ -16,7 +16,7 @@ pub(crate) struct Sender<'a> {
     pub(crate) id: &'a Id,
     pub(crate) hooks: &'a dyn Hook,
     pub(crate) principal: Option<&'a Principal>,
-    /// Another plugin accepted the login as a superuser's.
+    /// Whether another plugin accepted the login as a superuser's.
     pub(crate) is_superuser: bool,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Refused {
     pub(crate) code: u8,
     /// `None` if a hook gave only a Reason Code.
     pub(crate) reason: Option<String>,
-    /// What an MQTT 5 acknowledgement says beside its code.
+    /// The Reason String for an MQTT 5 acknowledgement.
     pub(crate) reason_string: Option<&'static str>,
     /// Close the connection instead of acknowledging with the code.
     pub(crate) disconnect: bool,
@@ -37,12 +37,12 @@ impl Refused {
         Self { code, reason: Some(reason.into()), reason_string: None, disconnect: false }
     }
 
-    /// For a message that is certainly not in the log.
+    /// The refusal of a message that is certainly not in the log.
     pub(crate) fn unstored(failure: &Failure) -> Self {
         Self::new(failure.code(), "message cannot be stored")
     }
 
-    /// Not every Reason Code of DISCONNECT is allowed in an acknowledgement.
+    /// The Reason Code for PUBACK or PUBREC. A code that only DISCONNECT allows becomes Unspecified Error.
     pub(crate) fn ack_code(&self) -> PublishAckReason {
         PublishAckReason::try_from(self.code).unwrap_or(PublishAckReason::UnspecifiedError)
     }
@@ -58,7 +58,7 @@ impl Refused {
 }
 
 impl Publisher {
-    /// Asks the ACL hooks, and checks what no ACL may allow.
+    /// Asks the ACL hooks, and checks for the faults that are refused regardless of the ACL.
     pub(crate) async fn authorize(&self, sender: Sender<'_>, publish: &Publish) -> Result<(), Refused> {
         let Sender { id, hooks, principal, is_superuser } = sender;
         if is_superuser || !principal.is_some_and(|principal| self.env.admits(principal, publish)) {
@@ -74,7 +74,8 @@ impl Publisher {
         self.env.recorder().allowed(id, "publish", &publish.topic);
         validate(publish, self.env.allows_control_characters(is_superuser, principal)).map_err(|violation| {
             self.env.report_violation(id, &violation);
-            // A client resends its message first after each reconnect. Closing again would lock it out.
+            // Do not disconnect for a repeat. A client resends the message first after each reconnect, so closing again
+            // would lock it out.
             Refused { disconnect: !publish.dup, ..Refused::new(violation.code, violation.reason) }
         })
     }

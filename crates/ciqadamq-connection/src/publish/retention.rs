@@ -11,13 +11,13 @@ use crate::delivery::message::{Message, seconds};
 use crate::sessions::Sessions;
 use crate::sessions::session::{identity, owner};
 
-/// rmqtt has no value for "never", so a longer interval stands for it.
+/// An expiry of at least this length means "never", for which rmqtt has no value.
 const NO_END: Duration = Duration::from_secs(50 * 366 * 24 * 3600);
 
-/// Who keeps the Retained Messages.
+/// The place where Retained Messages are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetainedBy {
-    /// Another plugin, or nobody.
+    /// Another plugin keeps them, or they are disabled.
     Plugin,
     /// The session log.
     Log,
@@ -60,7 +60,8 @@ impl Retention {
         if is_void { state::Retain::FlagOnly } else { state::Retain::Clear }
     }
 
-    /// The same for a plugin's message, which keeps the expiry of the Retained Message that the plugin has just stored.
+    /// Like [`Self::retention`], for a plugin's message. The result keeps the expiry of the Retained Message that the
+    /// plugin has just stored.
     pub(crate) fn renewal(&self, message: &Message) -> state::Retain {
         let replica = self.sessions.replica();
         let stored = replica.read(|state| Some(state.retained_at(&message.publish.topic)?.delivery.expires_at));
@@ -71,7 +72,7 @@ impl Retention {
         self.retention(message, left.map(Duration::from_secs))
     }
 
-    /// Superusers and plugins own no Retained Messages.
+    /// The user who owns a Retained Message from this publisher. Superusers and plugins own none.
     fn retained_owner(&self, id: &Id) -> Option<Owner> {
         let username = id.username.as_deref().filter(|_| self.tracks_retained())?;
         if let Some(principal) =
@@ -79,7 +80,7 @@ impl Retention {
         {
             return (!principal.subject().superuser).then(|| owner(&identity(id, Some(principal))));
         }
-        // A delayed message outlives its connection.
+        // A delayed message outlives its connection, so there may be no principal. Ask the user directory instead.
         let user = self.directory.as_ref()?.get(username).ok()?.filter(|user| !user.superuser)?;
         Some(Owner { username: username.into(), userid: Some(user.userid.as_str().into()), login: user.revision })
     }

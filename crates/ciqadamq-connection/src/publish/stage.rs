@@ -23,14 +23,15 @@ use crate::sessions::session::EngineSession;
 
 /// The longest wait of one message for hooks that are behind the log.
 const HOOKS_WAIT: Duration = Duration::from_secs(1);
-/// A smaller payload takes about as much of the store as a stub would.
+/// The smallest payload that gets a stub. A smaller one takes about as much of the store as a stub would.
 const STUBBED_BYTES_MIN: usize = 1024;
 
 impl Publisher {
-    /// `follows_commit` says that an earlier message of the sender waits for its commit.
+    /// Routes a message, and proposes it if it needs the log. `follows_commit` says that an earlier message of the
+    /// sender waits for its commit.
     ///
     /// # Errors
-    /// If the message is certainly not in the log. The failure is logged.
+    /// Fails only if the message is certainly not in the log. The failure is logged.
     pub(crate) async fn stage(
         &self,
         message: &Arc<Message>,
@@ -65,7 +66,7 @@ impl Publisher {
     ) -> Result<Option<Box<state::Message>>, Failure> {
         let (routed, plan) = self.routing.route(message.clone(), None, Logging::Will).await;
         let matches = self.replica.read(|state| state.matches(&message.publish.topic, &message.from.client_id));
-        let logged: usize = matches.route.recipients.len() + matches.route.shares.len() + matches.readers;
+        let logged = matches.route.recipients.len() + matches.route.shares.len() + matches.readers;
         let plan = plan.filter(|_| logged + routed.local.len() + routed.nodes.len() > 0);
         plan.map(|plan| self.dispatcher.encode(&message, &[], Retain::No, plan)).transpose()
     }
@@ -120,7 +121,8 @@ impl Publisher {
             staged = self.with_commit(staged, origin, retain, plan).await?;
         }
         if staged.routed.must_follow_log && staged.commit.is_none() && staged.result.is_none() {
-            // Without a quorum the earlier message does not arrive either.
+            // Wait for the log to deliver the earlier QoS 0 message. A failure is harmless, because without a quorum
+            // that message does not arrive either.
             staged.commit = Box::pin(self.replica.propose(Command::Beat, Flush::Later)).await.ok();
         }
         Ok(staged)
@@ -142,7 +144,7 @@ impl Publisher {
         Ok(staged)
     }
 
-    /// Gives a message to rmqtt-message-storage if that is due, and returns its number there.
+    /// Gives a message to rmqtt-message-storage if its origin calls for that, and returns its id there.
     pub(super) async fn archive_for(&self, origin: &Origin<'_>, message: &Message) -> Option<MsgID> {
         match origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
@@ -164,7 +166,8 @@ impl Publisher {
         }
     }
 
-    /// For a message without MQTT recipients. As in rmqtt, a plugin's own message fires no hook.
+    /// Whether MessageNonsubscribed fires for a message without MQTT recipients. As in rmqtt, it does not fire for a
+    /// plugin's own message.
     fn is_reported_as_unrouted(&self, origin: &Origin<'_>) -> bool {
         match origin {
             Origin::Plugin(_) => false,
@@ -181,13 +184,14 @@ impl Publisher {
         self.replica.read(|state| state.leads_to_queue(&envelope.routing))
     }
 
-    /// The queues and exchanges of a message from AMQP.
+    /// The number of queues and exchanges that a message from AMQP passes. It is 0 for any other message.
     fn routing_work(&self, origin: &Origin<'_>) -> usize {
         let Origin::Amqp { envelope, .. } = origin else { return 0 };
         self.replica.read(|state| state.routing_work(&envelope.routing))
     }
 
-    /// Lets a receipt for a large message do without the payload.
+    /// Attaches a copy of a large message without its payload, so that a receipt need not keep the payload in the
+    /// store.
     fn attach_stub(&self, message: &Message, encoded: &mut state::Message) -> Result<(), Failure> {
         let Message { from, publish, .. } = message;
         if publish.payload.len() >= STUBBED_BYTES_MIN && publish.qos != QoS::AtMostOnce && self.replica.wants_stubs() {
@@ -198,7 +202,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// `None` if nobody waits for the commit.
+    /// Proposes a message as its plan says. Returns `None` if nobody waits for the commit.
     pub(crate) async fn propose(
         &self,
         message: &Message,
@@ -207,11 +211,12 @@ impl Publisher {
         mut plan: Plan,
     ) -> Result<Option<Commit>, Failure> {
         let replica = &self.replica;
-        // A hook may publish, and must not wait for itself.
+        // A plugin's message does not wait for the hooks. It may come from a hook, which would then wait for itself.
         if replica.reports.len() > BEHIND && !matches!(origin, Origin::Plugin(_)) {
             replica.reports.handled(HOOKS_WAIT).await;
         }
-        // The disk's reserve is there so that clients can free space.
+        // Clearing a Retained Message without recipients is allowed on a full disk. The disk's reserve exists so that
+        // clients can free space.
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             replica.check_disk()?;
         }
@@ -251,7 +256,7 @@ impl Publisher {
         commit.map(Some)
     }
 
-    /// The message is for the subscribers of its topic, and names no session.
+    /// Proposes a [`Publication`]. Such a message is for the subscribers of its topic, and names no session.
     async fn propose_publication(
         &self,
         mut publication: Publication,
@@ -303,7 +308,8 @@ impl Publisher {
         self.replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await
     }
 
-    /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps Retained Messages, it gets this one.
+    /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps the Retained Messages, this also
+    /// stores the message there.
     async fn retain(
         &self,
         publisher: &EngineSession,
@@ -327,7 +333,7 @@ impl Publisher {
         Ok(Retain::FlagOnly)
     }
 
-    /// Gives a message to rmqtt-message-storage, if that is enabled, and returns its number there.
+    /// Gives a message to rmqtt-message-storage, if that is enabled, and returns its id there.
     async fn archive(&self, publisher: &EngineSession, message: &Message) -> Option<MsgID> {
         if self.env.unused_hooks().delivery {
             return None;

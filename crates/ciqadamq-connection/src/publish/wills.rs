@@ -72,7 +72,7 @@ impl Wills {
         self.publisher.prepare(engine, Arc::new(Message::new(from, publish))).await
     }
 
-    /// Publishes the Wills that have no connection to do so. Runs until it is cancelled.
+    /// Publishes the due Wills that no connection publishes itself. Runs until it is cancelled.
     pub(crate) async fn publish_due_wills(self: Arc<Self>) {
         let due = stream::repeat(()).then(|()| self.next_due_will()).boxed();
         due.for_each_concurrent(CONCURRENCY, |due| guarded(self.publish_due_will(due))).await;
@@ -96,10 +96,11 @@ impl Wills {
         }
     }
 
-    /// The log asks again for a Will that this leaves unpublished.
+    /// Runs one due Will through the hooks and proposes it. If this returns early, the log asks for the Will again.
     async fn publish_due_will(&self, Due { client_id, epoch, owner, payload }: Due) {
-        // The ACL finds a principal by its Client Identifier. The Will's connection must therefore be gone, and only
-        // one task may stand in for it. The next connection is not accepted while the Will is due.
+        // The Will's principal is registered temporarily, because the ACL finds a principal by its Client Identifier.
+        // The Will's connection must therefore be gone, and only one task may do this at a time. The client's next
+        // connection is not accepted while the Will is due.
         let Some(_lock) = self.sessions.table().lock(&format!("\0will/{client_id}"), LOCK_WAIT).await else { return };
         if let Some(session) = self.sessions.table().get(&client_id).filter(|session| session.handle.epoch <= epoch)
             && !session.wait_gone(LOCK_WAIT).await

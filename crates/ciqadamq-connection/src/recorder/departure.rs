@@ -41,7 +41,7 @@ impl Departure {
     }
 }
 
-/// For reasons that are only a text.
+/// The word for a reason that is only a text, chosen by its Reason Code.
 fn word_for(reason_code: Option<u8>) -> &'static str {
     match reason_code {
         None => "network_error",

@@ -12,7 +12,7 @@ use rmqtt::utils::timestamp_millis;
 
 use super::Departure;
 
-/// Different denials for one client, and different failed logins for one user name.
+/// The most distinct denials that are kept for one client, and the most distinct failed logins for one user name.
 const DENIALS_MAX: usize = 10;
 
 /// What a client was denied.
@@ -33,7 +33,7 @@ impl Action {
     }
 }
 
-/// Each kind has its own table, so that a flood of failed logins displaces nothing else.
+/// The recent records. Each kind has its own table, so that a flood of failed logins displaces nothing else.
 #[derive(Default)]
 pub(super) struct History {
     drops: Recent<Vec<(&'static str, u64)>, 7000>,
@@ -44,7 +44,8 @@ pub(super) struct History {
     dropped_total: AtomicU64,
 }
 
-/// Keeps the `N` most recently changed values, and at most `N` more. Keys are hashed, because clients choose their length.
+/// A map that keeps the `N` most recently changed values, and at most `N` older ones. It stores hashes of the keys,
+/// because clients choose their length.
 #[derive(Default)]
 struct Recent<V, const N: usize> {
     hasher: RandomState,
@@ -147,7 +148,7 @@ pub(crate) fn merge_login(all: &mut Vec<FailedLogin>, new: FailedLogin) {
     all.truncate(DENIALS_MAX);
 }
 
-/// A repeated denial is counted, so that it does not displace the others.
+/// Adds a denial. A repeated one is counted, so that it does not displace the others.
 fn insert(all: &mut Vec<Denial>, mut new: Denial) {
     let is_same = |old: &Denial| old.action == new.action && old.subject == new.subject && old.reason == new.reason;
     if let Some(old) = all.iter().position(is_same).map(|index| all.remove(index)) {

@@ -10,7 +10,7 @@ use rmqtt::utils::timestamp_millis;
 use thiserror::Error;
 
 const TRACES_MAX: usize = 16;
-/// Events of one trace between two polls. Further ones are only counted.
+/// The most events that a trace keeps between two polls. Further ones are only counted.
 const EVENTS_MAX: usize = 1000;
 /// A trace ends this long after its last poll, so it cannot outlive the node that asked for it.
 const LEASE: Duration = Duration::from_secs(5);

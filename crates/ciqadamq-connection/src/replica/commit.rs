@@ -17,9 +17,9 @@ pub(crate) struct Commit(pub(super) oneshot::Receiver<Result<Committed, Failure>
 pub(crate) struct Committed {
     pub(crate) reply: Reply,
     pub(crate) index: u64,
-    /// The cluster version under which it was applied.
+    /// The cluster version under which the proposal was applied.
     pub(crate) version: u16,
-    /// `false` if a single node has applied it from memory, because its disk fails.
+    /// `false` if a single node has applied the proposal in memory only, because its disk fails.
     pub(super) is_durable: bool,
 }
 

@@ -19,9 +19,9 @@ use crate::replica::failure::{COMMIT_WAIT, Failure};
 const CACHE_SLOTS: usize = 4096;
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// A delivery of the log. Its content stays readable after the state has released it.
+/// A delivery from the log. Its content stays readable after the state has released it.
 ///
-/// It keeps that content in memory or its whole file on disk, so nothing that waits for a client may hold one.
+/// A `Stored` keeps that content in memory or its whole file on disk, so do not hold one while waiting for a client.
 pub(crate) struct Stored {
     pub(crate) delivery: state::Delivery,
     payload: Option<Payload>,
@@ -35,8 +35,8 @@ pub(crate) struct Contents {
     kept: Mutex<Kept>,
 }
 
-/// The latest messages that were decoded twice. A recipient drops a message once it is written, often before the next
-/// recipient asks for it.
+/// Keeps alive the latest messages that had to be decoded twice. A recipient drops a message once it is written, often
+/// before the next recipient asks for it, so the weak references alone are not enough.
 #[derive(Default)]
 struct Kept {
     messages: VecDeque<Arc<Message>>,
@@ -69,12 +69,12 @@ impl Stored {
         }
     }
 
-    /// The message that its recipient gets. For an event, that is not the one in `content`.
+    /// Decodes the message that the recipient gets. For an event, that is the event and not the message in `content`.
     pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
         decode(&content.0).map(|message| self.derive(&message).unwrap_or(message))
     }
 
-    /// The AMQP part of that message. An event has none.
+    /// The AMQP part of the recipient's message. An event has none.
     pub(crate) fn annex(&self, content: &Blob, reader: Option<&dyn AnnexReader<Publish>>) -> Vec<u8> {
         let annex = if self.delivery.event().is_some() { &[] } else { message_annex(&content.0) };
         match reader.zip(self.delivery.userid()) {
@@ -87,7 +87,8 @@ impl Stored {
         self.payload.clone()
     }
 
-    /// `None` if the recipient gets the message as it is stored.
+    /// Builds the recipient's message from the stored one: a user's copy, or an event. Returns `None` if the recipient
+    /// gets the message as it is stored.
     fn derive(&self, stored: &Message) -> Option<Message> {
         let for_user = self.delivery.userid().map(|userid| stored.for_user(userid));
         let Some(event) = self.delivery.event() else { return for_user };
@@ -177,7 +178,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
     DECODER.with_borrow_mut(|decoder| decoder.message(bytes)).map(|(from, publish)| Message::new(from, publish))
 }
 
-/// Reads payloads off the network threads. It waits for another node's copy of a damaged one.
+/// Reads payloads on a blocking thread. If a payload is damaged, this waits for another node's copy.
 pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Failure> {
     let payloads: Option<Vec<Payload>> = payloads.into_iter().collect();
     let payloads = payloads.ok_or_else(|| Failure::other("a stored message is missing"))?;

@@ -18,7 +18,8 @@ pub(crate) struct Discards {
     limits: Limits,
     discarded: IntCounterVec,
     refused: IntCounterVec,
-    /// Messages expire and sessions end all the time, so these lines have a low limit.
+    /// The budget for log lines about routine discards. It is low, because messages expire and sessions end all the
+    /// time.
     routine_lines: LogBudget,
     lines: LineBudgets,
 }
@@ -27,7 +28,7 @@ impl Discards {
     pub(crate) fn new(limits: Limits) -> prometheus::Result<Self> {
         let counters = |name: &str, help: &str| {
             let counters = IntCounterVec::new(Opts::new(name, help), &["holder", "reason"])?;
-            // An alert needs a value to compare the first increase with.
+            // Create these series at 0, because an alert needs a value to compare the first increase with.
             counters.with_label_values(&["group", DiscardCause::BackendFull.as_str()]);
             counters.with_label_values(&["queue", DiscardCause::BackendFull.as_str()]);
             prometheus::Result::Ok(counters)
@@ -97,7 +98,7 @@ impl Discards {
         self.incidents.note(Severity::Refusal, holder, reason, 1, limit);
     }
 
-    /// Warns if the account of a session's user is nearly full with so many further bytes.
+    /// Warns if the account of a session's user would be nearly full after adding `bytes`.
     ///
     /// Accounts are checked as they grow, because finding the fullest one would visit all users.
     pub(crate) fn watch_account(&self, state: &State, session: &Session, bytes: u64) {
@@ -123,12 +124,12 @@ impl Discards {
     }
 }
 
-/// Whether a client or an operator has asked for it.
+/// Whether a discard is routine, because a client or an operator has asked for it.
 fn is_routine(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::Expired | DiscardCause::Ended | DiscardCause::Purged | DiscardCause::Rejected)
 }
 
-/// Whether the queue's own arguments have asked for it.
+/// Whether the queue's own arguments call for the discard.
 fn is_declared(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::LengthLimit | DiscardCause::DeliveryLimit)
 }

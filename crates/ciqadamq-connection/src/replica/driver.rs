@@ -78,7 +78,8 @@ impl Driver for Replica {
     fn installed(&self, state: &State) {
         let mut inner = self.inner.lock();
         let events = inner.node.installed(state);
-        // The skipped entries may have had messages for clean sessions. Those of persistent ones are in the snapshot.
+        // Close the clean sessions, because the skipped entries may have had messages for them. The messages of
+        // persistent sessions are in the snapshot.
         for mailbox in inner.mailboxes.values() {
             if state.session(&mailbox.id.client_id).is_some_and(|session| !session.is_persistent) {
                 mailbox.request_close(Close::by_log(CloseReason::Snapshot));
@@ -102,7 +103,8 @@ impl Replica {
         }
     }
 
-    /// Sending a result fails only if its task no longer waits for it.
+    /// Hands the events of an entry to the tasks that wait for them. A failure to send is ignored, because it only
+    /// means that the task no longer waits.
     fn dispatch(&self, inner: &mut Inner, state: &State, events: Vec<Event>, is_durable: bool) {
         let (mut replies, mut notices) = (Vec::new(), Vec::new());
         for event in events {
@@ -135,13 +137,13 @@ impl Replica {
             }
         }
         self.reports.extend(notices::digest(notices, state, &self.log, &self.metrics));
-        // Publishers continue last. Their next direct message then finds this entry's messages ahead of it.
+        // Wake the publishers last, so that a publisher's next direct message is queued behind this entry's messages.
         self.has_work.store(state.has_work(), Ordering::Release);
         self.wants_stubs.store(state.wants_stubs(), Ordering::Relaxed);
         self.last_id.store(state.last_id(), Ordering::Release);
         self.applied.store(state.applied(), Ordering::Release);
         for (sequence, outcome) in replies {
-            // The released type of the refusal has one value for all limits.
+            // `Refusal` is a released type and reports all limits as `StoreFull`, so the exact limit comes separately.
             let limit = inner.limits_reached.get(&sequence).copied();
             let outcome = outcome.map_err(|refusal| match limit {
                 Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),
@@ -154,7 +156,8 @@ impl Replica {
                 }
                 Err(Failure::Refused(Refusal::StoreFull)) => {
                     self.metrics.refused.inc();
-                    // From version 5 on, the state names every limit but the store's own.
+                    // From cluster version 5 on, the state names every limit but the store's own, so a refusal without
+                    // a name is the store's.
                     if limit.is_none() && Feature::NamedRefusals.is_in(state.version()) {
                         self.metrics.discards.note_refusal(state, &Holder::store(), DiscardCause::StoreFull);
                     }

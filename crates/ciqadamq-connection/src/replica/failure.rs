@@ -27,7 +27,7 @@ pub(crate) enum Failure {
     NoQuorum,
     #[error("the session log did not respond in time")]
     TimedOut,
-    /// An I/O error, which can pass.
+    /// An I/O error, which may be temporary.
     #[error("{0}")]
     ReadFailed(String),
     #[error("this needs cluster version {0}; upgrade all nodes, and remove cluster.version_max")]
@@ -45,7 +45,7 @@ impl Failure {
         Self::Other(error.to_string())
     }
 
-    /// The failure to read a stored message.
+    /// Classifies an error from reading a stored message as damaged data or as a temporary failure.
     pub(crate) fn of_read(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::InvalidData {
             Self::other(error)
@@ -54,7 +54,7 @@ impl Failure {
         }
     }
 
-    /// Whether a message that could not be read may be intact.
+    /// Whether a failure to read may be temporary, so that the message may still be intact.
     pub(crate) fn can_pass(&self) -> bool {
         matches!(self, Self::ReadFailed(_) | Self::TimedOut)
     }

@@ -17,11 +17,11 @@ use crate::metrics::Metrics;
 use crate::replica::content::Stored;
 use crate::sessions::view::View;
 
-/// Nothing expires at this many unhandled events, so that publishers need not wait for a mass expiry.
+/// Above this many unhandled events, the log postpones expiry, so that a mass expiry does not make publishers wait.
 pub(crate) const BUSY: u64 = 2_000;
-/// Publishers wait at this many unhandled events.
+/// Above this many unhandled events, publishers wait.
 pub(crate) const BEHIND: u64 = 20_000;
-/// Further events are dropped.
+/// At this many unhandled events, further ones are dropped.
 const EVENTS_MAX: u64 = 1_000_000;
 
 /// Events that the log leaves for one task.
@@ -37,7 +37,7 @@ pub(crate) struct Inbox<T> {
 pub(crate) enum Report {
     QueuedOffline(Arc<View>, Stored),
     Dropped(Option<Arc<View>>, Stored, Reason),
-    /// So many messages of an offline session have expired. No hook fires.
+    /// The given number of messages of an offline session have expired. No hook fires.
     Expired(Arc<View>, usize),
     Ended(Arc<View>, EndReason),
 }
@@ -67,7 +67,7 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// The next events. Call [`Self::done`] for them.
+    /// Waits for the next events and takes them. Call [`Self::done`] when they are handled.
     pub(crate) async fn take(&self) -> Vec<T> {
         self.on_added.notified().await;
         std::mem::take(&mut self.waiting.lock())
@@ -88,7 +88,7 @@ impl<T> Inbox<T> {
                     changed.await;
                 }
             };
-            // A slow hook delays the caller, and does not stop it.
+            // A timeout is ignored: a slow hook delays the caller, but does not make it fail.
             Box::pin(timeout(limit, waiting)).await.ok();
         }
     }
@@ -97,7 +97,7 @@ impl<T> Inbox<T> {
 /// Counts an entry's notices, and collects what the hooks need while the state and the payloads still have it.
 pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metrics: &Metrics) -> Vec<Report> {
     let (mut reports, mut ended) = (Vec::new(), None);
-    // Backwards, because a session's end follows the messages that it drops.
+    // Go backwards, because the notice of a session's end comes after the notices of the messages that it drops.
     for notice in notices.into_iter().rev() {
         let view = |client_id: &str| state.session(client_id).map(|session| Arc::new(View::brief(session)));
         match notice {
@@ -108,7 +108,7 @@ pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metr
             Notice::Ended { client_id, owner, details, reason } => {
                 metrics.evicted.inc_by((reason == EndReason::Evicted).into());
                 let (view, _) = ended.insert((Arc::new(View { client_id, owner, details, ..View::default() }), reason));
-                // A connection that ends its own session fires the hook.
+                // A connection that ends its own session fires SessionTerminated itself.
                 reports.extend((reason != EndReason::Detached).then(|| Report::Ended(view.clone(), reason)));
             }
             Notice::Dropped(client_id, delivery, reason) => {

@@ -3,9 +3,9 @@
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// When the log asks for it.
+/// The batch goes whenever the log asks for one.
 const WHEN_ASKED: u8 = 0;
-/// When the delay has passed.
+/// The batch goes when the delay has passed.
 const DEFERRED: u8 = 1;
 const AT_ONCE: u8 = 2;
 
@@ -17,7 +17,8 @@ impl Schedule {
         self.0.store(AT_ONCE, SeqCst);
     }
 
-    /// Returns whether the caller must start the delay.
+    /// Schedules the batch for after the delay, unless it is scheduled already. Returns whether the caller must start
+    /// the delay.
     pub(super) fn defer(&self) -> bool {
         self.0.load(SeqCst) == WHEN_ASKED && self.0.compare_exchange(WHEN_ASKED, DEFERRED, SeqCst, SeqCst).is_ok()
     }

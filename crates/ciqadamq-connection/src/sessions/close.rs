@@ -29,7 +29,8 @@ impl Close {
 
     pub(crate) fn by_plugin(reason: Reason) -> Box<Self> {
         match reason {
-            // The authentication plugins give this reason at an expiry, and rmqtt takes it for a normal disconnection.
+            // The authentication plugins give this reason when a credential expires. rmqtt would map it to the code of
+            // a normal disconnection.
             Reason::ConnectDisconnect(Some(Disconnect::Other(text))) => {
                 Self::new(code::NOT_AUTHORIZED, Reason::Error(text))
             }
@@ -37,7 +38,8 @@ impl Close {
         }
     }
 
-    /// The Will is published: it was accepted while the credential was valid, and others rely on it for presence.
+    /// The credential has expired. The Will is published, because it was accepted while the credential was valid and
+    /// other clients rely on it for presence.
     pub(crate) fn expired() -> Box<Self> {
         Self::new(code::NOT_AUTHORIZED, Reason::from_static(CREDENTIAL_EXPIRED))
     }
@@ -46,12 +48,12 @@ impl Close {
         Box::new(Self { code: Some(code::ADMINISTRATIVE_ACTION), reason: Reason::ConnectKicked(true), publish_will })
     }
 
-    /// The Will goes as far as the ACL, which audits its refusal. It is never delivered.
+    /// The login is revoked. The Will is passed on only so that the ACL audits its refusal, and is never delivered.
     pub(crate) fn revoked() -> Box<Self> {
         Self::by_administrator(true)
     }
 
-    /// The client should connect again, so the code is not that of a revocation.
+    /// The user has gained or lost trust. The client should connect again, so the code is not that of a revocation.
     pub(crate) fn trust_changed() -> Box<Self> {
         Self::new(code::UNSPECIFIED_ERROR, Reason::from_static("limits.trusted_users has changed; connect again"))
     }
@@ -69,7 +71,7 @@ impl Close {
         matches!(self.reason, Reason::MessageQueueFull)
     }
 
-    /// Whether the network may have caused it, and so may have ended all other connections too.
+    /// Whether the network may have caused this close. Such a failure may have ended all other connections too.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(
             self.reason,
@@ -77,8 +79,8 @@ impl Close {
         )
     }
 
-    /// Plugins put the reason's text into their events, and rmqtt prints a DISCONNECT packet as Rust debug text.
-    /// The session still has the packet.
+    /// The reason without its DISCONNECT packet. Plugins put the reason's text into their events, and rmqtt would print
+    /// the packet as Rust debug text. The session still has the packet.
     pub(crate) fn reason_for_hooks(&self) -> Reason {
         match &self.reason {
             Reason::ConnectDisconnect(_) => Reason::ConnectDisconnect(None),

@@ -6,7 +6,7 @@
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::spawn_blocking;
 
-/// The lost connections that may end before the log has to catch up.
+/// The number of lost connections that may end before the log has to catch up.
 const BATCH: usize = 1024;
 
 pub(crate) struct Losses {
@@ -35,14 +35,15 @@ impl Losses {
     /// Waits until the current batch is full, and then for `commit`, which must have a time limit. Only one task may call this.
     pub(crate) async fn open_next_batch(&self, commit: impl Future) {
         self.used_up.notified().await;
-        // Its result does not matter: connections must also end while the log fails.
+        // The commit's result does not matter, because connections must also end while the log fails.
         commit.await;
         let_waiting_tasks_run().await;
         self.turns.add_permits(BATCH.saturating_sub(self.turns.available_permits()));
     }
 }
 
-/// Unlike `yield_now`, this also waits for tokio's global queue. A task that another thread spawns goes to its end.
+/// Lets the tasks that are ready run first. Unlike `yield_now`, this also waits for tokio's global queue, because a
+/// task that is spawned from another thread goes to the end of that queue.
 async fn let_waiting_tasks_run() {
     // Both fail only when the runtime shuts down.
     if let Ok(last) = spawn_blocking(|| tokio::spawn(async {})).await {

@@ -24,14 +24,14 @@ const TICK: Duration = Duration::from_millis(100);
 const BEAT_INTERVAL: Duration = Duration::from_secs(BEAT_SECS as u64 * 2 / 3);
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(15);
-/// Counting pauses this long for each parked session.
+/// The pause between two updates of the gauges grows by this much for each parked session.
 const COUNT_PAUSE: Duration = Duration::from_micros(50);
 
-/// Watches the log from its start.
+/// Watches the health of the log, from the moment that the log starts.
 pub(crate) struct LogWatch {
     sessions: Arc<Sessions>,
     health: Arc<Health>,
-    /// Whether the condition is reported without a fault too.
+    /// Whether the store's plugin runs. Without it, the store's condition is reported only when there is a fault.
     has_store_plugin: AtomicBool,
 }
 
@@ -54,7 +54,8 @@ impl LogWatch {
                 self.sessions.replica().give_up();
             }
             if is_cut_off && !was_cut_off {
-                // Unlike an MQTT client, a consumer gets nothing without the log, and should move to another node.
+                // Close the AMQP connections. Unlike an MQTT client, an AMQP consumer gets nothing without the log, and
+                // should move to another node.
                 let all = self.sessions.table().all();
                 let amqp = all.filter(|session| session.engine.id.lid == AMQP_LISTENER);
                 amqp.for_each(|session| session.mailbox.request_close(Failure::NoQuorum.into()));
@@ -67,8 +68,9 @@ impl LogWatch {
                     .for_each(|session| session.mailbox.request_close(Close::by_log(CloseReason::NodeDown)));
             }
             if self.has_store_plugin.load(Ordering::Relaxed) || log.fault().is_some() {
-                // A single node stays ready: most of what its clients do needs no disk, and they have nowhere else to go.
-                // So does a cluster node that still follows the log, whose clients can free the disks.
+                // A single node stays ready, because most of what its clients do needs no disk and they have nowhere
+                // else to go. A cluster node that still follows the log stays ready too, because its clients can free
+                // disk space.
                 let condition = if log.availability() == Availability::Excluded && log.fault().is_some() {
                     Condition::Unmet
                 } else {
@@ -110,7 +112,7 @@ impl Maintenance {
         loop {
             sleep(BEAT_INTERVAL).await;
             if self.sessions.table().len() > 0 {
-                // The next beat follows anyway.
+                // A failure is harmless, because the next beat follows anyway.
                 drop(self.sessions.replica().propose(Command::Beat, Flush::Later).await);
             }
         }
@@ -134,11 +136,11 @@ impl Maintenance {
                 mirror::clear(&session);
                 let (expired, is_blocked) = session.mailbox.with(|state| (state.queue.expire(now), state.is_blocked));
                 if is_blocked {
-                    // What held its messages up may have expired, here or in the log.
+                    // The message that blocked the connection may have expired, in its mailbox or in the log.
                     session.mailbox.signal();
                 }
                 if !expired.is_empty() {
-                    let cause: DropCause = DropCause::Other(Reason::MessageExpiration);
+                    let cause = DropCause::Other(Reason::MessageExpiration);
                     guarded(self.dispatcher.discard(&session.mailbox, expired, cause)).await;
                 }
                 tokio::task::consume_budget().await;
@@ -172,7 +174,8 @@ impl Maintenance {
         }
     }
 
-    /// rmqtt's session objects count themselves and their subscriptions, so the parked ones are left out.
+    /// The values to add to the gauges. Parked sessions are left out, because rmqtt's session objects already count
+    /// themselves and their subscriptions.
     fn gauge_values(&self, parked: &[ClientId]) -> [isize; 5] {
         let replica = self.sessions.replica();
         let (is_listed, listed, unowned) = replica.read(|state| {

@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;
 
-/// Empty unless that plugin runs. It holds at most one object for each Client Identifier.
+/// The parked objects, at most one for each Client Identifier. There are none unless rmqtt-session-storage runs.
 pub(crate) struct Parked {
     env: Arc<Env>,
     replica: Arc<Replica>,

@@ -1,7 +1,7 @@
 //! The earlier messages that a new subscription is sent: Retained Messages, and those of rmqtt-message-storage.
 //!
-//! The log itself replays its Retained Messages to persistent sessions. A clean session gets a few at once, and a cursor
-//! in place of more.
+//! The log itself replays its Retained Messages to persistent sessions. A clean session gets them at once if they are
+//! few, and otherwise through a cursor.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::publish::retention::Retention;
 use crate::replica::Replica;
 use crate::sessions::session::Session;
 
-/// The Retained Messages in the log are read at once if they leave the queue within this size.
+/// The Retained Messages in the log are read at once if the queue is no larger than this with them.
 const AT_ONCE_BYTES: usize = 64 * 1024;
 
 /// Finds earlier messages and queues them.
@@ -42,7 +42,8 @@ impl Replay {
         Self { env, cluster, dispatcher, replica, retention }
     }
 
-    /// Queues them ahead of all that arrived since `mark`, so that the client sees the latest value last.
+    /// Queues the earlier messages ahead of all that arrived since `mark`, so that the client sees the latest value
+    /// last.
     pub(crate) async fn replay(&self, session: &Session, subscriptions: Vec<(Subscribe, bool)>, mut mark: Mark) {
         let (client_id, mut last_commit) = (&session.engine.id.client_id, None);
         for (subscription, mut with_retained) in subscriptions {

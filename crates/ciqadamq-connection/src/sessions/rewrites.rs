@@ -16,11 +16,12 @@ use tracing::warn;
 use crate::env::Env;
 use crate::sessions::session::{EngineSession, Session};
 
-/// The time for the earlier writes. They overtake each other only while a thread waits for a processor.
+/// How long a rewrite waits for the earlier writes to finish. Those overtake each other only while a thread waits for a
+/// processor.
 const DELAY: Duration = Duration::from_secs(1);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// Empty unless that plugin runs. It holds at most one entry for each Client Identifier.
+/// The pending rewrites, at most one for each Client Identifier. There are none unless rmqtt-session-storage runs.
 pub(crate) struct Rewrites {
     env: Arc<Env>,
     /// Each session with the time of its rewrite.
@@ -32,7 +33,7 @@ impl Rewrites {
         Self { env, pending: Mutex::default() }
     }
 
-    /// Call it after each change of the session's subscriptions.
+    /// Schedules a rewrite. Call it after each change of the session's subscriptions.
     pub(crate) fn schedule(&self, session: &Session) {
         if session.is_persistent && self.env.scx().plugins.is_active("rmqtt-session-storage") {
             let engine = &session.engine;
@@ -40,7 +41,7 @@ impl Rewrites {
         }
     }
 
-    /// Runs until it is cancelled.
+    /// Performs the rewrites when they are due. Runs until it is cancelled.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             sleep(CHECK_EVERY).await;

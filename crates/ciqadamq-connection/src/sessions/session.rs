@@ -27,28 +27,31 @@ pub(crate) struct Session {
     pub(crate) connection: ConnectionId,
     pub(crate) handle: Handle,
     pub(crate) identity: SessionIdentity,
-    /// The log serves its unshared subscriptions. It began before this connection, or may outlive it.
+    /// Whether the session began before this connection or may outlive it. If so, the log also serves its unshared
+    /// subscriptions.
     pub(crate) is_persistent: bool,
     /// The Session Expiry Interval of the CONNECT.
     pub(crate) expiry_secs: u32,
     /// Sessions are numbered in the order in which they enter the table.
     pub(crate) serial: u64,
-    /// The number of its CONNECT.
+    /// The position of the session's CONNECT in the order of arrival.
     pub(crate) arrival: u64,
-    /// Shared with the next connection during a takeover.
+    /// The permit that counts against the connection limit. It is shared with the next connection during a takeover.
     pub(crate) slot: Arc<OwnedSemaphorePermit>,
-    /// Held across awaits while its subscriptions change, which plugins can ask for too.
+    /// Serializes changes to the subscriptions, which plugins can request too. It is held across awaits.
     pub(crate) changing: Mutex<()>,
-    /// The ACL has removed one of its Shared Subscriptions. Its window may still hold messages of that group.
+    /// Whether the ACL has removed one of the session's Shared Subscriptions. The session's window may still hold
+    /// messages of that group.
     pub(crate) has_lost_group: AtomicBool,
-    /// `engine` may hold the placeholders of [`crate::engine::mirror`].
+    /// Whether `engine` may hold the placeholders of [`crate::engine::mirror`].
     pub(crate) is_mirrored: AtomicBool,
     /// Set when the connection has detached and left the table.
     pub(crate) gone: SetOnce<()>,
 }
 
 impl Session {
-    /// Its counterpart in the replica. In a replica that has been replaced, its number may name another session.
+    /// This session's counterpart in the replica. The identity is compared too, because after the replica has been
+    /// replaced the number may name another session.
     pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
         state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
     }
@@ -57,7 +60,7 @@ impl Session {
         self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
     }
 
-    /// How long the connection must not be read, because it has published too much.
+    /// Takes the time for which reading must pause because the client has exceeded its publish rate.
     pub(crate) fn take_pause(&self) -> Option<Duration> {
         self.principal.as_ref().and_then(|principal| principal.meter.take_owed())
     }
@@ -68,7 +71,7 @@ impl Session {
     }
 }
 
-/// The subscriptions of a session, with bare filters.
+/// The subscriptions of a session. The filters have no `$share` prefix.
 pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
     // rmqtt's sessions hold them in memory and cannot fail here.
     let subscriptions = engine.subscriptions().await.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A map by Client Identifier that grows and is copied in small parts, so that neither pauses a large node.
+//! A sharded map by Client Identifier. It grows and is copied a shard at a time, so that neither pauses a large node.
 
 use parking_lot::RwLock;
 use rmqtt::types::{ClientId, HashMap};

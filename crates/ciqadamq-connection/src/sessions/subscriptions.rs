@@ -72,7 +72,7 @@ impl Subscriptions {
     /// Takes an ended connection's subscriptions out of the router.
     pub(crate) async fn remove_routes(&self, session: &Session) {
         if !session.is_persistent {
-            // A plugin's change is limited in time, and no further one can begin.
+            // Wait for a change that a plugin has begun. That change has a time limit, and no further one can begin.
             let _lock = session.changing.lock().await;
             for subscription in list(&session.engine).await {
                 if !subscription.opts.has_shared_group() {
@@ -89,13 +89,13 @@ pub(crate) struct Changes<'a> {
     parent: &'a Subscriptions,
     session: &'a Session,
     hooks: Arc<dyn Hook>,
-    /// Proposals apply in order, so the last one stands for all.
+    /// The latest proposal. Proposals apply in order, so waiting for this one covers all.
     last_commit: Option<Commit>,
     has_removals: bool,
     has_routes: bool,
-    /// What the new subscriptions in the log count as in the user's account, until the log has them.
+    /// The bytes that new logged subscriptions take in the user's account until the log has committed them.
     uncommitted_bytes: u64,
-    /// The authentication service has given no verdict on a filter, so it is not asked about further ones.
+    /// Whether the authentication service has failed to answer about a filter. It is then not asked about further ones.
     is_service_unavailable: bool,
     /// The subscriptions that get earlier messages, and whether those include the Retained Messages.
     replays: Vec<(Subscribe, bool)>,
@@ -139,7 +139,7 @@ impl<'a> Changes<'a> {
         }
         if let Some(forwarding) = parent.cluster.forwarding().filter(|_| self.has_routes) {
             forwarding.announced().await;
-            // With a lease, the replica has every Retained Message that was not forwarded to the new routes.
+            // Wait for a lease. The replica then has every Retained Message that was not forwarded to the new routes.
             replica.hold().await;
         }
         parent.replay.replay(self.session, std::mem::take(&mut self.replays), self.mark).await;
@@ -174,7 +174,7 @@ impl<'a> Changes<'a> {
         if subscriptions.read().await.get(&name(filter, group)).is_none_or(|options| options.shared_group() != group) {
             return Ok(false);
         }
-        // A restart would bring the subscription back.
+        // Refuse while the disk is broken, because a restart would bring the subscription back.
         if let Some(fault @ Fault::Broken(_)) = self.parent.replica.log.fault().filter(|_| self.session.is_persistent) {
             return Err(fault.into());
         }
@@ -184,7 +184,8 @@ impl<'a> Changes<'a> {
         Ok(true)
     }
 
-    /// Removes what this node's ACL forbids from a resumed session. The rest gets what rmqtt-message-storage holds.
+    /// Removes the forbidden subscriptions of a resumed session. The remaining ones get the messages that
+    /// rmqtt-message-storage holds for them.
     pub(crate) async fn resume(&mut self) -> anyhow::Result<()> {
         if self.has_service_user() {
             self.remove_denied_by_service().await?;
@@ -194,7 +195,7 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Removes what this node's ACL forbids, and returns the rest.
+    /// Removes the subscriptions that this node's ACL forbids, and returns the others.
     pub(crate) async fn remove_forbidden(&mut self) -> anyhow::Result<Vec<Subscribe>> {
         let mut kept = Vec::new();
         let who = identity(&self.session.engine.id, self.session.principal.clone());
@@ -215,21 +216,23 @@ impl<'a> Changes<'a> {
         self.session.principal.as_ref().is_some_and(|principal| principal.service().is_some())
     }
 
-    /// Many clients ignore a failure in SUBACK, but all subscribe again after a reconnect.
+    /// Closes the connection because the service has not answered. Many clients ignore a failure in SUBACK, but all
+    /// subscribe again after a reconnect.
     fn close_without_verdict(&mut self) {
         self.is_service_unavailable = true;
         let reason = Reason::from(ServiceRefusal::Unavailable.to_string());
         self.session.mailbox.request_close(Close::new(SubscribeAckReason::ImplementationSpecificError.into(), reason));
     }
 
-    /// The service does not report changes, so each login asks again. Without a verdict the login fails.
+    /// Asks the service about each stored subscription, and removes the denied ones. The service does not report
+    /// changes, so each login asks again. The login fails if the service does not answer.
     async fn remove_denied_by_service(&mut self) -> anyhow::Result<()> {
         let Some(admission) = self.parent.owners.admission() else { return Ok(()) };
         let who = identity(&self.session.engine.id, self.session.principal.clone());
         let service = self.session.principal.as_deref().and_then(Principal::service);
         let subscriptions = list(&self.session.engine).await;
         let mut unchecked = subscriptions.as_slice();
-        // The first check goes alone. It caches the permissions that all subscriptions share.
+        // The first check runs alone, because it caches the permissions that all subscriptions share.
         let mut at_once = 1;
         while !unchecked.is_empty() {
             let (batch, rest) = unchecked.split_at(at_once.clamp(1, unchecked.len()));
@@ -289,7 +292,7 @@ impl<'a> Changes<'a> {
         if !session.is_persistent && !options.has_shared_group() {
             parent.routing.add_route(&session.engine.id, filter, options, is_new).await?;
             self.has_routes = true;
-            // It stays in this node's part of the account.
+            // The log will never count this subscription, so its bytes must stay in this node's part of the account.
             self.uncommitted_bytes -= bytes;
         }
         let previous = session.engine.subscriptions_add(name, options.clone()).await?;
@@ -306,7 +309,7 @@ impl<'a> Changes<'a> {
         Ok(granted)
     }
 
-    /// Returns whether the user's account has room for a new subscription.
+    /// Reserves room for a new subscription in the user's account, and returns whether there was enough.
     fn reserve(&mut self, bytes: u64) -> bool {
         let Self { parent, session, .. } = *self;
         let discards = &parent.env.metrics().discards;
@@ -332,7 +335,8 @@ impl<'a> Changes<'a> {
         is_reserved
     }
 
-    /// Takes one of a filter's places. Clean sessions that subscribed without a limit count on their own node only.
+    /// Subscribes to a filter that has a limit on its subscribers, if a place is free. Clean sessions that subscribed
+    /// without a limit count only on their own node.
     async fn take_place(
         &mut self,
         filter: &TopicFilter,
@@ -348,7 +352,7 @@ impl<'a> Changes<'a> {
         let outcome = self.request(Request::Subscribe(subscription)).await?.done().await;
         let outcome = async { replica.reach_everywhere(outcome?.index).await }.await;
         if let Err(failure @ (Failure::NoQuorum | Failure::TimedOut)) = &outcome {
-            // The subscription may exist, so the client must not go on with a refusal.
+            // Close the connection, because the subscription may exist although the client is told of a refusal.
             self.session.mailbox.request_close(failure.clone().into());
         }
         Ok(outcome?)

@@ -14,7 +14,7 @@ pub(crate) struct View {
     pub(crate) node: NodeId,
     pub(crate) is_online: bool,
     pub(crate) created_at: Millis,
-    /// When it last went online or offline.
+    /// When the session last went online or offline.
     pub(crate) since: Millis,
     pub(crate) expiry_secs: u32,
     pub(crate) subscriptions: Vec<Subscription>,
@@ -23,7 +23,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Leaves the subscriptions out.
+    /// Copies a session without its subscriptions.
     pub(crate) fn brief(session: &state::Session) -> Self {
         Self {
             client_id: session.client_id.clone(),
@@ -43,7 +43,7 @@ impl View {
         Self { subscriptions: session.subscriptions.clone(), ..Self::brief(session) }
     }
 
-    /// Also counts the broadcasts that wait for it.
+    /// Like [`Self::of`], but also counts the broadcasts that wait for the session.
     pub(crate) fn with_broadcasts(state: &state::State, session: &state::Session) -> Self {
         Self { counts: (state.queued(session), session.in_flight().len()), ..Self::of(session) }
     }

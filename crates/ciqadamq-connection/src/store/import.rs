@@ -42,7 +42,8 @@ impl Importer {
         Self { env, replica, health }
     }
 
-    /// Returns when this node's import is done, and at a cluster's first start that of every member.
+    /// Imports this node's sessions. At a cluster's first start, this also waits until every member has imported its
+    /// own.
     pub(crate) async fn import(&self, old: Option<OldStore>, rebuilt: &Rebuilt, parked: &Parked) -> anyhow::Result<()> {
         let old = old.map(Arc::new);
         let rebuilt = rebuilt.take_sessions(&self.env, parked).await?;
@@ -114,7 +115,8 @@ impl Importer {
         self.replica.propose(Command::Import(Box::new(step)), Flush::Now).await
     }
 
-    /// A member's old store may hold any session, so no client is served without it.
+    /// Waits until every member has reached `phase`. A member's old store may hold any session, so no client is served
+    /// before that store is imported.
     async fn wait_for_members(&self, phase: ImportPhase) {
         let missing = || -> Vec<NodeId> {
             let members = self.replica.log.members().into_iter();

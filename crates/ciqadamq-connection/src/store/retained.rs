@@ -57,7 +57,7 @@ impl RetainStorage for RetainedMessages {
         true
     }
 
-    /// Only plugins call this. A client's message is retained by the command that publishes it.
+    /// Only plugins call this. A client's Retained Message is stored by the command that publishes it.
     async fn set(&self, topic: &TopicName, mut retained: Retain, expiry: Option<Duration>) -> rmqtt::Result<()> {
         retained.publish.topic = topic.clone();
         let replica = self.sessions.replica();

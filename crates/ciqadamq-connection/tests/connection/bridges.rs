@@ -77,7 +77,7 @@ async fn the_next_consumer_gets_all_that_is_unacknowledged_in_order() {
     consumer.acknowledge(&[taken[0].receipt()]);
     drop(consumer);
 
-    // An ordinary queue keeps only ten messages here.
+    // An ordinary queue would keep only ten messages with these limits.
     publish(&bridges, (3..=100).map(|number| message("a/x", &number.to_string(), QoS::AtLeastOnce))).await;
     let rest = take(&mut consume(&mut second).await, 99).await;
     assert_eq!(payloads(&rest), Vec::from_iter((2..=100).map(|number| number.to_string())));

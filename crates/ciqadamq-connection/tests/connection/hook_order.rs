@@ -57,7 +57,8 @@ impl Recorder {
         eventually(&format!("{hook:?} has fired"), || self.0.lock().contains(&hook).then_some(()));
     }
 
-    /// One client acts at a time, so the order is fixed.
+    /// Runs a scenario that fires every hook, and returns the hooks in order. One client acts at a time, so that order
+    /// is fixed.
     fn story(&self, addr: SocketAddr, version: Version) -> Vec<Type> {
         let connect = |client_id: &str| Connect::new(version, Link::Tcp, client_id).login("user", "password");
         let will = Publish::new("will", "gone", 0);
@@ -82,7 +83,7 @@ impl Recorder {
         self.wait_for(SessionTerminated);
         let mut fired = self.0.lock().clone();
         assert!(HOOKS.iter().all(|hook| fired.contains(hook)), "{fired:?}");
-        // rmqtt fires this one in the subscriber's task, so it has no fixed place among the publisher's hooks.
+        // rmqtt fires OfflineMessage in the subscriber's task, so it has no fixed place among the publisher's hooks.
         fired.sort_by_key(|hook| *hook == OfflineMessage);
         fired
     }

@@ -28,7 +28,7 @@ const UNKNOWN_CODE: Violation = Violation::malformed("reason code is not defined
 pub struct Packet {
     pub event: Event,
     pub len: usize,
-    /// It is an acknowledgement with a failure code.
+    /// Whether the packet is an acknowledgement with a failure code.
     pub is_refusal: bool,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Body<'a> {
         })))
     }
 
-    /// Also returns the Reason Code.
+    /// Decodes PUBACK, PUBREC, PUBREL or PUBCOMP, and also returns its Reason Code.
     fn ack(mut self, first_byte: u8) -> Result<(Event, u8), Violation> {
         let packet_id = self.reader.packet_id()?;
         let code = self.reason_code()?;
@@ -151,7 +151,7 @@ impl<'a> Body<'a> {
         let packet_id = self.reader.packet_id()?;
         let id = self.properties(IN_SUBSCRIBE)?.subscription_id;
         self.expect_filter()?;
-        // The options of MQTT 3.1 are the QoS and six unused bits.
+        // A lenient connection reads the options as MQTT 3.1 does: the QoS and six unused bits.
         let version = if self.is_lenient { Version::V31 } else { self.version };
         Ok(Event::Subscribe { packet_id, id, filters: Filters::read(self.reader, version)? })
     }
@@ -163,7 +163,7 @@ impl<'a> Body<'a> {
         Ok(Event::Unsubscribe { packet_id, filters: UnsubscribeFilters::read(self.reader)? })
     }
 
-    /// MQTT 3.1 does not forbid an empty list of filters.
+    /// Refuses an empty list of filters, unless the connection is lenient. MQTT 3.1 does not forbid such a list.
     fn expect_filter(&self) -> Result<(), Violation> {
         if self.reader.is_empty() && !self.is_lenient {
             return Err(Violation::protocol("packet has no topic filter"));

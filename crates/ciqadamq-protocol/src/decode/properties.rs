@@ -85,7 +85,7 @@ impl<'a> Properties<'a> {
     fn read_value(&mut self, id: u8, block: &mut Reader<'a>) -> Result<(), Violation> {
         match id {
             PAYLOAD_FORMAT => once(&mut self.payload_format, flag(block)?),
-            // 0 is legal, but rmqtt-codec's type cannot hold it.
+            // An interval of 0 is legal, but rmqtt-codec's type cannot hold it, so it becomes 1.
             MESSAGE_EXPIRY => once(&mut self.message_expiry, NonZeroU32::new(block.u32()?).unwrap_or(NonZeroU32::MIN)),
             CONTENT_TYPE => once(&mut self.content_type, block.string()?),
             RESPONSE_TOPIC => once(&mut self.response_topic, block.string()?),

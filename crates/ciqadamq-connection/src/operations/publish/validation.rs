@@ -55,7 +55,7 @@ pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) 
     if retain && !can_retain {
         return Err(Fault::Field("retain", "cannot be set, because retained messages are disabled"));
     }
-    // Hooks see a list as they do in a message from MQTT.
+    // Put the list into a User Property, so that hooks see it as they do in a message from MQTT.
     properties.user_properties.extend(list.map(|list| (USERIDS_PROPERTY.into(), list.to_value())));
     let mut publish = Publish::from(CodecPublish {
         dup: false,
@@ -80,7 +80,7 @@ pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) 
     Ok(publish.create_time(broker.replica().log.now()))
 }
 
-/// Returns their size in a packet.
+/// Checks the properties, and returns their size in a packet.
 fn check_properties(properties: &MessageProperties) -> Result<usize, Fault> {
     let MessageProperties { content_type, response_topic, correlation_data, user_properties, .. } = properties;
     let pairs = || user_properties.iter().flat_map(|(name, value)| [name, value]);

@@ -34,7 +34,8 @@ impl Sender {
         watch
     }
 
-    /// The first messages in the log that meet a condition. One node lists them, because callers add up all nodes.
+    /// The first messages in the log that meet a condition. Only one node lists them, because callers add up the lists
+    /// of all nodes.
     async fn logged(&self, limit: usize, is_wanted: impl Fn(Delayed, &str) -> bool) -> Vec<DelayedPublishDetail> {
         let sessions = &self.delays.sessions;
         let mut found = Vec::new();

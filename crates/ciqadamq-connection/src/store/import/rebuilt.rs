@@ -20,7 +20,7 @@ use crate::sessions::parked::Parked;
 use crate::sessions::session::{self, EngineSession, identity, owner};
 use crate::sessions::table::LOCK_WAIT;
 
-/// Collects those sessions until the import takes them.
+/// Collects the rebuilt sessions until the import takes them.
 pub(crate) struct Rebuilt(Mutex<Option<Vec<(EngineSession, Tx)>>>);
 
 impl Rebuilt {
@@ -33,7 +33,7 @@ impl Rebuilt {
         Ok(())
     }
 
-    /// Stops their tasks, and turns them into import steps.
+    /// Stops the tasks of the rebuilt sessions, and turns the sessions into import steps.
     pub(super) async fn take_sessions(&self, env: &Env, parked: &Parked) -> anyhow::Result<Vec<Import>> {
         let (rebuilt, mut steps) = (self.0.lock().take().unwrap_or_default(), Vec::new());
         for (engine, task) in rebuilt {
@@ -85,10 +85,10 @@ fn add_message(
 
 async fn describe(engine: &EngineSession) -> anyhow::Result<ImportedSession> {
     let (mut info, disconnect) = (ConnectInfo::clone(&*engine.connect_info().await?), engine.disconnect().await?);
-    // The plugin finds its record by this id.
+    // rmqtt-session-storage finds its record by this id.
     let (ConnectInfo::V3(id, _) | ConnectInfo::V5(id, _)) = &mut info;
     *id = engine.id.clone();
-    // rmqtt's task has published a Will that has no delay.
+    // Only a Will with a delay is imported, because rmqtt's task has already published any other.
     let delay = info.last_will().filter(|_| disconnect.is_none()).and_then(|will| will.will_delay_interval());
     let content = encode_connection(&info)?[..].into();
     Ok(ImportedSession {
