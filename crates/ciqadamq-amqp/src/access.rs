@@ -20,8 +20,8 @@ use crate::mapping::KeptHeaders;
 use crate::plugin::AmqpConfig;
 use crate::protocol::{Content, DIRECT_REPLY_TO, mask};
 
-/// The limits of one connection of a native user. The first also applies to the reply consumers of any user who
-/// may not read their pseudo-queue.
+/// The most queues of one connection of a native user. This also limits the reply consumers of any user who may not
+/// read the pseudo-queue of direct reply-to.
 const OWN_QUEUES_MAX: usize = 16;
 const OWN_BINDINGS_MAX: usize = 1000;
 const ONLY_MQTT_EXCHANGE: &str = "a native user that is not a superuser may use only the MQTT exchange";
@@ -39,20 +39,20 @@ enum Rights<'a> {
 pub(crate) struct Access {
     config: AmqpConfig,
     queues: Arc<dyn Queues>,
-    /// Starts the names of the queues that only this connection can declare.
+    /// The prefix of the queue names that only this connection can declare.
     name_prefix: String,
     /// The queues that a native user has declared, with their bindings.
     own: BTreeMap<String, BTreeSet<Binding>>,
-    /// The queues of its reply consumers.
+    /// The queues of the connection's reply consumers.
     replies: BTreeSet<String>,
 }
 
 /// What becomes of a message that a queue has assigned to the connection.
 pub(crate) enum Verdict {
     Deliver,
-    /// The queue is the user's own, and should never have matched it.
+    /// Drop the message. The queue is the user's own, and its binding should never have matched the message.
     Discard,
-    /// It stays in its queue for another consumer.
+    /// Close the channel. The message stays in its queue for another consumer.
     Refuse(QueueError),
 }
 
@@ -61,7 +61,8 @@ impl Access {
         Self { config, queues, name_prefix, own: BTreeMap::new(), replies: BTreeSet::new() }
     }
 
-    /// Returns the name under which the broker knows the queue. It may narrow the request.
+    /// Checks a request about a queue, and returns the name under which the broker knows the queue. The check may
+    /// change the request, for example to limit the queue's length.
     pub(crate) async fn check_request(
         &mut self,
         session: &Session,
@@ -79,7 +80,8 @@ impl Access {
         verdict.inspect_err(|error| report(session, "subscribe", queue, error))
     }
 
-    /// The same for a queue behind direct reply-to. Only replies to the connection's own requests reach it.
+    /// Like [`Self::check_request`], for a queue behind direct reply-to. Only replies to the connection's own requests
+    /// reach such a queue.
     pub(crate) async fn check_reply_request(
         &mut self,
         session: &Session,
@@ -106,7 +108,7 @@ impl Access {
         verdict.map(|()| queue.into()).inspect_err(|error| report(session, "subscribe", DIRECT_REPLY_TO, error))
     }
 
-    /// `None` only asks whether the exchange exists.
+    /// Checks a request about an exchange. A `request` of `None` only asks whether the exchange exists.
     pub(crate) async fn check_exchange(
         &self,
         session: &Session,
@@ -119,14 +121,15 @@ impl Access {
                 imported::exchange_request(principal, &permissions, name, request)
             }
             (Rights::Service(rights), Some(request)) => self.service(rights).exchange_request(name, request).await,
-            // A declaration of this exchange changes nothing.
+            // Declaring the MQTT exchange is allowed, because it changes nothing.
             (Rights::Native, None | Some(ExchangeRequest::Declare(_))) if *name == ExchangeName::Mqtt => Ok(()),
             (Rights::Native, _) => Err(denied(ONLY_MQTT_EXCHANGE)),
         };
         verdict.inspect_err(|error| report(session, "subscribe", name.resource(), error))
     }
 
-    /// The checks that the ACL does not make. It sees only the topics of messages that reach MQTT.
+    /// Makes the checks on a published message that the ACL does not make. The ACL sees only the topics of messages
+    /// that reach MQTT.
     pub(crate) async fn check_publish(
         &self,
         session: &Session,
@@ -151,7 +154,8 @@ impl Access {
 
     /// Which of the broker's own headers the user may publish on this route.
     ///
-    /// A user who may publish there with every key could also send real dead letters there, so it may keep a history.
+    /// A user who may publish on the route with every key may keep the history headers, because that user could also
+    /// send real dead letters there.
     pub(crate) fn kept_headers(&self, session: &Session, routing: &Routing) -> KeptHeaders {
         if session.is_superuser() {
             return KeptHeaders::All;
@@ -165,11 +169,13 @@ impl Access {
         if may_forward { KeptHeaders::History } else { KeptHeaders::None }
     }
 
-    /// Judges a message as it was published, or as it last entered the MQTT exchange.
+    /// Checks that the user may receive a message, by the key with which it was published or last entered the MQTT
+    /// exchange. Two kinds of message need this check:
     ///
-    /// No ACL has seen the bindings that relay a message beyond the MQTT exchange, so its consumer needs the right to
-    /// its key. A dot in a topic, or a slash in a routing key, lets a binding match more than the filter that the ACL has
-    /// allowed: the binding `*.u1.#` of a native user would otherwise receive `backend/u1.private`.
+    /// - A message that was relayed beyond the MQTT exchange. No ACL has seen the bindings that relayed it, so its
+    ///   consumer needs the right to read its key.
+    /// - A message with a dot in its topic or a slash in its routing key. A binding can then match more than the filter
+    ///   that the ACL has allowed: a native user's binding `*.u1.#` would otherwise receive `backend/u1.private`.
     pub(crate) async fn check_delivery(
         &self,
         session: &Session,
@@ -177,10 +183,10 @@ impl Access {
         content: &Content,
         provenance: &Provenance,
     ) -> Verdict {
-        let mqtt_key: Option<&str> = provenance.mqtt_key.as_deref();
+        let mqtt_key = provenance.mqtt_key.as_deref();
         let is_ambiguous = match mqtt_key {
             Some(key) => key.contains('/'),
-            // A reply comes through the default exchange.
+            // The default exchange is exempt, because replies come through it.
             None => content.exchange != ExchangeName::Default && (topic.contains('.') || content.key.contains(&b'/')),
         };
         if !is_ambiguous && !provenance.is_relayed {
@@ -253,7 +259,7 @@ impl Access {
                 }
                 let max = self.config.own_queue_messages_max;
                 settings.messages_max = Some(settings.messages_max.map_or(max, |own| own.min(max)));
-                // It would make the broker refuse other users' messages.
+                // Otherwise a full queue of this user would make the broker refuse other users' messages.
                 settings.rejects_publish = false;
                 self.own.entry(queue.into()).or_default();
             }
@@ -279,13 +285,15 @@ impl Access {
         Ok(private_name(&self.name_prefix, queue))
     }
 
-    /// A queue also ends without a request: with its last consumer, by expiry, or by an administrator.
+    /// Forgets the queues that have ended without a request from this connection: with their last consumer, by expiry,
+    /// or through an administrator.
     fn forget_ended_queues(&mut self) {
         self.own.retain(|name, _| self.queues.queue(&private_name(&self.name_prefix, name)).is_some());
     }
 }
 
-/// With a private name, a native user can neither block another user's queue, nor reach one that replaces its own.
+/// The name of a native user's queue in the broker. The connection's prefix keeps the user from blocking another user's
+/// queue name, and from reaching another queue that later takes the same name.
 fn private_name(prefix: &str, queue: &str) -> String {
     if queue.starts_with(prefix) { queue.into() } else { format!("{prefix}-{queue}") }
 }
@@ -300,19 +308,19 @@ async fn check_native_binding(session: &Session, binding: &Binding) -> Result<()
         return Err(denied(ONLY_MQTT_EXCHANGE));
     }
     binding.validate()?;
-    // The ACL would judge `$share.g.t` as a subscription to `t`.
+    // Refuse a key that starts with `$`, because the ACL would treat `$share.g.t` as a subscription to `t`.
     check_prefix(&binding.key)?;
     let is_allowed = session.may_subscribe(&covering_filter(&binding.key)).await;
     if is_allowed { Ok(()) } else { Err(denied("the ACL does not allow this binding key")) }
 }
 
-/// Events are for superusers, even without the ACL.
+/// Checks that the user may read an event. Events are only for superusers, even without the ACL.
 async fn check_event_reader(session: &Session, topic: &str) -> Result<(), QueueError> {
     let is_allowed = session.is_superuser() || session.may_subscribe(topic).await;
     if is_allowed { Ok(()) } else { Err(denied("only superusers may read events")) }
 }
 
-/// The routing key of a message, which [`Content::key`] may have only the start of.
+/// The full routing key of a message. [`Content::key`] may be truncated.
 fn whole_key(topic: &str, content: &Content) -> String {
     if topic.len() > content.key.len() {
         return topic.replace('/', ".");
@@ -322,7 +330,8 @@ fn whole_key(topic: &str, content: &Content) -> String {
     String::from_utf8_lossy(&key).into_owned()
 }
 
-/// `$SYS` and `$events` describe other users. RabbitMQ has nothing there, so no regex was written with them in mind.
+/// Refuses a key that starts with `$`. `$SYS` and `$events` describe other users, and RabbitMQ has no such keys, so no
+/// permission regex was written with them in mind.
 fn check_prefix(key: &str) -> Result<(), QueueError> {
     if key.starts_with('$') { Err(denied("only a superuser may use a key that starts with $")) } else { Ok(()) }
 }

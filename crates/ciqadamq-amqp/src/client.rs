@@ -29,11 +29,12 @@ use crate::protocol::{
 };
 use crate::{mapping, socket};
 
-/// How long a connection that ends may take to write its last frames and to respond.
+/// How long an ending connection may take to write its last frames and to get the client's response.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
-/// Events after which the task sees to its output and lets other tasks run.
+/// The number of events after which the task handles its output and lets other tasks run.
 const TURN: usize = 256;
-/// The kernel would otherwise queue megabytes for a consumer that has stopped reading.
+/// The limit on the kernel's send queue. Without it, the kernel would queue megabytes for a consumer that has stopped
+/// reading.
 const KERNEL_BYTES_MAX: usize = 256 * 1024;
 const UNAVAILABLE: &str =
     "logins are throttled, or the broker or its authentication service is not ready; try again later";
@@ -46,15 +47,16 @@ struct Client {
     amqp: Connection,
     access: Access,
     session: Option<Box<dyn QueueConnection<Publish>>>,
-    /// The user's virtual host, or why `connection.open` fails. Clients expect these errors there.
+    /// The user's virtual host, or the error that `connection.open` will get. Clients expect such errors at that step,
+    /// and not at the login.
     vhost: Result<String, Exception>,
-    /// The end of the handshake's time, and then the next heartbeat.
+    /// The deadline of the handshake, and afterwards the time of the next heartbeat.
     timer: Option<Pin<Box<Sleep>>>,
     /// The next check of the consumer timeouts.
     timeout_check: Option<Pin<Box<Sleep>>>,
-    /// The state machine may have further events.
+    /// Whether the state machine may have further events.
     has_input: bool,
-    /// The socket has not taken all output.
+    /// Whether the socket is full, so that some output is still unwritten.
     is_full: bool,
     /// A message that waits for the end of a memory alarm. No input is taken meanwhile.
     blocked: Option<Box<Published>>,
@@ -64,7 +66,7 @@ struct Client {
 enum End {
     /// The client has sent `connection.close`.
     Requested,
-    /// The server has.
+    /// The server has sent `connection.close`.
     Failed,
     Lost(String),
 }
@@ -77,7 +79,7 @@ struct Work {
 }
 
 pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .. }: Accepted) {
-    // Without the limit, a slow consumer only takes more memory.
+    // A failure is harmless: without the limit, a slow consumer only takes more memory.
     stream.limit_unsent_bytes(KERNEL_BYTES_MAX).ok();
     let config = &server.config;
     let name_prefix = format!("amq.gen-{:024x}", rand::random::<u128>() >> 32);
@@ -163,7 +165,8 @@ impl Client {
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Work>> {
-        // What has arrived is still handled after a failed write, and the end of the input follows.
+        // A failed write does not end the connection at once. The input that has arrived is still handled, and the end
+        // of the input follows.
         let written = socket::poll_write(&mut self.stream, &mut self.amqp, cx);
         self.is_full = written.is_pending();
         let write_error = match written {
@@ -230,12 +233,13 @@ impl Client {
         Ok(())
     }
 
-    /// The time does not count while the broker reads no acknowledgements.
+    /// Checks the consumer timeouts. The check is skipped while the broker is not reading, because the client's
+    /// acknowledgements cannot arrive then.
     fn check_timeouts(&mut self) {
         let Some(session) = self.session.as_ref().filter(|_| !self.is_held_back()) else { return };
-        let default: Option<u64> = self.server.config.consumer_timeout_millis;
+        let default = self.server.config.consumer_timeout_millis;
         self.amqp.check_timeouts(|queue| session.consumer_timeout_millis(queue).or(default));
-        // Closing a channel leaves work for the broker.
+        // A timeout closes a channel, which creates events for the broker.
         self.has_input = true;
     }
 
@@ -358,7 +362,7 @@ impl Client {
         }
         let message = self.amqp.complete(request, result);
         self.deliver(message.into_iter().collect()).await;
-        // The next request then finds the messages of a cancelled consumer back in their queue.
+        // Wait for progress, so that the next request finds the messages of a cancelled consumer back in their queue.
         self.progress().await;
     }
 
@@ -369,13 +373,14 @@ impl Client {
             let exchanges = self.server.exchanges()?;
             let list = if session.is_superuser() { mapping::take_list(&mut published)? } else { None };
             let mut routing = mapping::routing(&published, exchanges)?;
-            // A removal can change the route through a headers exchange, and the route decides what may stay.
+            // Repeat until nothing is removed. Removing a header can change the route through a headers exchange, and
+            // the route decides which headers may stay.
             while mapping::has_broker_headers(&published)
                 && mapping::remove_broker_headers(&mut published, self.access.kept_headers(&**session, &routing))
             {
                 routing = mapping::routing(&published, exchanges)?;
             }
-            let priority: u8 = published.properties.priority().unwrap_or(0);
+            let priority = published.properties.priority().unwrap_or(0);
             let mut publication = mapping::to_mqtt(published, &routing)?;
             if let Some(list) = &list {
                 mapping::attach_list(&mut publication, list)?;
@@ -393,7 +398,7 @@ impl Client {
         let Some(session) = &mut self.session else { return };
         match session.progress().await {
             Ok(progress) => {
-                // An outcome can close a channel, which leaves work for the broker.
+                // An outcome can close a channel, which creates events for the broker.
                 self.has_input |= !progress.outcomes.is_empty();
                 self.amqp.progress(progress);
             }
@@ -435,7 +440,7 @@ impl Client {
                 }
                 Verdict::Refuse(error) => {
                     self.amqp.refuse_delivery(delivery, Exception::of(&error, "a message from the MQTT exchange"));
-                    // Closing the channel leaves work for the broker.
+                    // Closing the channel creates events for the broker.
                     self.has_input = true;
                 }
             }
@@ -461,7 +466,8 @@ impl Client {
         }
     }
 
-    /// Many clients reopen a channel silently, or publish without confirms, so only the operator may notice.
+    /// Logs and counts the channels that were closed with an error. Many clients reopen a channel silently or publish
+    /// without confirms, so the operator may be the only one to notice.
     fn report_channel_failures(&mut self) {
         for failure in self.amqp.take_channel_failures() {
             self.server.metrics.count_error(failure.code);
@@ -478,7 +484,7 @@ impl Client {
         self.amqp.fail(Code::ConnectionForced.with(error.to_string()));
     }
 
-    /// The session is free before this waits for the socket.
+    /// Ends the connection. The session is released first, so that it does not have to wait for the socket to close.
     async fn finish(mut self, end: End) {
         let error = match &end {
             End::Requested => None,
@@ -507,14 +513,14 @@ impl Client {
         }
         // The client may be gone, or may never respond.
         if timeout(CLOSE_WAIT, self.complete_close()).await.is_err() && !self.amqp.output().is_empty() {
-            // Without the reset, the kernel only frees its queue later.
+            // A failure is harmless: without the reset, the kernel only frees its queue later.
             self.stream.reset_on_drop().ok();
         }
     }
 
     async fn complete_close(&mut self) -> io::Result<()> {
         loop {
-            // A closing connection has no events, but it notes the client's response.
+            // A closing connection yields no events, but polling makes it read the client's response.
             self.amqp.poll_event();
             poll_fn(|cx| socket::poll_write(&mut self.stream, &mut self.amqp, cx)).await?;
             if self.amqp.is_closed() {
@@ -523,7 +529,8 @@ impl Client {
             poll_fn(|cx| socket::poll_read(&mut self.stream, &mut self.amqp, cx)).await?;
         }
         self.stream.shutdown().await?;
-        // Unread input would reset the connection, and the client could lose the last frames.
+        // Read until the client closes. Closing with unread input would reset the connection, and the client could lose
+        // the last frames.
         copy(&mut self.stream, &mut sink()).await.map(drop)
     }
 }

@@ -32,7 +32,8 @@ const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
 const PERSISTENT: u8 = 2;
 const TRANSIENT: u8 = 1;
 
-/// Finds out what the route of a message depends on.
+/// Checks a message's exchange, and collects what its route depends on: the address, the routing headers and the body
+/// size.
 pub(crate) fn routing(published: &Published, exchanges: &dyn Exchanges) -> Result<Routing, QueueError> {
     let exchange = &published.exchange;
     match exchanges.exchange(exchange) {
@@ -75,7 +76,7 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
     Ok(Publication { message, reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed })
 }
 
-/// The message as it was published.
+/// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published.
 pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) -> Content {
     let (exchange, key, properties) = annex::split(&annex).unwrap_or_else(|| {
         let key = ShortString::truncated(message.topic.replace('/', "."));
@@ -84,7 +85,8 @@ pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) 
     Content { exchange, key, properties, body: message.payload.clone() }
 }
 
-/// Limits the properties to `properties_max` bytes, because a larger frame would stop every consumer in turn.
+/// Drops the headers if the properties exceed `properties_max` bytes. A frame that is too large would stop one consumer
+/// after another.
 pub(crate) fn fit(content: &mut Content, properties_max: usize) {
     if content.properties.len() > properties_max {
         let headers = RawProperties::default().headers_with(&[(broker_headers::DROPPED, AMQPValue::Boolean(true))]);
@@ -94,7 +96,8 @@ pub(crate) fn fit(content: &mut Content, properties_max: usize) {
     }
 }
 
-/// To RabbitMQ `a/b` is one word, which the subscribers of that topic do not receive.
+/// Whether a key has slashes and no dots. RabbitMQ treats `a/b` as one word, so the subscribers of the topic `a/b` do
+/// not receive it.
 fn is_one_word(key: &str) -> bool {
     key.contains('/') && !key.contains('.')
 }
@@ -114,11 +117,11 @@ fn session_queue(name: &str) -> Option<(&str, QoS)> {
     ending("qos0", QoS::AtMostOnce).or_else(|| ending("qos1", QoS::AtLeastOnce))
 }
 
-/// What MQTT cannot express is left out.
+/// Converts the properties of an AMQP message. Those that MQTT cannot express are left out.
 fn mqtt_properties(amqp: &AMQPProperties, encoded: &[u8]) -> PublishProperties {
     let content_type =
         amqp.content_type().as_ref().map(ShortString::as_str).filter(|text| is_mqtt_string(text) && !is_masked(text));
-    // It may be binary, and is masked in the parsed properties.
+    // Read the correlation id from the raw bytes, because it may be binary and is masked in the parsed properties.
     let correlation_id = RawProperties::split(encoded).and_then(|raw| raw.get(Property::CorrelationId));
     let mut mqtt = PublishProperties {
         content_type: content_type.map(Into::into),
@@ -151,7 +154,7 @@ fn amqp_properties(message: &Publish) -> AMQPProperties {
     let mut amqp = AMQPProperties::default().with_delivery_mode(mode);
     let mut headers = FieldTable::default();
     let mut add = |name: ShortString, value: &[u8]| {
-        // The first of several with one name wins.
+        // If several headers have the same name, the first one is kept.
         if !headers.contains_key(name.as_str()) {
             headers.insert(name, AMQPValue::LongString(value.into()));
         }

@@ -9,7 +9,7 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registr
 
 use crate::protocol::Code;
 
-/// Only so many queues get series of their own, which limits the cost of a scrape.
+/// The most queues that get metric series of their own. This limits the cost of a scrape.
 const LISTED_MAX: usize = 1000;
 
 pub(crate) struct Metrics {
@@ -21,7 +21,7 @@ pub(crate) struct Metrics {
 
 struct QueueGauges {
     queues: Arc<dyn Queues>,
-    /// Only their descriptions are used. Each scrape fills gauges of its own.
+    /// These gauges only supply the descriptions. Each scrape fills new gauges.
     described: Vec<IntGaugeVec>,
 }
 
@@ -66,7 +66,7 @@ impl Collector for QueueGauges {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let mut queues = self.queues.list_queues("", LISTED_MAX).items;
-        // Their names change with every connection.
+        // Leave out exclusive queues, because their names change with every connection.
         queues.retain(|queue| !queue.settings.is_exclusive);
         let fill = |gauge: &Gauge| {
             let series = by_queue(gauge).ok()?;

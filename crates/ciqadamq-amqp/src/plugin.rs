@@ -29,27 +29,29 @@ pub struct AmqpConfig {
     pub default_vhost: String,
     /// `rabbitmq.compatible`, with which a login names its virtual host.
     pub compatible: bool,
-    /// Without the ACL, every user may do everything.
+    /// Whether the ACL is enabled. Without it, every user may do everything.
     pub has_acl: bool,
     /// The largest body, in bytes.
     pub body_bytes_max: usize,
-    /// From the start of a connection until it is open.
+    /// The longest time from the start of a connection until it is open.
     pub handshake_timeout: Duration,
     /// The length limit of a queue whose user has neither RabbitMQ permissions nor a superuser's.
     pub own_queue_messages_max: u64,
-    /// The limit on a connection's messages that the ACL does not see.
+    /// The rate limit for those messages of a connection that the ACL does not see.
     pub publish_rate: Rate,
     /// The broker's version.
     pub version: &'static str,
     /// Clients are told RabbitMQ's name and version instead of the broker's.
     pub announces_rabbitmq: bool,
-    /// `rabbitmq.default_queue_type` is `quorum`.
+    /// Whether `rabbitmq.default_queue_type` is `quorum`.
     pub has_quorum_default: bool,
-    /// How long a consumer may keep a message, unless an argument or a policy says so. `None` means no limit.
+    /// How long a consumer may leave a message unacknowledged, unless an argument or a policy sets another time. `None`
+    /// means no limit.
     pub consumer_timeout_millis: Option<u64>,
-    /// `rabbitmq.count_republished_deaths`
+    /// The setting `rabbitmq.count_republished_deaths`.
     pub counts_republished_deaths: bool,
-    /// `rabbitmq.loopback_users`, for the text of a refusal. The login itself applies them.
+    /// The setting `rabbitmq.loopback_users`. The login applies it, and this plugin needs it only for the text of a
+    /// refusal.
     pub loopback_users: LoopbackUsers,
 }
 
@@ -57,7 +59,7 @@ pub struct AmqpConfig {
 pub struct AmqpDeps {
     /// Gives connections their sessions.
     pub connector: Arc<dyn QueueConnector<Publish>>,
-    /// For the exchanges and the metrics.
+    /// The cluster's queues, for looking up exchanges and queues and for the metrics.
     pub queues: Arc<dyn Queues>,
     /// Knows the virtual host of each user.
     pub directory: Arc<dyn UserDirectory>,
@@ -77,7 +79,8 @@ impl Server {
 
     /// How often consumers of quorum queues have rejected a message without requeueing it.
     ///
-    /// A queue that has ended counts as a quorum queue, so that a worker's count of its tries never falls.
+    /// A queue that no longer exists counts as a quorum queue, so that a worker's count of its attempts never
+    /// decreases.
     pub(crate) fn quorum_rejections(&self, provenance: &Provenance) -> u32 {
         let is_quorum = |name: &str| self.deps.queues.queue(name).is_none_or(|queue| queue.settings.is_quorum);
         let rejections = provenance.deaths.iter().filter(|death| death.reason == DeathReason::Rejected);
@@ -97,7 +100,8 @@ pub async fn register(
     let server = Arc::new(Server { config, deps, metrics, log: LineBudgets::default() });
     let factory = || -> DynPluginResult { Box::pin(async { Ok(Box::new(AmqpPlugin) as DynPlugin) }) };
     scx.plugins.register(NAME, true, false, factory).await?;
-    // Draining the sessions ends these tasks, as does the time limit of the handshake.
+    // These tasks need no handle, because a drain of the sessions ends them, and so does the time limit of the
+    // handshake.
     Ok(Arc::new(move |accepted| drop(tokio::spawn(client::serve(server.clone(), accepted)))))
 }
 

@@ -42,22 +42,22 @@ pub(crate) use self::requests::{Request, SESSION_PREFIX};
 pub(crate) use self::tables::{header_value, integer};
 pub(crate) use self::timeouts::TIMEOUT_CHECK_PERIOD;
 
-/// A client may be silent for this many half intervals of its heartbeat.
+/// A client may be silent for this many ticks. A tick is half of the heartbeat interval.
 const SILENT_TICKS_MAX: u32 = 6;
 /// No input is taken while this much waits to be written, or to be confirmed.
 const HELD_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Config {
     pub(crate) body_bytes_max: usize,
-    /// Starts the names that the server gives to queues. No other connection may have the same.
+    /// The prefix of the names that the server gives to queues. No other connection may have the same prefix.
     pub(crate) name_prefix: String,
-    /// The same for the queues behind direct reply-to.
+    /// The prefix of the names of the queues behind direct reply-to. It must be unique too.
     pub(crate) reply_prefix: String,
     pub(crate) product: &'static str,
     pub(crate) version: &'static str,
 }
 
-/// What the client needs of the broker.
+/// A request of the client that the broker must handle.
 pub(crate) enum Event {
     /// Call [`Connection::accept_login`] or [`Connection::fail`].
     Login { username: String, password: Secret },
@@ -67,7 +67,8 @@ pub(crate) enum Event {
     Exchange(Box<ExchangeCall>),
     /// Call [`Connection::complete`].
     Request(Request),
-    /// Its outcome comes with a later [`Connection::progress`], unless [`Connection::refuse_publish`] is called now.
+    /// A published message. Its outcome comes with a later [`Connection::progress`], unless
+    /// [`Connection::refuse_publish`] is called now.
     Publish(Box<Published>),
     /// End the session, and then call [`Connection::accept_close`].
     Close,
@@ -85,7 +86,7 @@ enum Phase {
     Closed,
 }
 
-/// Work that precedes further input.
+/// Work that must be done before further input is handled.
 enum Task {
     Request(Request),
     Reply(u16, AMQPClass),
@@ -101,14 +102,14 @@ pub(crate) struct Connection {
     channel_max: u16,
     heartbeat_secs: u16,
     silent_ticks: u32,
-    /// The client understands a `basic.cancel` from the server.
+    /// Whether the client understands a `basic.cancel` from the server.
     takes_cancel: bool,
-    /// The same for `connection.blocked`.
+    /// Whether the client understands `connection.blocked`.
     takes_blocked: bool,
     /// A larger message is not delivered now.
     delivery_bytes_max: u32,
     channels: BTreeMap<u16, Channel>,
-    /// Numbers channels, consumers and generated names.
+    /// The last serial number that was given to a channel, a consumer or a generated name.
     serial: u64,
     tasks: VecDeque<Task>,
     consumers: Consumers,
@@ -144,7 +145,8 @@ impl Connection {
         }
     }
 
-    /// Call it only after [`Self::poll_event`] has returned `None`, so that at most one frame is buffered.
+    /// Appends input. Call it only after [`Self::poll_event`] has returned `None`, so that at most one frame is
+    /// buffered.
     pub(crate) fn receive(&mut self, bytes: &[u8]) {
         self.silent_ticks = 0;
         self.input.extend(bytes);
@@ -208,7 +210,7 @@ impl Connection {
         }
     }
 
-    /// Takes the broker's news.
+    /// Applies what the broker reports: the outcomes of published messages, new assignments and deleted queues.
     pub(crate) fn progress(&mut self, progress: QueueProgress) {
         self.confirm(&progress.outcomes);
         progress.assignments.into_iter().for_each(|assignment| self.consumers.assign(assignment));
@@ -220,7 +222,8 @@ impl Connection {
         (self.heartbeat_secs > 0).then(|| Duration::from_secs(self.heartbeat_secs.into()) / 2)
     }
 
-    /// Sends a heartbeat, and returns whether the client is alive. It is not silent while the broker holds it back.
+    /// Sends a heartbeat, and returns whether the client is alive. With `is_held_back`, the broker is not reading, so
+    /// the client's silence does not count.
     pub(crate) fn tick(&mut self, is_held_back: bool) -> bool {
         if self.output().is_empty() && !self.is_closing() {
             self.output.frame(&AMQPFrame::Heartbeat);
@@ -252,7 +255,7 @@ impl Connection {
         self.phase == Phase::Closed
     }
 
-    /// The error with which the server has closed it.
+    /// The error with which the server has closed the connection.
     pub(crate) fn failure(&self) -> Option<&Exception> {
         self.failure.as_ref()
     }

@@ -23,7 +23,7 @@ pub(crate) fn poll_write(stream: &mut Stream, amqp: &mut Connection, cx: &mut Co
     Pin::new(stream).poll_flush(cx)
 }
 
-/// Reads through the stack, so that an idle connection holds no buffer. The end of the stream is an error.
+/// Reads into a buffer on the stack, so that an idle connection holds no buffer. The end of the stream is an error.
 pub(crate) fn poll_read(stream: &mut Stream, amqp: &mut Connection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
     let mut chunk = [MaybeUninit::uninit(); READ_BYTES];
     let mut buffer = ReadBuf::uninit(&mut chunk);

@@ -41,7 +41,7 @@ pub(super) fn publish(
     if *exchange != ExchangeName::Mqtt {
         allowed(permissions.write_to(&principal.subject(), exchange, key))?;
     }
-    // A message for one session passes no subscription.
+    // A message for one session bypasses that session's subscriptions, so it needs the right to write every key.
     if message.message.target_clientid.is_some() {
         allowed(permissions.write_every_key(&ExchangeName::Mqtt))?;
     }
@@ -58,7 +58,7 @@ pub(super) fn may_forward(permissions: &Permissions, routing: &Routing) -> bool 
     may_write(&routing.address.exchange) && (!routing.may_enter_mqtt || may_write(&ExchangeName::Mqtt))
 }
 
-/// Checks a key of the MQTT exchange.
+/// Checks that the user may read a key of the MQTT exchange.
 pub(super) fn read_key(principal: &Principal, permissions: &Permissions, key: &str) -> Result<(), QueueError> {
     check_prefix(key)?;
     allowed(permissions.read(&principal.subject(), key))
@@ -72,6 +72,6 @@ fn allowed(ruling: Ruling<'_>) -> Result<(), QueueError> {
     if ruling.allowed {
         return Ok(());
     }
-    // The regex is for the operator, who finds it with `ciqadamq users show`.
+    // The error does not reveal the regex. The operator finds it with `ciqadamq users show`.
     Err(denied(format!("access refused by the user's permissions: {}", ruling.rule.replace('_', " "))))
 }

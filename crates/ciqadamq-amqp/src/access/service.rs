@@ -1,6 +1,7 @@
-//! The checks for a user of the authentication service. They are those that RabbitMQ makes.
+//! The checks for a user of the authentication service. They are the same checks that RabbitMQ makes.
 //!
-//! A service cannot say that a user may publish with every key. What needs that right to the MQTT exchange is refused.
+//! A service cannot say that a user may publish with every key. Any request that needs that right on the MQTT exchange
+//! is therefore refused.
 
 use ciqadamq_core::ResourceAccess::{self, Configure, Read, Write};
 use ciqadamq_core::{
@@ -85,7 +86,8 @@ impl Service<'_> {
             check_prefix(key)?;
         }
         self.use_exchange(access, name).await?;
-        // A missing exchange could be a topic exchange by the time of the request.
+        // Refuse a missing exchange, because it could have become a topic exchange by the time that the request
+        // applies.
         let settings = self.queues.exchanges().and_then(|all| all.exchange(name));
         if settings.ok_or_else(|| QueueError::NoExchange(name.as_str().into()))?.kind == ExchangeKind::Topic {
             self.check(ServiceAction::Key { access, exchange: name.resource(), key }).await?;

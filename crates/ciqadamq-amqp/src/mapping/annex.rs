@@ -1,13 +1,13 @@
 //! The part of an AMQP message that is stored after its MQTT form.
 //!
-//! This is a stored format: a byte for the exchange, the name of an exchange that has one, the routing key, and the
-//! encoded properties. A byte for its length precedes the name and the key.
+//! This is a stored format: a byte for the kind of exchange, the exchange's name if it has one, the routing key, and
+//! the encoded properties. The name and the key are each preceded by their length in one byte.
 
 use ciqadamq_core::ExchangeName;
 
 const MQTT: u8 = 0;
 const DEFAULT: u8 = 1;
-/// From cluster version 4 on.
+/// An exchange with a name. This kind exists from cluster version 4 on.
 const NAMED: u8 = 2;
 
 pub(super) fn join(exchange: &ExchangeName, key: &[u8], properties: &[u8]) -> Vec<u8> {

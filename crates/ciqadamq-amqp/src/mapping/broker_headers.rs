@@ -2,20 +2,21 @@
 
 use crate::protocol::Published;
 
-/// Has the whole topic if the routing key had to be cut.
+/// The header that has the whole topic if the routing key had to be truncated.
 pub(super) const TOPIC: &str = "x-mqtt-topic";
-/// Replaces headers that do not fit into a frame.
+/// The header that replaces headers that do not fit into a frame.
 pub(super) const DROPPED: &str = "x-headers-dropped";
 pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";
 pub(super) const DEATHS: &str = "x-death";
 pub(super) const FIRST_DEATH: [&str; 3] = ["x-first-death-queue", "x-first-death-reason", "x-first-death-exchange"];
 pub(super) const LAST_DEATH: [&str; 3] = ["x-last-death-queue", "x-last-death-reason", "x-last-death-exchange"];
 
-/// Which of them stay in a message that a client publishes.
+/// Which of the broker's headers stay in a message that a client publishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeptHeaders {
     None,
-    /// Those that count a message's deliveries and deaths. A worker republishes them in order to limit its retries.
+    /// The headers that count a message's deliveries and deaths. A worker republishes them in order to limit its
+    /// retries.
     History,
     All,
 }
@@ -25,7 +26,7 @@ pub(crate) fn has_broker_headers(published: &Published) -> bool {
     headers.any(|(name, _)| is_broker_header(name.as_str()))
 }
 
-/// Returns whether it has removed one.
+/// Removes the broker's headers except those in `kept`, and returns whether it has removed any.
 pub(crate) fn remove_broker_headers(published: &mut Published, kept: KeptHeaders) -> bool {
     match kept {
         KeptHeaders::None => published.remove_headers(is_broker_header),

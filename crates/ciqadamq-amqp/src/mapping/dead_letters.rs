@@ -28,7 +28,7 @@ impl AnnexReader<Publish> for StoredMessages {
     }
 
     fn to_mqtt(&self, StoredMessage { mut message, annex }: StoredMessage<Publish>, key: &str) -> Option<Publish> {
-        let topic: String = key.replace('.', "/");
+        let topic = key.replace('.', "/");
         if is_one_word(key) || is_masked(key) || topic_name_fault(&topic).is_some() {
             return None;
         }
@@ -52,7 +52,7 @@ impl AnnexReader<Publish> for StoredMessages {
     }
 }
 
-/// The properties were valid when they were published.
+/// Parses stored properties. They were valid when they were published, so a failure just yields the defaults.
 pub(super) fn parse(mut encoded: Vec<u8>) -> AMQPProperties {
     let parsed = mask_properties(&mut encoded).and_then(|()| parse_properties(encoded.as_slice()).ok());
     parsed.map(|(_, properties)| properties).unwrap_or_default()

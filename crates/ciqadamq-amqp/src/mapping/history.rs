@@ -13,7 +13,8 @@ const COUNT: &str = "count";
 
 /// Readdresses a dead letter and adds its `x-death`. A `delivery_count` above 0 becomes `x-delivery-count`.
 ///
-/// With `counts_republished`, the deaths are added to those that the publisher has kept. Otherwise they replace them.
+/// With `counts_republished`, the deaths are added to those in the header that the publisher sent. Otherwise they
+/// replace that header.
 pub(crate) fn add_history(
     content: &mut Content,
     provenance: Provenance,
@@ -85,7 +86,7 @@ fn entry(death: &Death, expiration: Option<&[u8]>) -> FieldTable {
     table
 }
 
-/// Its queue, reason and exchange.
+/// The queue, reason and exchange of a death.
 fn summary(death: &Death) -> [AMQPValue; 3] {
     [&*death.queue, death.reason.name(), death.exchange.as_str()].map(text)
 }

@@ -23,7 +23,7 @@ pub(crate) fn take_list(published: &mut Published) -> Result<Option<UserList>, Q
     Ok(Some(list))
 }
 
-/// Puts the list where the broker finds that of an MQTT client.
+/// Puts the list into the User Property in which the broker finds an MQTT client's list.
 pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserList) -> Result<(), QueueError> {
     if !publication.reaches_mqtt {
         return Err(QueueError::Invalid("the routing key of a message with a list must be a topic with dots".into()));

@@ -1,7 +1,8 @@
 //! `basic.cancel`, which must not overtake the messages that its channel has published.
 //!
-//! A queue assigns such a message only when its commit applies. The consumer therefore stays until a request has passed
-//! through the log behind the messages, and until it has got what the queue had assigned by then.
+//! A queue assigns such a message only when its commit applies. A cancellation therefore has two steps. First a request
+//! passes through the log behind the messages. Then the consumer gets what the queue had assigned by that time, and
+//! only afterwards ends.
 
 use amq_protocol::protocol::basic;
 use amq_protocol::types::ShortString;
@@ -17,7 +18,8 @@ pub(super) struct Cancellation {
     method: MethodId,
     tag: ShortString,
     nowait: bool,
-    /// The assignments of the consumer's queue that precede it, as a running total.
+    /// How many messages the consumer's queue had assigned to the connection in total when the request had passed the
+    /// log.
     assigned: u64,
 }
 
@@ -34,7 +36,7 @@ impl Connection {
         Some(Event::Request(Request { queue, request: QueueRequest::Inspect, channel, method, response }))
     }
 
-    /// The channel's messages have reached their queues.
+    /// Continues a cancellation once the channel's messages have reached their queues.
     pub(super) fn continue_cancel(&mut self, mut cancellation: Cancellation) {
         let consumer = self.consumers.by_tag(cancellation.channel, &cancellation.tag);
         let queue = consumer.and_then(|consumer| self.consumers.queues.get(&consumer.queue));
@@ -51,7 +53,7 @@ impl Connection {
         dealt < cancellation.assigned && consumer.room(&self.channels) > 0 && self.consumers.has_room()
     }
 
-    /// Ends the consumer. An unknown one needs no request.
+    /// Ends the consumer. An unknown consumer needs no request to the broker.
     pub(super) fn cancel(&mut self, Cancellation { channel, method, tag, nowait, .. }: Cancellation) -> Option<Event> {
         let queue = self.consumers.remove_tag(channel, &tag).map(|consumer| consumer.queue_name);
         let response = Response::Cancelled(tag).unless(nowait);

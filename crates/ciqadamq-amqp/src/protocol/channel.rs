@@ -1,4 +1,4 @@
-//! Channels: their life, and the methods that need no broker.
+//! Opens and closes channels, and handles the methods that need no broker.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use super::{Code, Connection, Ending, Event, Exception, Task};
 
 #[derive(Default)]
 pub(super) struct Channel {
-    /// Tells it from an earlier channel with the same number.
+    /// Distinguishes this channel from an earlier one with the same number.
     pub(super) serial: u64,
-    /// The server has sent `channel.close`.
+    /// Whether the server has sent `channel.close`.
     pub(super) is_closing: bool,
     pub(super) is_paused: bool,
-    /// For new consumers. 0 means no limit, here and in the next field.
+    /// The prefetch limit of each new consumer. 0 means no limit.
     pub(super) consumer_prefetch: u16,
-    /// For all its consumers together.
+    /// The prefetch limit of all the channel's consumers together. 0 means no limit.
     pub(super) shared_prefetch: u16,
-    /// The deliveries that count against that.
+    /// The deliveries that count against `shared_prefetch`.
     pub(super) prefetched: u32,
     pub(super) last_delivery_tag: u64,
     pub(super) unacknowledged: BTreeMap<u64, Unacknowledged>,
@@ -28,12 +28,12 @@ pub(super) struct Channel {
     pub(super) published: Option<u64>,
     pub(super) has_published: bool,
     pub(super) partial: Option<Box<Partial>>,
-    /// An empty queue name stands for this one.
+    /// The last queue that was declared on the channel. An empty queue name refers to it.
     pub(super) last_queue: Option<String>,
 }
 
 impl Channel {
-    /// Whether it has reached the prefetch that its consumers share.
+    /// Whether the channel has reached the prefetch limit that its consumers share.
     pub(super) fn is_full(&self) -> bool {
         self.shared_prefetch > 0 && self.prefetched >= self.shared_prefetch.into()
     }
@@ -46,7 +46,7 @@ impl Connection {
         let Some(channel) = self.channels.get_mut(&id) else {
             return match frame {
                 Frame::Method(_, AMQPClass::Channel(Open(_))) => self.open_channel(id).map(|()| None),
-                // Both sides closed it at once.
+                // Both sides have closed the channel at the same time.
                 Frame::Method(_, AMQPClass::Channel(CloseOk(_))) => Ok(None),
                 _ => Err(Code::ChannelError.with(format!("channel {id} is not open"))),
             };
@@ -84,7 +84,7 @@ impl Connection {
         self.channel_failures.push(exception);
     }
 
-    /// The frame's channel has been looked up before, so this does not fail.
+    /// Returns a channel. This does not fail in practice, because the frame's channel has been looked up before.
     pub(super) fn channel(&mut self, id: u16) -> Result<&mut Channel, Exception> {
         self.channels.get_mut(&id).ok_or_else(|| Code::ChannelError.with(format!("channel {id} is not open")))
     }
@@ -99,7 +99,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends its consumers, and returns their messages.
+    /// Ends the channel's consumers, and returns its unacknowledged messages to their queues.
     fn release_channel(&mut self, id: u16) {
         self.take_partial(id);
         self.cancel_consumers_on(id);

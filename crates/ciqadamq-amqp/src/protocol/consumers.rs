@@ -16,7 +16,7 @@ use super::requests::Response;
 use super::{Code, Connection, Exception, Request, Task};
 
 const CONSUMERS_MAX: usize = 4096;
-/// Of the whole connection.
+/// The most unacknowledged messages of the whole connection.
 const UNACKNOWLEDGED_MAX: usize = 100_000;
 /// The most messages that are asked for at once for one consumer.
 const CREDIT_MAX: u32 = 1024;
@@ -29,11 +29,11 @@ pub(super) struct Consumer {
     pub(super) queue_name: String,
     pub(super) queue: u64,
     pub(super) is_quorum: bool,
-    /// `x-priority`. A consumer gets messages only while none with a higher one has room.
+    /// The argument `x-priority`. A consumer gets messages only while no consumer with a higher priority has room.
     pub(super) priority: i64,
-    /// `x-consumer-timeout`
+    /// The argument `x-consumer-timeout`.
     pub(super) timeout_millis: Option<u64>,
-    /// 0 means no limit.
+    /// The most unacknowledged messages of this consumer. 0 means no limit.
     pub(super) prefetch: u16,
     pub(super) no_ack: bool,
     pub(super) unacknowledged: u32,
@@ -42,19 +42,19 @@ pub(super) struct Consumer {
 /// A delivery that the client must settle.
 pub(super) struct Unacknowledged {
     position: u64,
-    /// `None` after a `basic.get`.
+    /// The serial number of the consumer. `None` after a `basic.get`.
     consumer: Option<u64>,
     pub(super) queue: u64,
-    /// That of its consumer, which may end before it.
+    /// A copy of the consumer's timeout, because the consumer may end before the delivery is settled.
     pub(super) timeout_millis: Option<u64>,
-    /// How often its timeout has been checked.
+    /// How often the delivery's timeout has been checked.
     pub(super) checks: u32,
 }
 
 /// A message that has its recipient, and needs its content. Pass it to [`Connection::deliver`].
 pub(crate) struct Delivery {
     pub(crate) assignment: Assignment,
-    /// Its queue tells consumers how often a message has come back.
+    /// Whether the queue is a quorum queue, which tells consumers how often a message has been returned.
     pub(crate) is_quorum: bool,
     channel: u16,
     no_ack: bool,
@@ -63,15 +63,15 @@ pub(crate) struct Delivery {
 
 enum Recipient {
     Consumer(u64, ShortString),
-    /// With the number of messages that are left.
+    /// A `basic.get`, with the number of messages that are left in the queue.
     Get(Box<Request>, u32),
 }
 
 pub(crate) struct Content {
     pub(crate) exchange: ExchangeName,
-    /// At most 255 bytes.
+    /// The routing key, in at most 255 bytes.
     pub(crate) key: Vec<u8>,
-    /// Encoded, in at most [`Connection::properties_max`] bytes.
+    /// The encoded properties, in at most [`Connection::properties_max`] bytes.
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Bytes,
 }
@@ -81,23 +81,24 @@ pub(crate) struct Content {
 pub(crate) enum Ending {
     /// The message leaves its queue.
     Remove,
-    /// The same, but the queue may dead-letter it.
+    /// The message leaves its queue, and the queue may dead-letter it.
     Reject,
-    /// It returns to its place in the queue, and counts as delivered before.
+    /// The message returns to its place in the queue, and counts as delivered before.
     Requeue,
-    /// The same for a message that the client has not seen.
+    /// The message returns to its place in the queue, but the client has not seen it.
     Unsent,
 }
 
 #[derive(Default)]
 pub(super) struct Consumers {
-    /// By their serial numbers.
+    /// The consumers by their serial numbers.
     pub(super) all: BTreeMap<u64, Consumer>,
     pub(super) queues: BTreeMap<u64, Queue>,
-    /// The queues that may have a message for a consumer, and those whose credit may have changed.
+    /// `ready` has the queues that may have a message for a consumer, and `changed` those whose credit may have
+    /// changed.
     ready: BTreeSet<u64>,
     pub(super) changed: BTreeSet<u64>,
-    /// The last queue that was served, so that none starves.
+    /// The last queue that was served. The queues take turns from there, so that none starves.
     last_served: u64,
     pub(super) unacknowledged: usize,
     pub(super) settlements: Vec<(Ending, Vec<u64>)>,
@@ -105,13 +106,13 @@ pub(super) struct Consumers {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// The first one is next.
+    /// The serial numbers of the queue's consumers. The first one has the next turn.
     pub(super) consumers: VecDeque<u64>,
     pub(super) waiting: VecDeque<Assignment>,
-    /// All assignments so far, and the number up to which the queue has credit.
+    /// `received` counts all assignments so far, and `limit` is the count up to which the queue has credit.
     pub(super) received: u64,
     pub(super) limit: u64,
-    /// What the queue was last told. `None` while no consumer has had a priority.
+    /// The rank that was last sent to the queue. `None` while no consumer has had a priority.
     pub(super) rank: Option<ConsumerRank>,
 }
 
@@ -124,7 +125,7 @@ impl Delivery {
 }
 
 impl Consumer {
-    /// How many more messages it may have.
+    /// How many more messages the consumer may be sent.
     pub(super) fn room(&self, channels: &BTreeMap<u16, Channel>) -> u32 {
         let left = |limit: u16, used: u32| if limit == 0 { CREDIT_MAX } else { u32::from(limit).saturating_sub(used) };
         match channels.get(&self.channel).filter(|channel| !channel.is_paused) {
@@ -157,7 +158,8 @@ impl Consumers {
         let queue = self.queues.entry(consumer.queue).or_default();
         queue.consumers.push_back(serial);
         if consumer.priority != 0 || queue.rank.is_some() {
-            // No real rank equals this one, so the queue is told again. It forgets a rank with its last consumer.
+            // No real rank equals the default, so this makes `take_flow` send the rank again. That is needed because
+            // the broker forgets a rank when the last consumer ends.
             queue.rank = Some(ConsumerRank::default());
         }
         self.touch(consumer.queue);
@@ -249,7 +251,7 @@ impl Consumers {
             let channel = channels.get_mut(&consumer.channel)?;
             channel.prefetched += 1;
             if channel.is_full() {
-                // Its consumers of other queues have lost their room too.
+                // The channel's consumers of other queues have lost their room too.
                 self.changed.extend(self.queues.keys());
             }
         }
@@ -279,7 +281,7 @@ impl Consumers {
 }
 
 impl Connection {
-    /// Makes the queues wait whose next message is larger, and keeps the batches near this size.
+    /// Makes a queue wait if its next message is larger than `bytes_max`, and keeps the batches near that size.
     pub(crate) fn limit_deliveries(&mut self, bytes_max: u32) {
         self.delivery_bytes_max = bytes_max;
     }
@@ -293,7 +295,7 @@ impl Connection {
         BATCH_BYTES.min(self.delivery_bytes_max as usize)
     }
 
-    /// The next batch. Deliver all of it before any other call.
+    /// Takes the next batch of deliveries. Deliver all of them before any other call.
     pub(crate) fn next_deliveries(&mut self) -> Vec<Delivery> {
         let batch_bytes = self.batch_bytes();
         let consumers = &mut self.consumers;
@@ -319,7 +321,8 @@ impl Connection {
         self.output.properties_max()
     }
 
-    /// Sends a message. Without content it has expired or is withheld, and is already settled.
+    /// Sends a message. `content` is `None` if the message has expired or is withheld, in which case it is already
+    /// settled.
     pub(crate) fn deliver(&mut self, delivery: Delivery, content: Option<Content>) {
         let Delivery { assignment, channel: id, no_ack, recipient, .. } = delivery;
         let Some(channel) = self.channels.get_mut(&id).filter(|channel| !channel.is_closing) else {
@@ -363,13 +366,13 @@ impl Connection {
         self.output.content(id, &properties, &body);
     }
 
-    /// Closes the channel of a delivery in place of [`Self::deliver`]. The message returns to its queue.
+    /// Closes the channel of a delivery. Call it instead of [`Self::deliver`]. The message returns to its queue.
     pub(crate) fn refuse_delivery(&mut self, delivery: Delivery, exception: Exception) {
         self.consumers.settle(delivery.assignment.position, Ending::Unsent);
         self.raise(delivery.channel, MethodId::default(), exception);
     }
 
-    /// With `multiple`, also settles all earlier deliveries, and the tag 0 stands for the last.
+    /// Settles a delivery. With `multiple`, this also settles all earlier deliveries, and the tag 0 means all.
     pub(super) fn settle(&mut self, id: u16, tag: u64, multiple: bool, settlement: Ending) -> Result<(), Exception> {
         let Some(channel) = self.channels.get_mut(&id) else { return Ok(()) };
         let is_all = multiple && tag == 0;

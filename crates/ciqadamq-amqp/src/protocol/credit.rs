@@ -1,4 +1,5 @@
-//! What a connection tells its queues: how many messages it has room for, for whom, and which ones it is done with.
+//! What a connection tells its queues: how many messages it has room for, the priority of its consumers, and which
+//! messages it has settled.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +48,7 @@ impl Connection {
     }
 }
 
-/// Those of the consumers with room that have the highest priority, and their room.
+/// Among the consumers that have room, finds those with the highest priority. Returns their rank and their total room.
 fn first_rank<'a>(
     consumers: impl Iterator<Item = &'a Consumer>,
     channels: &BTreeMap<u16, Channel>,

@@ -37,7 +37,7 @@ impl Code {
         !matches!(self, Self::AccessRefused | Self::NotFound | Self::ResourceLocked | Self::PreconditionFailed)
     }
 
-    /// Clients look for these names in the text.
+    /// The name of the code. Clients look for it in the reply text.
     fn name(self) -> &'static str {
         match self {
             Self::ConnectionForced => "CONNECTION_FORCED",
@@ -57,12 +57,13 @@ impl Code {
 }
 
 impl Exception {
-    /// `feature` is in the plural.
+    /// The error for an unsupported feature. Name the `feature` in the plural.
     pub(super) fn unsupported(feature: &'static str) -> Self {
         Code::NotImplemented.with(QueueError::Unsupported(feature).to_string())
     }
 
-    /// `subject` says what was refused, such as `queue 'jobs'`. It comes last, because the text may be cut.
+    /// Converts an error of the broker. `subject` says what was refused, such as `queue 'jobs'`. It comes last in the
+    /// text, because the text may be truncated.
     pub(crate) fn of(error: &QueueError, subject: &str) -> Self {
         let code = match error {
             QueueError::Unavailable(reason) => return Code::ConnectionForced.with(reason),

@@ -15,7 +15,7 @@ use super::{Code, Connection, Event, Exception, tables};
 /// A client's request about an exchange.
 pub(crate) struct ExchangeCall {
     pub(crate) name: ExchangeName,
-    /// `None` only asks whether it exists.
+    /// `None` only asks whether the exchange exists.
     pub(crate) request: Option<ExchangeRequest>,
     channel: u16,
     method: MethodId,
@@ -74,7 +74,8 @@ pub(super) fn binding(source: &ShortString, key: &str, arguments: &FieldTable) -
 fn settings(declare: &exchange::Declare) -> Result<ExchangeSettings, Exception> {
     refuse_device_name("exchange", declare.exchange.as_str())?;
     let refuse = |error: QueueError| Exception::of(&error, &format!("exchange '{}'", declare.exchange));
-    // A RabbitMQ without the type's plugin closes only the channel, so a client can try whether a type exists.
+    // An unknown type closes only the channel, as in a RabbitMQ without that type's plugin, so that a client can test
+    // whether a type exists.
     let kind =
         ExchangeKind::named(declare.kind.as_str()).map_err(|error| refuse(QueueError::Invalid(error.to_string())))?;
     let mut settings = ExchangeSettings::new(kind);

@@ -10,7 +10,7 @@ use super::properties::{mask, mask_properties};
 use super::{Code, Exception};
 
 pub(super) const PROTOCOL_HEADER: &[u8] = b"AMQP\x00\x00\x09\x01";
-/// The largest frame before the tuning.
+/// The largest frame before `connection.tune-ok` has set the limit.
 const FIRST_FRAME_MAX: usize = 16 * 1024;
 /// The class, the weight and the body size precede the properties of a content header.
 const CONTENT_HEADER_BYTES: usize = 12;
@@ -57,7 +57,7 @@ impl MethodId {
 }
 
 impl Frame {
-    /// Its channel and method.
+    /// The frame's channel and method.
     pub(super) fn origin(&self) -> (u16, MethodId) {
         match self {
             Self::Method(channel, method) => (*channel, MethodId::of(method)),
@@ -92,7 +92,8 @@ impl Input {
         self.bytes.capacity()
     }
 
-    /// After an error the rest of the input is dropped, because the start of the next frame is unknown.
+    /// Decodes the next frame. After an error the rest of the input is dropped, because the start of the next frame is
+    /// unknown.
     pub(super) fn next_frame(&mut self, is_first: bool) -> Result<Option<Frame>, Exception> {
         let rest = &self.bytes[self.at..];
         let next = if is_first { protocol_header(rest) } else { frame(rest, self.frame_max) };
@@ -118,7 +119,8 @@ fn protocol_header(bytes: &[u8]) -> Result<Option<(Frame, usize)>, Exception> {
 fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Exception> {
     let Some(&[kind, high, low, a, b, c, d]) = bytes.first_chunk::<FRAME_HEADER_SIZE>() else { return Ok(None) };
     let payload_len = u32::from_be_bytes([a, b, c, d]) as usize;
-    // Some clients leave the overhead out of the limit, and RabbitMQ lets them.
+    // Only the payload is compared, because some clients leave the frame's overhead out of the limit, and RabbitMQ lets
+    // them.
     if payload_len > frame_max {
         return Err(Code::FrameError.with(format!("a frame of {payload_len} bytes exceeds frame_max, {frame_max}")));
     }
@@ -126,7 +128,7 @@ fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Excep
     let payload = &bytes[FRAME_HEADER_SIZE..][..payload_len];
     let malformed = || Code::FrameError.with("a frame is malformed");
     if kind == FRAME_BODY && bytes.ends_with(&[FRAME_END]) {
-        // The parser would copy it byte by byte.
+        // A body frame bypasses the parser, which would copy it byte by byte.
         return Ok(Some((Frame::Body(u16::from_be_bytes([high, low]), payload.into()), bytes.len())));
     }
     let (parsed, is_masked) = match parse_frame(bytes) {
@@ -134,12 +136,13 @@ fn frame(bytes: &[u8], frame_max: usize) -> Result<Option<(Frame, usize)>, Excep
         Err(_) => (parse_masked(kind, bytes).ok_or_else(malformed)?, true),
     };
     parsed.validate().map_err(misplaced)?;
-    // Names and keys are sent on, also to other clients. The parser takes a NUL in them, which the encoder refuses.
+    // The parser accepts a NUL in a name or key, but the encoder refuses it. Refuse it here, because names and keys are
+    // sent on, also to other clients.
     if matches!(parsed, AMQPFrame::Method(..)) && parsed.serialized_len().is_err() {
         return Err(Code::FrameError.with("a name or a key contains NUL"));
     }
     let frame = match parsed {
-        // The parser drops `prefetch_size`, which follows the method's id.
+        // The parser drops `prefetch_size`, so read it from the four bytes after the method's id.
         AMQPFrame::Method(_, AMQPClass::Basic(basic::AMQPMethod::Qos(_))) if payload[4..8] != [0; 4] => {
             return Err(Exception::unsupported("limits by prefetch_size"));
         }
@@ -174,9 +177,9 @@ fn parse_masked(kind: u8, bytes: &[u8]) -> Option<AMQPFrame> {
     parse_frame(masked.as_slice()).ok().map(|(_, parsed)| parsed)
 }
 
-/// Its place in the payload of a `basic.publish`.
+/// The position of the routing key in the payload of a `basic.publish`.
 fn routing_key(payload: &[u8]) -> Option<Range<usize>> {
-    /// After the method's id and a reserved field.
+    /// The exchange's name follows the method's id and a reserved field.
     const EXCHANGE_AT: usize = 6;
     let key_at = EXCHANGE_AT + 1 + usize::from(*payload.get(EXCHANGE_AT)?);
     let key = key_at + 1..key_at + 1 + usize::from(*payload.get(key_at)?);
@@ -242,7 +245,7 @@ impl Output {
         self.frame_max - FRAME_OVERHEAD - CONTENT_HEADER_BYTES
     }
 
-    /// A method whose arguments are `before`, an exchange, a routing key and `after`. The key need not be UTF-8.
+    /// Writes a method whose arguments are `before`, an exchange, a routing key and `after`. The key need not be UTF-8.
     pub(super) fn addressed(&mut self, channel: u16, method: MethodId, [before, exchange, key, after]: [&[u8]; 4]) {
         let lengths = [exchange, key].map(|text| [text.len() as u8]);
         self.parts(
@@ -252,7 +255,7 @@ impl Output {
         );
     }
 
-    /// The content that follows a method.
+    /// Writes the content header and the body frames that follow a method.
     pub(super) fn content(&mut self, channel: u16, properties: &[u8], body: &[u8]) {
         let class = MethodId::PUBLISH.class.to_be_bytes();
         self.parts(FRAME_HEADER, channel, &[&class, &[0; 2], &(body.len() as u64).to_be_bytes(), properties]);

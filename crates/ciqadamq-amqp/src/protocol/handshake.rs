@@ -12,7 +12,7 @@ use super::{Code, Connection, Event, Exception, Phase};
 const CHANNEL_MAX: u16 = 2047;
 const FRAME_MAX: u32 = 131_072;
 const HEARTBEAT_SECS: u16 = 60;
-/// AMQP 0-9-1 §4.2.3
+/// The smallest `frame_max` that a client may choose (AMQP 0-9-1 §4.2.3).
 const FRAME_MIN: u32 = 4096;
 
 const CANCEL_CAPABILITY: &str = "consumer_cancel_notify";
@@ -72,7 +72,8 @@ impl Connection {
             (Phase::Start, AMQPMethod::StartOk(start)) => self.login(&start).map(Some),
             (Phase::Tune, AMQPMethod::TuneOk(tune)) => self.tune(&tune).map(|()| None),
             (Phase::Open, AMQPMethod::Open(open)) => Ok(Some(Event::Open { vhost: open.virtual_host.into() })),
-            // It renews a token that expires. A password does not, so RabbitMQ ignores the new secret too.
+            // `update-secret` renews a token that expires. A password does not expire, so the new secret is ignored, as
+            // in RabbitMQ.
             (Phase::Running, AMQPMethod::UpdateSecret(_)) => {
                 self.send_connection(AMQPMethod::UpdateSecretOk(UpdateSecretOk {}));
                 Ok(None)
@@ -97,7 +98,7 @@ impl Connection {
         Ok(Event::Login { username, password })
     }
 
-    /// A client that sets no limit gets the server's.
+    /// Applies the limits that the client has chosen. A client that sets no limit gets the server's.
     fn tune(&mut self, tune: &TuneOk) -> Result<(), Exception> {
         let frame_max = if tune.frame_max == 0 { FRAME_MAX } else { tune.frame_max };
         if !(FRAME_MIN..=FRAME_MAX).contains(&frame_max) || tune.channel_max > CHANNEL_MAX {
@@ -113,13 +114,13 @@ impl Connection {
     }
 }
 
-/// RFC 4616. The authorization identity is ignored.
+/// Reads a PLAIN response (RFC 4616). The authorization identity is ignored.
 fn plain(response: &[u8]) -> Option<(String, Secret)> {
     let mut parts = response.splitn(3, |byte| *byte == 0).skip(1);
     credentials(parts.next()?, parts.next()?)
 }
 
-/// A field table without its length.
+/// Reads an AMQPLAIN response, which is a field table without its length.
 fn amqplain(response: &[u8]) -> Option<(String, Secret)> {
     let table = [&u32::try_from(response.len()).ok()?.to_be_bytes(), response].concat();
     let (_, table) = parse_field_table(table.as_slice()).ok()?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use amq_protocol::types::AMQPValue;
 use amq_protocol::types::generation::gen_value;
 
-/// Stands for a byte of a short string that is not UTF-8.
+/// The byte that replaces each invalid byte in a short string that is not UTF-8.
 const SUBSTITUTE: u8 = 0x1A;
 const FLAGS_BYTES: usize = 2;
 /// The properties of the class `basic`, in the order of their flags.
@@ -16,7 +16,7 @@ const LAYOUT: [Shape; 14] = {
 /// Tables and arrays within the headers are searched for names to this depth.
 const DEPTH_MAX: usize = 16;
 
-/// A property that the broker reads or changes. Its value is its place in [`LAYOUT`].
+/// A property that the broker reads or changes. The discriminant is its index in [`LAYOUT`].
 #[derive(Clone, Copy)]
 pub(crate) enum Property {
     Headers = 2,
@@ -31,9 +31,9 @@ pub(crate) struct RawProperties<'a>([Option<&'a [u8]>; LAYOUT.len()]);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// Its length precedes it in one byte.
+    /// A value that is preceded by its length in one byte.
     Short,
-    /// The same with four bytes.
+    /// A value that is preceded by its length in four bytes.
     Long,
     Fixed(usize),
 }
@@ -46,7 +46,7 @@ struct Field {
 }
 
 impl<'a> RawProperties<'a> {
-    /// `None` if they are malformed.
+    /// Splits encoded properties. Returns `None` if they are malformed.
     pub(crate) fn split(encoded: &'a [u8]) -> Option<Self> {
         Some(Self(ranges(encoded)?.map(|range| range.map(|range| &encoded[range]))))
     }
@@ -55,7 +55,7 @@ impl<'a> RawProperties<'a> {
         self.0[property as usize]
     }
 
-    /// A short string may have 255 bytes.
+    /// Sets or removes a property. The caller must keep a short string within 255 bytes.
     pub(crate) fn set(&mut self, property: Property, value: Option<&'a [u8]>) {
         self.0[property as usize] = value;
     }
@@ -147,7 +147,7 @@ fn ranges(encoded: &[u8]) -> Option<[Option<Range<usize>>; LAYOUT.len()]> {
     Some(ranges)
 }
 
-/// It ends at the first field that is malformed.
+/// Iterates over the fields of a table or an array, up to the first malformed one.
 fn fields(bytes: &[u8], has_names: bool) -> impl Iterator<Item = Field> {
     let mut at = 0;
     std::iter::from_fn(move || {

@@ -21,14 +21,14 @@ const PARTIAL_BYTES_MARGIN: usize = 16 << 20;
 /// A complete message.
 pub(crate) struct Published {
     pub(crate) exchange: ExchangeName,
-    /// Bindings see this one.
+    /// The routing key as bindings see it. Invalid UTF-8 in it is masked.
     pub(crate) key: String,
     /// The key as it arrived, if that is not UTF-8.
     pub(crate) binary_key: Option<Vec<u8>>,
     pub(crate) properties: basic::AMQPProperties,
     pub(crate) encoded_properties: Vec<u8>,
     pub(crate) body: Bytes,
-    /// The client waits for a confirmation.
+    /// Whether the client waits for a confirmation.
     pub(crate) is_confirmed: bool,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Partial {
     is_mandatory: bool,
     header: Option<Box<ContentHeader>>,
     body: Vec<u8>,
-    /// Its part of [`Connection::partial_bytes`].
+    /// This message's part of [`Connection::partial_bytes`].
     charged: usize,
 }
 
@@ -54,9 +54,9 @@ pub(super) struct Unconfirmed {
 struct Waiting {
     channel: u16,
     channel_serial: u64,
-    /// `None` without `confirm.select`.
+    /// The delivery tag of the confirmation. `None` without `confirm.select`.
     tag: Option<u64>,
-    /// The copy of a mandatory message.
+    /// A copy of a mandatory message, for `basic.return`.
     returned: Option<Box<Returned>>,
 }
 
@@ -131,7 +131,7 @@ impl Connection {
         self.continue_publish(channel, partial)
     }
 
-    /// Memory grows with the bytes that arrive, and not with the size that the header declares.
+    /// Adds a body frame. Memory grows with the bytes that arrive, and not with the size that the header declares.
     pub(super) fn add_body(&mut self, channel: u16, bytes: Vec<u8>) -> Result<Option<Event>, Exception> {
         let partial = self.take_partial(channel).filter(|partial| partial.header.is_some());
         let mut partial = partial.ok_or_else(|| Code::UnexpectedFrame.with("a content body is not expected"))?;
@@ -171,7 +171,7 @@ impl Connection {
                     self.output.method(channel, AMQPClass::Basic(basic::AMQPMethod::Nack(nack)));
                 }
                 Some(delivery_tag) => run = Some((channel, basic::Ack { delivery_tag, multiple: run.is_some() })),
-                // Nothing else would tell the client.
+                // Without confirms, only closing the channel can tell the client of the refusal.
                 None if is_refused => {
                     let full =
                         Code::PreconditionFailed.with("a message was refused, because the store or a queue is full");

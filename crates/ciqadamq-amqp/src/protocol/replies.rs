@@ -13,7 +13,7 @@ use super::properties::{Property, RawProperties};
 use super::requests::Response;
 use super::{Code, Connection, Exception, Request, Task};
 
-/// The pseudo-queue. It also starts the names of the queues behind it.
+/// The name of the pseudo-queue. It is also the prefix of the names of the queues behind it.
 pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 impl Connection {

@@ -11,9 +11,9 @@ use super::{Code, Connection, DIRECT_REPLY_TO, Delivery, Event, Exception, excha
 
 /// Names with this prefix belong to the server.
 const RESERVED: &str = "amq.";
-/// RabbitMQ's queues for MQTT sessions.
+/// The prefix of RabbitMQ's queues for MQTT sessions.
 pub(crate) const SESSION_PREFIX: &str = "mqtt-subscription-";
-/// Its queues for delayed Wills.
+/// The prefix of RabbitMQ's queues for delayed Wills.
 const WILL_PREFIX: &str = "mqtt-will-";
 
 /// A client's request about a queue.
@@ -30,7 +30,7 @@ pub(super) enum Response {
     None,
     Declared {
         nowait: bool,
-        /// The declaration has `x-queue-type`.
+        /// Whether the declaration has `x-queue-type`.
         has_type: bool,
     },
     Bound,
@@ -41,18 +41,19 @@ pub(super) enum Response {
         consumer: Box<Consumer>,
         nowait: bool,
     },
-    /// Nothing yet, whatever the result. The request only waits for the channel's messages.
+    /// No response yet, whatever the result. The request only waits until the channel's messages have reached their
+    /// queues.
     Cancelling(Cancellation),
     Cancelled(ShortString),
     Message {
         no_ack: bool,
     },
-    /// The response is that of another request.
+    /// Another request follows, and the client gets the response to that one.
     Then(Box<Request>),
 }
 
 impl Request {
-    /// What it declares, if that is a queue of the default type.
+    /// The request's declaration, if it declares a queue without `x-queue-type`.
     pub(crate) fn untyped_declaration(&self) -> Option<QueueDeclaration> {
         self.request.declaration().filter(|_| matches!(self.response, Response::Declared { has_type: false, .. }))
     }
@@ -274,8 +275,8 @@ impl Connection {
     }
 }
 
-/// A device has rights to the names of RabbitMQ's queues for MQTT. They must give it neither a queue without limits, nor
-/// an exchange that takes every routing key.
+/// Refuses a name that RabbitMQ uses for the queues of MQTT clients. A device's permissions allow those names, and must
+/// give it neither a queue without limits nor an exchange that takes every routing key.
 pub(super) fn refuse_device_name(kind: &str, name: &str) -> Result<(), Exception> {
     match [SESSION_PREFIX, WILL_PREFIX].into_iter().find(|prefix| name.starts_with(prefix)) {
         Some(prefix) => Err(Code::AccessRefused.with(format!("the prefix '{prefix}' is reserved ({kind} '{name}')"))),

@@ -37,7 +37,7 @@ pub(super) fn argument(value: &AMQPValue) -> QueueArgument<'_> {
     }
 }
 
-/// The parser limits the depth.
+/// Converts a value to JSON. The recursion is safe, because the parser limits the depth.
 fn to_json(value: &AMQPValue) -> Value {
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).map_or_else(|_| json!({"bytes": bytes}), Value::from);
     match value {

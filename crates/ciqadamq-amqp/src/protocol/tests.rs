@@ -21,7 +21,7 @@ impl Peer {
         }))
     }
 
-    /// After the handshake, with channel 1 open.
+    /// A connection that has completed the handshake and opened channel 1.
     fn running() -> Self {
         let mut peer = Self::new();
         // The header arrives byte by byte.
@@ -143,7 +143,7 @@ fn found() -> Result<QueueReply, QueueError> {
 }
 
 #[test]
-fn another_protocol_is_told_the_header_and_a_channel_needs_a_login() {
+fn another_protocol_gets_the_amqp_header_and_a_channel_needs_a_login() {
     let mut peer = Peer::new();
     peer.bytes(b"GET / HTTP/1.1\r\n");
     assert_eq!((peer.0.output(), peer.0.is_closed()), (frames::PROTOCOL_HEADER, true));
@@ -157,7 +157,7 @@ fn another_protocol_is_told_the_header_and_a_channel_needs_a_login() {
 }
 
 #[test]
-fn a_body_is_assembled_and_held_to_its_declared_size() {
+fn a_body_is_assembled_and_must_match_its_declared_size() {
     let mut peer = Peer::running();
     assert!(matches!(peer.publish(5, &["he", "llo"]), Some(Event::Publish(message)) if message.body == "hello"));
     assert!(peer.publish(101, &[]).is_none());
@@ -174,7 +174,7 @@ fn a_body_is_assembled_and_held_to_its_declared_size() {
 }
 
 #[test]
-fn confirmations_follow_the_outcomes_and_a_refusal_splits_a_run() {
+fn consecutive_confirmations_share_a_frame_until_a_refusal() {
     use PublishOutcome::{Refused, Unroutable};
     let mut peer = Peer::running();
     peer.select_confirms();
@@ -231,7 +231,7 @@ fn a_missing_queue_and_an_unknown_delivery_tag_close_only_the_channel() {
 }
 
 #[test]
-fn silence_ends_a_connection_unless_the_broker_holds_it_back() {
+fn silence_ends_a_connection_unless_the_broker_has_stopped_reading() {
     let mut peer = Peer::running();
     assert_eq!(peer.0.tick_period(), Some(Duration::from_secs(5)));
     assert!((0..20).all(|_| peer.0.tick(true)));

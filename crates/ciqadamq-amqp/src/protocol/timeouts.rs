@@ -14,7 +14,8 @@ impl Connection {
         self.consumers.unacknowledged > 0
     }
 
-    /// `timeout_of` gives a queue's timeout in milliseconds. A consumer's own argument takes precedence.
+    /// Closes each channel that has an overdue delivery. `timeout_of` gives a queue's timeout in milliseconds, and a
+    /// consumer's own argument takes precedence.
     pub(crate) fn check_timeouts(&mut self, timeout_of: impl Fn(u64) -> Option<u64>) {
         let mut by_queue: BTreeMap<u64, Option<u64>> = BTreeMap::new();
         let mut overdue: Vec<(u16, u64)> = Vec::new();
