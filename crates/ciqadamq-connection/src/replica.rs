@@ -313,8 +313,7 @@ impl Replica {
         self.read(|state| {
             let mut inner = self.inner.lock();
             inner.logins.remove(&id);
-            let session =
-                inner.mailboxes.remove(&id).and_then(|_| inner.node.session(state, id));
+            let session = inner.mailboxes.remove(&id).and_then(|_| inner.node.session(state, id));
             inner.node.detach(id, detach);
             // The end of a clean session without a Will or logged subscriptions can wait for the next batch. It frees
             // only the Client Identifier, and logins wait briefly for that.
@@ -414,7 +413,7 @@ impl Replica {
         self.published.handled(APPLY_WAIT).await;
     }
 
-    /// Waits until an entry is applied on every node that may route messages from its own replica, without the log.
+    /// Waits until every node has applied an entry or has lost its lease.
     pub(crate) async fn reach_everywhere(&self, index: u64) -> Result<(), Failure> {
         timeout(APPLY_WAIT, self.log.applied_everywhere(index)).await.map_err(|_| Failure::TimedOut)
     }

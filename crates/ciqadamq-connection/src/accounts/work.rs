@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn wide_messages_go_at_the_rate_of_their_copies() {
+    fn messages_with_many_recipients_are_paced_by_their_number_of_copies() {
         let debts = Debts::default();
         let began = Instant::now();
         let mut now = began;
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wide_messages_of_one_user_take_turns_and_its_narrow_ones_pass() {
+    fn only_a_users_messages_with_many_recipients_take_turns() {
         let [first, second, third, sensor, other] = accounts(1, ["eve", "eve", "eve", "eve", "ann"]);
         let wide = || usize::MAX;
         (0..100).for_each(|_| first.charge_work(wide()));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_gives_back_its_subscriptions() {
+    fn a_connection_releases_only_its_own_subscription_bytes() {
         let [phone, tablet] = accounts(0, ["eve", "eve"]);
         let has_room = |sum| sum <= 100;
         assert!(phone.add_unlogged(60, has_room) && !tablet.add_unlogged(60, has_room));

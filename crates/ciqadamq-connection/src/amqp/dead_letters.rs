@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
-use ciqadamq_session_state::{Blob, Creator, Operation, Referral, Resolution, ShareId, State};
+use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State};
 use rmqtt::types::Publish;
 use tokio::time::sleep;
 use tracing::debug;
@@ -118,7 +118,7 @@ async fn resolve(
     referral: &Referral,
     stored: &Stored,
 ) -> Result<Resolution, Failure> {
-    let blob: Blob = match stored.payload().and_then(|payload| payload.cached()) {
+    let blob = match stored.payload().and_then(|payload| payload.cached()) {
         Some(blob) => blob,
         None => content::read(vec![stored.payload()]).await?.pop().unwrap_or_default(),
     };

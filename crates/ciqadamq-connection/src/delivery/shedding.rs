@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_queues_go_until_enough_is_free_or_little_is_left() {
+    fn the_largest_queues_are_shed_until_the_excess_is_freed_or_kept_bytes_remain() {
         for (excess, kept, expected) in [(50, 0, "b"), (51, 0, "bc"), (999, 10, "bc"), (999, 90, "")] {
             let queues = [('a', 10), ('b', 50), ('c', 30)];
             let all = queues.map(|(owner, bytes)| Candidate { owner, queued_bytes: bytes, memory_bytes: bytes });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_session_state::{Feature, Matches, Refusal, Reply, State};
+use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Pipeline, Publisher};
@@ -113,7 +113,7 @@ impl Publisher {
         }
         // A QoS 0 message goes through the log if it has a list of userids, or matches a stream or a named queue.
         let is_logged = |state: &State| {
-            let matches: Matches = state.matches(&publish.topic, "");
+            let matches = state.matches(&publish.topic, "");
             !matches.streams.is_empty() || !matches.queues.is_empty()
         };
         publish.qos == QoS::AtMostOnce

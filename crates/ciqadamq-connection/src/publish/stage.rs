@@ -184,7 +184,8 @@ impl Publisher {
         self.replica.read(|state| state.leads_to_queue(&envelope.routing))
     }
 
-    /// The number of queues and exchanges that a message from AMQP passes. It is 0 for any other message.
+    /// The number of queues, exchanges and header bindings that a message from AMQP visits. It is 0 for any other
+    /// message.
     fn routing_work(&self, origin: &Origin<'_>) -> usize {
         let Origin::Amqp { envelope, .. } = origin else { return 0 };
         self.replica.read(|state| state.routing_work(&envelope.routing))

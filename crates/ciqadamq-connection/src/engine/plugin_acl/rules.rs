@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allow_rule_must_cover_a_filter_and_a_deny_rule_need_only_meet_it() {
+    fn an_allow_rule_must_cover_a_filter_and_a_deny_rule_need_only_overlap_it() {
         for (pattern, filter, is_covered, is_met) in [
             (json!("a/+/+"), "a/+/#", false, true),
             (json!("a/+/+"), "a/b/+", true, true),

@@ -116,7 +116,7 @@ fn the_limit_follows_a_link_that_changes() {
 }
 
 #[test]
-fn large_messages_on_a_slow_link_do_not_open_the_limit() {
+fn large_messages_on_a_slow_link_do_not_raise_the_limit() {
     let mut link = Link { message_bytes: 100_000, ..Link::new(16, 50) };
     let Outcome { delay, usage } = link.run(300_000);
     assert!(delay <= 3 * 100_000 / 16 && usage >= 90, "{delay} ms, {usage} %");
