@@ -1,9 +1,12 @@
 //! A snapshot lacks a payload, and its receiver has one with the same identifier.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
 use ciqadamq_core::{ClusterPart, NodeId, PeerError};
 use ciqadamq_session_log::Durability::Fsync;
+use ciqadamq_session_log::inspect;
 
 use crate::cluster::{Cluster, FETCH, ORIGIN, member_call, snapshot_step};
 use crate::node::*;
@@ -15,6 +18,16 @@ fn block_repairs(cluster: &Cluster, is_older: bool) {
         _ if is_older && snapshot_step(body) == Some(ORIGIN) => Err(PeerError::Refused("unknown variant".into())),
         _ => Ok(()),
     }));
+}
+
+/// Starts nodes 1 and 2 with older copies of their files.
+fn rewind(cluster: &mut Cluster, older: [BTreeMap<PathBuf, Vec<u8>>; 2]) {
+    (1..=2).for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
+    for (path, bytes) in older.into_iter().flatten() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    (1..=2).for_each(|id| cluster.start(id));
 }
 
 /// Damages a message on these nodes, and starts them.
@@ -60,12 +73,7 @@ fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_n
     (1..=2).for_each(|id| cluster.kill(id));
     let forgotten_term = cluster[3].log.raft().term;
     cluster.kill(3);
-    (1..=2).for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
-    for (path, bytes) in older.into_iter().flatten() {
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, bytes).unwrap();
-    }
-    (1..=2).for_each(|id| cluster.start(id));
+    rewind(&mut cluster, older);
     cluster.store(&["for bob"]);
     // A node follows only a leader whose term is not below its own. Elections take a varying number of terms.
     while cluster[1].log.raft().term <= forgotten_term {
@@ -82,6 +90,32 @@ fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_n
     assert!(cluster[3].payload("for bob").unwrap().read().is_err());
     assert!(cluster[3].reports("session-divergence", "diverged"));
     cluster.check();
+}
+
+#[test]
+fn a_node_with_a_higher_term_leaves_a_rewound_majority_alone_and_rejoins_after_a_discard() {
+    let mut cluster = Cluster::new(3, Fsync);
+    (1..=3).for_each(|id| cluster.kill(id));
+    let older = [1, 2].map(|id| read_tree(&cluster.dir(id)).unwrap());
+    // Each start begins a term.
+    for start in 0..10 {
+        (1..=3).for_each(|id| cluster.start(id));
+        cluster.store(&[&format!("for alice {start}")]);
+        (1..=3).for_each(|id| cluster.kill(id));
+    }
+    rewind(&mut cluster, older);
+    cluster.store(&["for bob"]);
+    (1..=2).for_each(|id| cluster.purge_log(id));
+
+    cluster.start(3);
+    eventually(|| cluster[3].log.raft().term > cluster[1].log.raft().term);
+    assert!(cluster[1].put("beside the returned node", b"1"));
+    cluster.kill(3);
+    inspect::discard(&config(3, &cluster.dir(3))).unwrap();
+    cluster.start(3);
+    cluster.check();
+    assert!(["for bob", "beside the returned node"].iter().all(|name| cluster[3].payload(name).is_some()));
+    assert!(cluster[3].payload("for alice 0").is_none());
 }
 
 #[test]
