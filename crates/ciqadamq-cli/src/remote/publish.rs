@@ -57,6 +57,9 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
     if as_json {
         return Ok(format!("{body:#}").into());
     }
+    if message["userids"] == json!([]) {
+        return Ok("the list names no user, so nothing was published".to_owned().into());
+    }
     let remark = if body["unmatched"] == json!([]) { "" } else { ", but no subscription matches this topic" };
     let mut text = format!("published {} bytes to {}{remark}", payload.len(), args.topic);
     let users = body["no_session"].as_array().into_iter().flatten();

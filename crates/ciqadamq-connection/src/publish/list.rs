@@ -23,7 +23,6 @@ impl Refused {
     pub(crate) fn list(fault: ListFault) -> Self {
         let code = match fault {
             ListFault::NoLevel | ListFault::TopicTooLong => code::TOPIC_NAME_INVALID,
-            ListFault::TooLong | ListFault::TooManyProperties => code::QUOTA_EXCEEDED,
             _ => code::IMPLEMENTATION_SPECIFIC_ERROR,
         };
         Self { reason_string: Some(fault.as_str()), ..Self::new(code, fault.as_str()) }

@@ -90,8 +90,8 @@ fn an_invalid_list_is_refused_with_its_reason_and_nothing_is_published() {
     let to_topic = |topic: &str| with_property(Publish::new(topic, "x", 1), "x-userids", "ann");
     for (message, code, words) in [
         (to_users("ann,a/b", "x", 1), 0x83, "a userid in the list"),
-        (to_users(&too_long.join(","), "x", 1), 0x97, "at most 1,000"),
-        (repeated, 0x97, "separate userids by commas"),
+        (to_users(&too_long.join(","), "x", 1), 0x83, "at most 1,000"),
+        (repeated, 0x83, "separate userids by commas"),
         (to_topic("chat/ann/inbox"), 0x90, "exactly one level"),
         (to_topic("{userid}/{userid}"), 0x90, "exactly one level"),
         (to_users("ann", "x", 1).retained(), 0x83, "retained"),
