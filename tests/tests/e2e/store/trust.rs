@@ -31,13 +31,13 @@ fn a_narrow_backends_queue_keeps_all_that_was_acknowledged() {
 
 #[test]
 fn a_narrow_backend_keeps_its_confirmed_messages_while_its_consumers_are_down() {
-    let (_broker, site) = Site::start(BrokerOptions::new().set("mqtt.msg_max_bytes", "4MB"));
+    let (_broker, site) = Site::start(BrokerOptions::new().set("mqtt.msg_max_bytes", "40MB"));
     site.create_user("app", NARROW);
     let mut app = site.log_in("app").unwrap();
     app.declare(&Queue::durable("app.jobs")).unwrap();
     let job = Message::direct("app.jobs", [0; 25_000]);
-    (0..100).for_each(|_| assert_eq!(app.publish(&job), Ok(Confirm::Routed)));
-    assert_eq!(app.inspect("app.jobs").unwrap().messages, 100);
+    (0..1000).for_each(|_| assert_eq!(app.publish(&job), Ok(Confirm::Routed)));
+    assert_eq!(app.inspect("app.jobs").unwrap().messages, 1000);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A user whose messages have many recipients is slowed, and neither it nor anybody else loses by that.
 
+use std::time::Instant;
+
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::{Publish, kind};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, eventually};
@@ -96,7 +98,8 @@ fn the_offline_readers_of_a_broadcast_cost_its_publisher_nothing() {
 
 #[test]
 fn the_held_letters_of_a_deleted_user_take_few_commits_from_the_backend() {
-    const QUEUES: usize = 200;
+    const QUEUES: usize = 1000;
+    const LETTERS: usize = 2000;
     let (broker, site) = Site::start(BrokerOptions::new());
     let to_devices = |queue: Queue, key: &str| {
         let queue = queue.with("x-message-ttl", 0).with("x-dead-letter-exchange", "amq.topic");
@@ -123,4 +126,9 @@ fn the_held_letters_of_a_deleted_user_take_few_commits_from_the_backend() {
     eventually("the letters are held", || (site.api.ok("GET", &last, &Value::Null)["messages_dlx"] == 1).then_some(()));
     let used = commits() - before;
     assert!(used < QUEUES as f64, "{used} commits, so the queues did not share them");
+
+    let began = Instant::now();
+    numbers(LETTERS).iter().for_each(|text| backend.send_publish(&Message::direct("delay", text), false));
+    numbers(LETTERS).iter().for_each(|text| drop(device.expect("due", text)));
+    println!("the backend's letters took {:?}", began.elapsed());
 }
