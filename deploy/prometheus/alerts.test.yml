@@ -316,6 +316,8 @@ tests:
     input_series:
       - series: ciqadamq_backend_queue_limit_ratio{job="ciqadamq",instance="a",kind="queue",name="orders"}
         values: 0.5 0.5 0.8+0x2 0+0x9
+      - series: ciqadamq_amqp_objects_ratio{job="ciqadamq",instance="a",limit="queues"}
+        values: 0.6 0.6 0.7+0x2 0.1+0x9
       - series: ciqadamq_session_store_users_near_limit{job="ciqadamq",instance="a",limit="input_quota"}
         values: 0 0 1+0x2 0+0x9
       - series: ciqadamq_session_store_limit_reached_total{job="ciqadamq",instance="a",holder="user",reason="input_quota"}
@@ -324,6 +326,7 @@ tests:
       - expr: *firing
         eval_time: 2m
         exp_samples:
+          - {labels: '{alertname="CiqadamqAmqpObjectsNearLimit"}', value: 1}
           - {labels: '{alertname="CiqadamqQueueNearLimit"}', value: 1}
           - {labels: '{alertname="CiqadamqUserNearLimit"}', value: 1}
       - expr: *firing

@@ -185,6 +185,11 @@ groups:
         annotations:
           summary: "the queue {{ $labels.name }} has {{ $value | humanizePercentage }} of the length at which it refuses messages"
           runbook: docs/operating/recover.md#near_limit
+      - alert: CiqadamqAmqpObjectsNearLimit
+        expr: max by (job, limit) (ciqadamq_amqp_objects_ratio) >= 0.7
+        annotations:
+          summary: "the cluster has {{ $value | humanizePercentage }} of the AMQP {{ $labels.limit }} that it allows"
+          runbook: docs/operating/recover.md#near_limit
       - alert: CiqadamqUserNearLimit
         expr: max by (job, limit) (ciqadamq_session_store_users_near_limit) > 0
         annotations:

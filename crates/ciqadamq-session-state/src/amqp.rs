@@ -1,6 +1,7 @@
 //! Named queues, exchanges, dead letters and policies.
 
 mod bindings;
+mod cluster_limits;
 mod commands;
 mod creators;
 mod dead_letters;
@@ -21,6 +22,7 @@ mod trail;
 mod turns;
 
 pub(crate) use self::bindings::Bindings;
+pub use self::cluster_limits::ObjectLimit;
 pub(crate) use self::commands::{
     bind_queue, create_queue, declare_queue, leave_queues, manage, queue_command, renew_queues_after_start,
 };

@@ -22,8 +22,8 @@ mod transfer;
 mod types;
 
 pub use amqp::{
-    Creator, ExchangeCommand, Flow, KeyedMessage, QueueCommand, QueueFlow, Referral, Resolution, RoutedMessage,
-    SavedLetters, Ticket, exchange_result, queue_result,
+    Creator, ExchangeCommand, Flow, KeyedMessage, ObjectLimit, QueueCommand, QueueFlow, Referral, Resolution,
+    RoutedMessage, SavedLetters, Ticket, exchange_result, queue_result,
 };
 pub use delayed::Delayed;
 pub use entry::{

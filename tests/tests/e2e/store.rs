@@ -2,6 +2,7 @@
 
 mod accounts;
 mod delayed;
+mod fleet;
 mod groups;
 mod losses;
 mod problems;
@@ -35,6 +36,14 @@ fn numbers(count: usize) -> Vec<String> {
 #[track_caller]
 fn store(broker: &Broker) -> Value {
     broker.rest.get("/api/v1/store").json()
+}
+
+#[track_caller]
+fn wait_for_problem(broker: &Broker, kind: &str, name: &str) -> Value {
+    eventually(&format!("{name} has the problem {kind}"), || {
+        let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
+        problems.as_array()?.iter().find(|problem| problem["kind"] == kind && problem["name"] == name).cloned()
+    })
 }
 
 #[track_caller]

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ciqadamq_session_state::{Millis, PayloadId, ShareId, SharedQueue, State, Usage};
+use ciqadamq_session_state::{Millis, ObjectLimit, PayloadId, ShareId, SharedQueue, State, Usage};
 use parking_lot::Mutex;
 
 use super::{Holder, NEAR_LIMIT};
@@ -33,6 +33,7 @@ pub(crate) struct Sample {
     pub(crate) queue_count: usize,
     /// Some of the users who are near their quota.
     pub(crate) senders: Vec<Sender>,
+    pub(crate) object_limits: Vec<ObjectLimit>,
 }
 
 /// One of the backend's queues. See [`SharedQueue`] for the fields.
@@ -73,7 +74,9 @@ impl Backlogs {
             let (queues, queue_count) = select(state);
             let first_of = |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, queue.first?.clone())));
             let firsts: Vec<_> = queues.iter().map(first_of).collect();
-            (Sample { queues: queues.iter().map(Backlog::new).collect(), queue_count, senders: senders(state) }, firsts)
+            let queues = queues.iter().map(Backlog::new).collect();
+            let object_limits = state.object_limits().into();
+            (Sample { queues, queue_count, senders: senders(state), object_limits }, firsts)
         });
         let now = replica.log.now();
         *dates = read_dates(firsts.iter().flatten(), &dates, now).await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_session_state::HolderKind;
+use ciqadamq_session_state::DiscardCause;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, IntGauge, IntGaugeVec, Opts};
@@ -34,34 +34,47 @@ pub(crate) struct Gauges {
     described: Vec<GaugeVec>,
     queue_count: IntGauge,
     users_near_limit: IntGaugeVec,
+    object_ratios: GaugeVec,
 }
 
 impl Gauges {
     pub(crate) fn new(backlogs: Arc<Backlogs>, incidents: Arc<Incidents>) -> prometheus::Result<Self> {
         let near_limit = Opts::new("ciqadamq_session_store_users_near_limit", "Users who have used 70 % of a limit");
+        let object_ratios = Opts::new("ciqadamq_amqp_objects_ratio", "The used part of a limit on AMQP objects");
         Ok(Self {
             backlogs,
             incidents,
             described: QUEUE_GAUGES.iter().map(by_queue).collect::<Result<_, _>>()?,
             queue_count: IntGauge::new("ciqadamq_backend_queues", "The backend's groups and queues")?,
             users_near_limit: IntGaugeVec::new(near_limit, &["limit"])?,
+            object_ratios: GaugeVec::new(object_ratios, &["limit"])?,
         })
+    }
+
+    fn totals(&self) -> [&dyn Collector; 3] {
+        [&self.queue_count, &self.users_near_limit, &self.object_ratios]
     }
 }
 
 impl Collector for Gauges {
     fn desc(&self) -> Vec<&Desc> {
         let by_queue = self.described.iter().flat_map(Collector::desc);
-        by_queue.chain(self.queue_count.desc()).chain(self.users_near_limit.desc()).collect()
+        by_queue.chain(self.totals().into_iter().flat_map(Collector::desc)).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
         let sample = self.backlogs.latest();
-        let warnings = self.incidents.recent().into_iter().filter(|incident| incident.severity == Severity::Warning);
-        let accounts = warnings.filter(|incident| incident.holder.is(HolderKind::User)).count();
+        let mut warnings = self.incidents.recent();
+        warnings.retain(|incident| incident.severity == Severity::Warning);
         self.queue_count.set(sample.queue_count as i64);
         self.users_near_limit.with_label_values(&["input_quota"]).set(sample.senders.len() as i64);
-        self.users_near_limit.with_label_values(&["account"]).set(accounts as i64);
+        for (label, cause) in [("account", DiscardCause::AccountFull), ("delayed", DiscardCause::DelayedLimit)] {
+            let users = warnings.iter().filter(|warning| warning.reason == cause.as_str()).count();
+            self.users_near_limit.with_label_values(&[label]).set(users as i64);
+        }
+        for limit in &sample.object_limits {
+            self.object_ratios.with_label_values(&[limit.name]).set(limit.ratio());
+        }
         let fill = |gauge: &QueueGauge| {
             let series = by_queue(gauge).ok()?;
             for queue in &sample.queues {
@@ -72,7 +85,7 @@ impl Collector for Gauges {
             Some(series.collect())
         };
         let by_queue = QUEUE_GAUGES.iter().filter_map(fill).flatten();
-        by_queue.chain(self.queue_count.collect()).chain(self.users_near_limit.collect()).collect()
+        by_queue.chain(self.totals().into_iter().flat_map(Collector::collect)).collect()
     }
 }
 

@@ -69,6 +69,7 @@ pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
         DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
         DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
         DiscardCause::DelayedLimit => "limits.delayed_per_user",
+        DiscardCause::Expired => "mqtt.message_expiry_secs",
         DiscardCause::Forbidden => "the topic permissions of the queue's creator",
         _ => return None,
     })

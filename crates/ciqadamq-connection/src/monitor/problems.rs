@@ -20,8 +20,8 @@ const OLD_SECS: u64 = 300;
 const BACKEND_RATIO: f64 = 0.35;
 
 /// The most urgent kinds come first.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Problem>; 6] =
-    [unserved_queues, incidents, old_backlogs, filling_store, filling_queues, filling_quotas];
+const FINDERS: [fn(&Facts<'_>) -> Vec<Problem>; 7] =
+    [unserved_queues, incidents, old_backlogs, filling_store, filling_queues, filling_quotas, many_objects];
 
 struct Facts<'a> {
     state: &'a State,
@@ -139,6 +139,17 @@ fn filling_quotas(facts: &Facts<'_>) -> Vec<Problem> {
             problem("near_limit", queue.unwrap_or(&user), cause, remedy)
         })
         .collect()
+}
+
+fn many_objects(facts: &Facts<'_>) -> Vec<Problem> {
+    let near = facts.sample.object_limits.iter().filter(|limit| limit.ratio() >= NEAR_LIMIT);
+    near.map(|limit| {
+        let objects = limit.name.replace('_', " ");
+        let cause = format!("The cluster has {} AMQP {objects}, and allows {}.", limit.used, limit.max);
+        let remedy = "Delete those that nobody uses. No setting raises this limit.";
+        problem("near_limit", &Holder::store(), cause, remedy.into())
+    })
+    .collect()
 }
 
 fn describe_incident(Incident { severity, holder, reason, limit, count, age_secs }: &Incident) -> Problem {

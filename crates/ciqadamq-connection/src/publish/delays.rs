@@ -25,7 +25,7 @@ use crate::delivery::Dispatcher;
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
 use crate::env::{Env, guarded};
-use crate::monitor::Holder;
+use crate::monitor::{Holder, NEAR_LIMIT};
 use crate::replica::content;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
@@ -87,12 +87,19 @@ impl Delays {
         }
         let has_too_many = |state: &State| {
             let count_max = state.delivery_policy().delayed_per_user as usize;
-            let is_reached = count_max > 0 && state.delayed_count_of(&user.username) >= count_max;
-            if is_reached {
-                let holder = Holder::new(HolderKind::User, user.userid.as_str());
-                self.env.metrics().discards.note_refusal(state, &holder, DiscardCause::DelayedLimit);
+            let count_with_new = state.delayed_count_of(&user.username) + 1;
+            if count_max == 0 || (count_with_new as f64) < count_max as f64 * NEAR_LIMIT {
+                return false;
             }
-            is_reached
+            let discards = &self.env.metrics().discards;
+            let holder = Holder::new(HolderKind::User, user.userid.as_str());
+            let is_over = count_with_new > count_max;
+            if is_over {
+                discards.note_refusal(state, &holder, DiscardCause::DelayedLimit);
+            } else {
+                discards.note_near_limit(state, &holder, DiscardCause::DelayedLimit);
+            }
+            is_over
         };
         if self.sessions.replica().read(has_too_many) {
             return Err(self.refuse(&user.username, "the user has reached limits.delayed_per_user"));

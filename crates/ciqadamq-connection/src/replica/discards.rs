@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LineBudgets, LogBudget, excerpt};
-use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, State};
+use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, State, SubscriptionKey};
 use prometheus::{IntCounterVec, Opts};
 use tracing::{info, warn};
 
@@ -52,7 +52,7 @@ impl Discards {
         let kind = discard.holder.as_str();
         let reason = cause.as_str();
         self.discarded.with_label_values(&[kind, reason]).inc_by(*count);
-        if is_routine(*cause) {
+        if is_routine(*cause) && !is_expired_input(state, discard) {
             if let Some(suppressed) = self.routine_lines.spend() {
                 info!(holder = kind, name = excerpt(name), reason, count, suppressed, "messages discarded");
             }
@@ -103,12 +103,19 @@ impl Discards {
     /// Accounts are checked as they grow, because finding the fullest one would visit all users.
     pub(crate) fn watch_account(&self, state: &State, session: &Session, bytes: u64) {
         let margin = (state.account_policy().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
-        let has_room = session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, bytes + margin));
-        let Some(principal) = session.principal.as_ref().filter(|_| !has_room) else { return };
-        let user = Holder::new(HolderKind::User, principal.userid.as_str());
-        let cause = DiscardCause::AccountFull;
-        let limit = self.lines.spend_about((), &user.name).map(|suppressed| {
-            let limit = Limit::describe(state, &self.limits, &user, cause);
+        let is_nearly_full = session.logged(state).is_some_and(|logged| {
+            !state.has_room_in_account(logged, bytes + margin) || state.object_share_ratio(logged) >= NEAR_LIMIT
+        });
+        if let Some(principal) = session.principal.as_ref().filter(|_| is_nearly_full) {
+            let user = Holder::new(HolderKind::User, principal.userid.as_str());
+            self.note_near_limit(state, &user, DiscardCause::AccountFull);
+        }
+    }
+
+    /// Warns that a limit will soon refuse a user for this cause.
+    pub(crate) fn note_near_limit(&self, state: &State, user: &Holder, cause: DiscardCause) {
+        let limit = self.lines.spend_about(cause.as_str(), &user.name).map(|suppressed| {
+            let limit = Limit::describe(state, &self.limits, user, cause);
             let name = excerpt(&limit.known_name);
             warn!(
                 holder = user.kind,
@@ -120,13 +127,22 @@ impl Discards {
             );
             limit
         });
-        self.incidents.note(Severity::Warning, &user, cause.as_str(), 1, limit);
+        self.incidents.note(Severity::Warning, user, cause.as_str(), 1, limit);
     }
 }
 
 /// Whether a discard is routine, because a client or an operator has asked for it.
 fn is_routine(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::Expired | DiscardCause::Ended | DiscardCause::Purged | DiscardCause::Rejected)
+}
+
+/// Whether messages have expired in one of the backend's groups, which held their only copies.
+fn is_expired_input(state: &State, discard: &Discard) -> bool {
+    let is_backend = |(name, filter): (&str, &str)| {
+        state.is_backend_group(&SubscriptionKey { filter: filter.into(), share: Some(name.into()) })
+    };
+    let has_expired_in_group = discard.cause == DiscardCause::Expired && discard.holder == HolderKind::Group;
+    has_expired_in_group && discard.name.split_once('/').is_some_and(is_backend)
 }
 
 /// Whether the queue's own arguments call for the discard.

@@ -67,6 +67,15 @@ impl State {
         session.limited_user().is_none_or(|user| self.index.can_afford(&self.data, user, &Cost::of_bytes(bytes)))
     }
 
+    /// The largest part, from 0 to 1, that a session's user has used of its share of a limit on AMQP objects.
+    pub fn object_share_ratio(&self, session: &crate::Session) -> f64 {
+        let Some(sums) = session.limited_user().and_then(|user| self.index.accounts.others.get(&user)) else {
+            return 0.0;
+        };
+        let ratios = Object::ALL.map(|object| sums.objects[object] as f64 / object.user_max() as f64);
+        ratios.into_iter().fold(0.0, f64::max)
+    }
+
     /// The most messages and bytes that one user may have waiting in one of the backend's queues. 0 means no limit.
     pub fn input_quota(&self) -> Usage {
         self.data.limits.map(|limits| self.data.account_policy.input_quota(&limits)).unwrap_or_default()

@@ -156,7 +156,7 @@ impl Accounts {
     fn has_objects_left(&self, user: u64, added: &Objects) -> bool {
         let own = self.others.get(&user).map(|sums| sums.objects).unwrap_or_default();
         Object::ALL.into_iter().filter(|object| added[*object] > 0).all(|object| {
-            let quarter = object.cluster_max() / 4;
+            let quarter = object.user_max();
             own[object] + added[object] <= quarter && self.objects[object] + added[object] <= 3 * quarter
         })
     }

@@ -60,6 +60,10 @@ impl Object {
             Self::Link | Self::HeaderBinding => 4096,
         }
     }
+
+    pub(super) fn user_max(self) -> usize {
+        self.cluster_max() / 4
+    }
 }
 
 impl Objects {

@@ -1,11 +1,11 @@
 //! The backend's input and the users' accounts, with configs/chat.toml. The session state's tests have the variants.
 
-use ciqadamq_tests::amqp::Queue;
+use ciqadamq_tests::amqp::{Exchange, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, backend, store, wait_for_line};
+use super::{QUOTA_EXCEEDED, backend, numbers, store, wait_for_line, wait_for_problem};
 use crate::amqp::site::{Site, closes_channel};
 use crate::backup::run;
 use crate::chat::retention::sample_options;
@@ -116,4 +116,26 @@ fn only_the_queues_of_trusted_logins_are_the_backends() {
     let long_key = "a.".repeat(20);
     closes_channel(&mut site.log_in("own").unwrap(), 406, |user| user.bind("own", &long_key));
     assert_eq!(site.log_in("named").unwrap().bind("named", &long_key), Ok(()));
+}
+
+#[test]
+fn the_operator_is_warned_before_the_limits_on_amqp_objects_refuse_one() {
+    let (broker, site) = Site::start(BrokerOptions::new().set("rabbitmq.trust_amqp_logins", false));
+    site.create_user("tenant", ["^tenant", ".*", ".*"]);
+    let mut tenant = site.log_in("tenant").unwrap();
+    tenant.create_exchange(&Exchange::new("tenant", "direct")).unwrap();
+    // A user may have 1,024 bindings between exchanges, and 717 are 70 % of them.
+    let warned_users = [0..716, 716..717].map(|keys| {
+        keys.for_each(|key| tenant.link("amq.direct", "tenant", &key.to_string()).unwrap());
+        broker.rest.metric("ciqadamq_session_store_users_near_limit", &["account"])
+    });
+    assert_eq!(warned_users, [0.0, 1.0]);
+
+    for number in numbers(700) {
+        let policy = json!({"pattern": format!("^{number}$"), "definition": {"max-length": 1}});
+        site.api.ok("PUT", &format!("policies/%2F/{number}"), &policy);
+    }
+    let problem = wait_for_problem(&broker, "near_limit", "");
+    assert_eq!(problem["cause"], "The cluster has 700 AMQP policies, and allows 1000.");
+    assert_eq!(broker.rest.metric("ciqadamq_amqp_objects_ratio", &["policies"]), 0.7);
 }

@@ -6,7 +6,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::backend;
+use super::{backend, wait_for_problem};
 use crate::backup::run;
 
 const QUOTA_EXCEEDED: Outcome = Outcome::Acked(0x97);
@@ -48,6 +48,19 @@ fn a_users_delayed_messages_have_limits_and_end_with_it() {
 
     broker.rest.delete_user(&ua.username);
     eventually("only the backend's remain", || (list(&broker, "").len() == 3).then_some(()));
+}
+
+#[test]
+fn the_operator_is_warned_before_a_user_has_too_many_delayed_messages() {
+    let broker = start();
+    let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
+    let warned_users = [(); 2].map(|()| {
+        phone.publish_ok("$delayed/3600/chatsync", "later", 1);
+        broker.rest.metric("ciqadamq_session_store_users_near_limit", &["delayed"])
+    });
+    assert_eq!(warned_users, [0.0, 1.0]);
+    let problem = wait_for_problem(&broker, "near_limit", "ua");
+    assert!(problem["remedy"].as_str().unwrap().contains("limits.delayed_per_user"), "{problem}");
 }
 
 #[test]

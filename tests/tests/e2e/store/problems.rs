@@ -5,7 +5,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, queue_details, wait_for_line};
+use super::{QUOTA_EXCEEDED, queue_details, wait_for_line, wait_for_problem};
 use crate::amqp::site::Site;
 use crate::backup::run;
 use crate::chat::{leave_session, resume};
@@ -19,9 +19,7 @@ fn problems(broker: &Broker) -> Vec<Value> {
 /// Waits for a problem of this kind with the queue, and checks that its cause and remedy have these parts.
 #[track_caller]
 fn expect_problem(broker: &Broker, kind: &str, name: &str, parts: &[&str]) {
-    let is_wanted = |problem: &Value| problem["kind"] == kind && problem["name"] == name;
-    let problem =
-        eventually(&format!("{name} has the problem {kind}"), || problems(broker).into_iter().find(is_wanted));
+    let problem = wait_for_problem(broker, kind, name);
     let text = format!("{} {}", problem["cause"], problem["remedy"]);
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
@@ -126,4 +124,16 @@ fn the_number_of_series_is_limited_and_a_dead_queue_is_among_them() {
     eventually("the group has a series", || is_listed().then_some(()));
     assert_eq!(broker.rest.get("/metrics").text().matches("\nciqadamq_backend_queue_messages{").count(), 500);
     assert_eq!(broker.rest.metric("ciqadamq_backend_queues", &[]), 600.0);
+}
+
+#[test]
+fn messages_that_expire_are_a_problem_only_in_the_backends_group() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.message_expiry_secs", 1));
+    leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chat/#"]);
+    leave_session(&broker, &broker.user("ann"), "phone", &["$share/phones/chat/ann/#"]);
+    super::backend(&broker).publish_ok("chat/ann/inbox", "private", 1);
+    expect_problem(&broker, "discarded", "workers/chat/#", &["1 message", "expired", "mqtt.message_expiry_secs"]);
+    wait_for_line(&broker, &["WARN", "messages discarded", "workers/chat/#"]);
+    wait_for_line(&broker, &["INFO", "messages discarded", "phones/chat/ann/#"]);
+    assert_eq!(problems(&broker).len(), 1);
 }

@@ -2,10 +2,10 @@
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
+use ciqadamq_tests::{BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, numbers, queue_details, store};
+use super::{QUOTA_EXCEEDED, numbers, queue_details, store, wait_for_problem};
 use crate::amqp::native::Native;
 use crate::amqp::site::Site;
 use crate::chat::retention::sample_options;
@@ -13,14 +13,6 @@ use crate::chat::{leave_session, resume};
 use crate::rabbitmq::support::PASSWORD;
 
 const NARROW: [&str; 3] = ["app.*", ".*", ".*"];
-
-#[track_caller]
-fn wait_for_problem(broker: &Broker, kind: &str, name: &str) -> Value {
-    eventually(&format!("{name} has the problem {kind}"), || {
-        let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
-        problems.as_array()?.iter().find(|problem| problem["kind"] == kind && problem["name"] == name).cloned()
-    })
-}
 
 #[test]
 fn forgotten_queues_do_not_stop_a_user_who_sends_photos() {
