@@ -1,4 +1,4 @@
-//! The broker as a process: started on free ports, watched, and gone when the test is.
+//! Runs the broker as a child process on free ports, and kills it when the test ends.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -20,15 +20,15 @@ use crate::watcher::Watcher;
 
 /// How long a start may take. A development build on a busy machine is slow.
 const START: Duration = Duration::from_secs(60);
-/// How long an ordered end may take.
+/// How long a graceful shutdown may take.
 const END: Duration = Duration::from_secs(40);
 
-/// A user that was created, with the password that only we know.
+/// The credentials of a user that a test has created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
     /// login name
     pub username: String,
-    /// person
+    /// the userid, which names the person in topics
     pub userid: String,
     /// password
     pub password: String,
@@ -46,7 +46,7 @@ impl Account {
 pub struct Exit {
     /// exit code; `None` after a signal
     pub code: Option<i32>,
-    /// from the signal to the end
+    /// how long the test waited for the process to exit
     pub took: Duration,
 }
 
@@ -63,12 +63,12 @@ pub struct Broker {
     pub binary: Option<PathBuf>,
     options: BrokerOptions,
     dir: TempDir,
-    // `None` between an end and the next start
+    // `None` while the broker is stopped.
     child: Option<Child>,
 }
 
 impl Broker {
-    /// Starts one with the harness's defaults.
+    /// Starts a broker with the harness's defaults.
     #[track_caller]
     pub fn start_default() -> Self {
         Self::start(BrokerOptions::new())
@@ -77,7 +77,7 @@ impl Broker {
     /// Starts a broker and waits until it is ready.
     ///
     /// # Panics
-    /// If it does not get there.
+    /// If the broker does not become ready.
     #[track_caller]
     pub fn start(options: BrokerOptions) -> Self {
         Self::start_with_files(options, |_| ())
@@ -100,7 +100,7 @@ impl Broker {
         broker
     }
 
-    /// A broker at these addresses that was not started yet.
+    /// Configures a broker with these addresses, and does not start it.
     pub(crate) fn at([tcp, ws, api]: [SocketAddr; 3], token: &str, options: BrokerOptions) -> Self {
         let dir = tempfile::Builder::new().prefix("ciqadamq-").tempdir().unwrap();
         let rest = Rest { addr: api, token: token.into() };
@@ -109,10 +109,10 @@ impl Broker {
         broker
     }
 
-    /// Starts it with the same configuration, ports and data, and does not wait until it is ready.
+    /// Starts the broker with the same configuration, ports and data, and does not wait until it is ready.
     ///
     /// # Panics
-    /// If it runs.
+    /// If the broker is already running.
     #[track_caller]
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "it still runs");
@@ -122,17 +122,17 @@ impl Broker {
     /// Waits until a broker that was spawned is ready.
     ///
     /// # Errors
-    /// If it ends, or does not get ready in time; with its log.
+    /// If the broker exits, or does not become ready in time. The error contains its log.
     pub fn wait_ready(&mut self) -> Result<(), String> {
         self.ready_since(0)
     }
 
-    /// Whether it says that it is ready.
+    /// Whether `/ready` responds with 200.
     pub fn is_ready(&self) -> bool {
         request(self.rest.addr, "GET", "/ready", &[], None).is_ok_and(|response| response.status == 200)
     }
 
-    /// Whether its process runs.
+    /// Whether the broker's process is running.
     pub fn runs(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| child.try_wait().unwrap().is_none())
     }
@@ -161,12 +161,12 @@ impl Broker {
     /// The process id.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If the broker is not running.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().unwrap().id()
     }
 
-    /// Resident memory, where the system tells it in a file.
+    /// The resident memory in KiB. `None` on a system without `/proc`.
     pub fn resident_kb(&self) -> Option<u64> {
         self.status_kb("VmRSS:")
     }
@@ -176,7 +176,7 @@ impl Broker {
         self.status_kb("VmHWM:")
     }
 
-    /// Where a link leads.
+    /// The address of the listener for this transport.
     pub fn addr(&self, link: &Link) -> SocketAddr {
         match link {
             Link::Tcp => self.tcp,
@@ -184,7 +184,7 @@ impl Broker {
         }
     }
 
-    /// Sends a CONNECT and gives the answer.
+    /// Sends a CONNECT and returns the broker's response.
     #[track_caller]
     pub fn connect(&self, connect: &Connect) -> Answer {
         Client::connect(connect, self.addr(&connect.link))
@@ -205,7 +205,7 @@ impl Broker {
         answer.accepted()
     }
 
-    /// A client of this user over TCP, clean, in.
+    /// Connects this user over TCP with a clean session. A refusal fails the test.
     #[track_caller]
     pub fn client(&self, account: &Account, version: Version, client_id: &str) -> Client {
         self.connect(&account.connect(version, client_id)).accepted().0
@@ -240,21 +240,21 @@ impl Broker {
         Account { username: username.into(), userid: userid.into(), password }
     }
 
-    /// A superuser who sees every message. Creates the user `watcher`; call it once.
+    /// Connects a [`Watcher`]. This creates the superuser `watcher`, so call it only once for a broker.
     #[track_caller]
     pub fn watch(&self) -> Watcher {
         let account = self.superuser("watcher");
         Watcher::new(self.client(&account, Version::V5, "watcher"))
     }
 
-    /// Asks it to end, and waits.
+    /// Sends SIGTERM, and waits until the broker exits.
     #[track_caller]
     pub fn sigterm(&mut self) -> Exit {
         self.signal(Signal::Term);
         self.wait()
     }
 
-    /// Ends it at once, without a chance to save anything.
+    /// Sends SIGKILL, so the broker has no chance to save anything.
     #[track_caller]
     pub fn kill9(&mut self) -> Exit {
         let started = Instant::now();
@@ -264,19 +264,19 @@ impl Broker {
         Exit { code: status.code(), took: started.elapsed() }
     }
 
-    /// Sends a signal, and waits only until a process that is to stand still does.
+    /// Sends a signal. For [`Signal::Stop`], this also waits until the process has paused.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If the broker is not running.
     #[track_caller]
     pub fn signal(&self, signal: Signal) {
         signal.send(self.pid());
     }
 
-    /// Waits until it ended.
+    /// Waits until the broker exits.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the broker does not exit in time.
     #[track_caller]
     pub fn wait(&mut self) -> Exit {
         let started = Instant::now();
@@ -294,17 +294,17 @@ impl Broker {
         }
     }
 
-    /// Starts it again with the same configuration, ports and data.
+    /// Starts the broker again with the same configuration, ports and data, and waits until it is ready.
     ///
     /// # Panics
-    /// If it does not get ready.
+    /// If the broker does not become ready.
     #[track_caller]
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "it still runs");
         self.launch().unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// SIGTERM, then a start.
+    /// Stops the broker with SIGTERM, checks that its exit code is 0, and starts it again.
     #[track_caller]
     pub fn restart(&mut self) {
         let exit = self.sigterm();
@@ -350,7 +350,7 @@ impl Broker {
         self.ready_since(from)
     }
 
-    /// Starts the process; gives the length of the log before it.
+    /// Starts the process, and returns the length that the log had before this start.
     fn begin(&mut self) -> Result<usize, String> {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let from = log.metadata().unwrap().len() as usize;
@@ -394,7 +394,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Whether the API that answers is that of our process: another broker may have taken the port first.
+    /// Whether the responding API belongs to this process. Another broker may have taken the port first.
     fn is_ours(&mut self) -> bool {
         if self.options.own_token {
             let token = fs::read_to_string(self.dir.path().join("data/api-token")).unwrap_or_default();
@@ -405,7 +405,7 @@ impl Broker {
 
     fn end(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; then there is nothing to kill, and waiting returns at once.
+            // If the process has already exited, there is nothing to kill, and `wait` returns at once.
             child.kill().ok();
             child.wait().ok();
         }
@@ -417,7 +417,7 @@ impl Drop for Broker {
         self.end();
         if thread::panicking() {
             let log = self.log();
-            // Retrying clients would fill the tail.
+            // Leave out refused connections, because clients that retry would fill the end of the log with them.
             let lines: Vec<&str> = log.lines().filter(|line| !line.contains("connect_refused")).collect();
             let tail = &lines[lines.len().saturating_sub(60)..];
             eprintln!("--- end of the broker's log:\n{}\n---", tail.join("\n"));
@@ -425,7 +425,7 @@ impl Drop for Broker {
     }
 }
 
-/// As another user, who owns the directory. Root only.
+/// Makes the command run as the Unix user `uid`, and gives the directory to that user. This needs root.
 #[cfg(unix)]
 fn become_user(command: &mut Command, uid: u32, dir: &Path) {
     use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -470,7 +470,7 @@ impl Signal {
         let pid = nix::unistd::Pid::from_raw(pid.try_into().unwrap());
         kill(pid, signal).unwrap();
         if self == Self::Stop {
-            // On a busy machine some of its threads go on for milliseconds.
+            // Wait for the pause, because on a busy machine some threads keep running for milliseconds.
             waitpid(pid, Some(WaitPidFlag::WUNTRACED)).unwrap();
         }
     }
@@ -481,9 +481,9 @@ impl Signal {
     }
 }
 
-/// The binary, in a directory and with an environment that have no surprises.
+/// A command that runs the broker's binary in `dir`, and inherits almost no environment variables.
 ///
-/// It stays in the test's process group, so that whoever ends a hanging test ends the broker too.
+/// The process stays in the test's process group, so a test runner that kills a hanging test kills the broker too.
 pub fn command(dir: &Path) -> Command {
     command_for(binary(), dir)
 }
@@ -517,7 +517,7 @@ fn command_for(binary: PathBuf, dir: &Path) -> Command {
             command.env(name, value);
         }
     }
-    // To parse the system's root certificates takes a quarter of a start, and no test's certificate comes from them.
+    // Skip the system's root certificates: parsing them takes a quarter of the start-up time, and no test needs them.
     command.env("SSL_CERT_FILE", "/dev/null");
     command
 }
@@ -538,7 +538,7 @@ fn binary() -> PathBuf {
     path
 }
 
-/// 32 hexadecimal digits that nobody guesses.
+/// 32 random hexadecimal digits.
 pub fn random_token() -> String {
     use std::hash::{BuildHasher as _, RandomState};
     // Each `RandomState` has keys of its own.

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use crate::broker::random_token;
 
-/// It is removed when it is dropped, so drop its broker first.
+/// A memory cgroup. Dropping the value removes the cgroup, so drop its broker first.
 #[derive(Debug)]
 pub struct Cgroup {
     dir: PathBuf,
 }
 
 impl Cgroup {
-    /// Creates one with this limit, and without swap.
+    /// Creates a cgroup with this limit, and without swap.
     ///
     /// # Panics
     /// If the system does not allow that.

@@ -18,7 +18,7 @@ use crate::wait::eventually;
 pub use links::Partition;
 pub use members::Role;
 
-/// How long a cluster may take to form, or to come back. Development builds on a busy machine are slow.
+/// How long a cluster may take to form, or to recover. Development builds on a busy machine are slow.
 const FORMED: Duration = Duration::from_secs(90);
 
 /// A cluster of brokers; node `n` is `cluster[n]`, from 1.
@@ -32,7 +32,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes with the harness's defaults, ready.
+    /// Starts three nodes with the harness's defaults, and waits until they are ready.
     #[track_caller]
     pub fn start_default() -> Self {
         Self::start(3, |_| BrokerOptions::new())
@@ -124,7 +124,7 @@ impl Cluster {
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let since = Instant::now();
-        // Twice, because a node may restart itself to form a new routing cluster with the later ones.
+        // Check each node twice, because a node may restart itself to form a new routing cluster with the later ones.
         for n in self.ids().chain(self.ids()) {
             let node = &mut self[n];
             while node.runs() && !node.is_ready() {
@@ -138,7 +138,7 @@ impl Cluster {
     /// Waits until the response of node `n` to `/ready` contains `text`.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the text does not appear in time.
     #[track_caller]
     pub fn wait_why(&self, n: u8, text: &str) {
         let since = Instant::now();
@@ -172,13 +172,13 @@ impl Cluster {
         line.trim().parse::<u8>().ok().filter(|node| *node > 0)
     }
 
-    /// Ends a node as a power cut would.
+    /// Kills a node with SIGKILL.
     #[track_caller]
     pub fn kill(&mut self, n: u8) {
         self[n].kill9();
     }
 
-    /// Stops a node's process, which keeps its sockets open, until [`Self::resume`].
+    /// Pauses a node's process until [`Self::resume`]. Its sockets stay open.
     #[track_caller]
     pub fn stop(&self, n: u8) {
         self[n].signal(Signal::Stop);
@@ -220,7 +220,8 @@ fn ready_text(node: &Broker) -> Result<String, HttpError> {
     crate::http::request(node.rest.addr, "GET", "/ready", &[], None).map(|response| response.text())
 }
 
-/// For a failure's message only: the log may have a text before the API listens.
+/// Explains why a node is not ready, and falls back to its log if the API does not respond. Use this only in failure
+/// messages: a test that waited on it could match the log before the API listens.
 fn why(node: &Broker) -> String {
     ready_text(node).unwrap_or_else(|error| format!("{error:?}\n{}", node.log()))
 }
@@ -242,7 +243,7 @@ fn ip(n: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, n)
 }
 
-/// MQTT, WebSocket, API, gRPC, raft: free on the addresses of all nodes.
+/// Ports for MQTT, WebSocket, the API, gRPC and raft that are free on the addresses of all nodes.
 fn free_ports(nodes: u8) -> [u16; 5] {
     [(); 5].map(|()| {
         let free_everywhere = |port: &u16| (2..=nodes).all(|n| TcpListener::bind((ip(n), *port)).is_ok());

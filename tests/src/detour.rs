@@ -12,7 +12,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Listens on its own port and forwards in both directions until it is dropped.
 #[derive(Debug)]
 pub struct Detour {
-    /// where it listens
+    /// The address that the proxy listens on.
     pub addr: SocketAddr,
     state: Arc<State>,
 }

@@ -139,7 +139,7 @@ pub fn amqp_careful_queue() -> amqp::Queue {
         .with("x-dead-letter-exchange", "careful")
 }
 
-/// What the account of the user `tenant` holds.
+/// The store's account of the user `tenant`, as the REST API reports it.
 pub fn tenants_account(broker: &Broker) -> serde_json::Value {
     let user = broker.rest.get(&format!("/api/v1/users/{}", account("tenant").username)).json();
     let userid = user["userid"].as_str().expect("the user exists");

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use crate::mqtt::Link;
 use crate::{Broker, eventually, free_addresses, programs};
 
-/// Where HAProxy's connections to the brokers come from: what `mqtt.proxy_protocol_from` has to name.
+/// The source address of HAProxy's connections to the brokers. `mqtt.proxy_protocol_from` must include it.
 pub const SOURCE: &str = "127.0.0.9";
 
-/// A running HAProxy; ends with the test.
+/// A running HAProxy. Dropping the value kills the process.
 #[derive(Debug)]
 pub struct Haproxy {
     dir: TempDir,
@@ -39,10 +39,10 @@ pub struct Front {
 }
 
 impl Haproxy {
-    /// Starts one with this configuration.
+    /// Starts HAProxy with this configuration.
     ///
     /// # Panics
-    /// If it does not like the configuration, or is not installed.
+    /// If HAProxy rejects the configuration, or is not installed.
     pub fn start(config: &str, env: &[(&str, &str)]) -> Self {
         let mut command = programs::find("haproxy");
         let dir = tempfile::Builder::new().prefix("haproxy-").tempdir().unwrap();
@@ -50,7 +50,7 @@ impl Haproxy {
         let socket = dir.path().join("admin.sock");
         fs::write(&path, config.replace("/run/haproxy/admin.sock", &socket.display().to_string())).unwrap();
         let log = File::create(dir.path().join("log")).unwrap();
-        // Without a master process: there is one to end.
+        // Run in the foreground without a master process, so that there is only one process to kill.
         command.arg("-db").arg("-f").arg(&path).envs(env.iter().copied());
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let mut haproxy = Self { dir, child: command.spawn().unwrap() };
@@ -62,10 +62,10 @@ impl Haproxy {
         haproxy
     }
 
-    /// Says something to its admin socket and gives the answer.
+    /// Sends a command to the admin socket, and returns the response.
     ///
     /// # Panics
-    /// If it does not listen.
+    /// If the socket does not accept the connection.
     #[cfg(unix)]
     pub fn admin(&self, command: &str) -> String {
         let mut socket = std::os::unix::net::UnixStream::connect(self.dir.path().join("admin.sock")).unwrap();
@@ -80,7 +80,7 @@ impl Haproxy {
     }
 }
 
-/// The file of a socket exists before the socket listens.
+/// Tries to connect, because a socket's file exists before the socket listens.
 #[cfg(unix)]
 fn listens(socket: &Path) -> bool {
     std::os::unix::net::UnixStream::connect(socket).is_ok()
@@ -92,15 +92,16 @@ fn listens(socket: &Path) -> bool {
 }
 
 impl Front {
-    /// Puts it in front of brokers, which must take PROXY headers from [`SOURCE`]; with a PEM file it ends TLS too.
+    /// Starts HAProxy in front of brokers, which must accept PROXY headers from [`SOURCE`]. With a PEM file, HAProxy
+    /// also terminates TLS.
     ///
     /// # Panics
-    /// As [`Haproxy::start`], and if it does not find the brokers ready.
+    /// As [`Haproxy::start`], and if the configuration in `deploy/` lacks a setting that this function replaces.
     pub fn start<'a>(brokers: impl IntoIterator<Item = &'a Broker>, pem: Option<&Path>) -> Self {
         Self::start_with_amqp(brokers, pem, &[])
     }
 
-    /// The same, and AMQP is on if the brokers' AMQP addresses are given.
+    /// Like [`Self::start`], and also forwards AMQP if the brokers' AMQP addresses are given.
     ///
     /// # Panics
     /// As [`Self::start`].
@@ -136,7 +137,7 @@ impl Front {
         Self { tcp, ws, tls, wss, amqp, haproxy }
     }
 
-    /// Where a link leads.
+    /// The address of HAProxy's listener for this transport.
     pub fn addr(&self, link: &Link) -> SocketAddr {
         match link {
             Link::Tcp => self.tcp,
@@ -153,7 +154,7 @@ impl Front {
 
 impl Drop for Haproxy {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         self.child.kill().ok();
         self.child.wait().ok();
         if thread::panicking() {

@@ -1,4 +1,5 @@
-//! The wall clock, the disk and the name lookups of one broker, changed while it runs. Its monotonic clock stays true.
+//! Changes the wall clock, the disk and the name lookups of one broker while it runs. Its monotonic clock is
+//! unaffected.
 //!
 //! The broker preloads `host/shim.c`, which needs `cc` and Linux. The two share the fields of a small file.
 
@@ -52,7 +53,7 @@ impl DiskError {
 }
 
 impl Host {
-    /// Compiles the library. The clock is right and the disk is fast.
+    /// Compiles the preloaded library. No fault is active yet.
     ///
     /// # Panics
     /// If `cc` is missing or fails.
@@ -88,7 +89,7 @@ impl Host {
         self.write(Field::SyncDelayMs, delay.as_millis().try_into().unwrap_or(i32::MAX));
     }
 
-    /// How many syncs have met a delay.
+    /// How many syncs have been delayed.
     pub fn delayed_syncs(&self) -> i32 {
         self.read(Field::DelayedSyncs)
     }
@@ -110,7 +111,7 @@ impl Host {
         self.write(Field::DiskError, error.map_or(0, |error| error as i32));
     }
 
-    /// How many calls have met such an error.
+    /// How many calls have failed because of [`Self::set_disk_error`].
     pub fn failed_calls(&self) -> i32 {
         self.read(Field::FailedCalls)
     }

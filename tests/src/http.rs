@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// The peer did not answer in HTTP.
+/// A socket error, or a response that is not HTTP.
 pub type HttpError = io::Error;
 
 /// An HTTP response.
@@ -83,7 +83,7 @@ pub fn exchange(addr: SocketAddr, parts: &[&[u8]]) -> Result<Response, HttpError
         match socket.read(&mut chunk) {
             Ok(0) => break,
             Ok(read) => raw.extend(&chunk[..read]),
-            // A reset after the answer: the server did not want the rest of the body.
+            // A reset after a complete response only means that the server did not read the rest of the request.
             Err(_) if complete(&raw) => break,
             Err(error) => return Err(error),
         }
@@ -96,7 +96,7 @@ pub fn exchange(addr: SocketAddr, parts: &[&[u8]]) -> Result<Response, HttpError
     })
 }
 
-/// The head of an answer, and where its body begins.
+/// Parses the head of a response, and returns it with the offset of the body.
 fn head(raw: &[u8]) -> Option<(Response, usize)> {
     let end = raw.windows(4).position(|w| w == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&raw[..end]);
@@ -106,7 +106,7 @@ fn head(raw: &[u8]) -> Option<(Response, usize)> {
     Some((Response { status, headers, body: Vec::new() }, end + 4))
 }
 
-/// Whether the answer has all the bytes it announced.
+/// Whether the response has as many bytes as its `Content-Length` announces.
 fn complete(raw: &[u8]) -> bool {
     let Some((head, at)) = head(raw) else { return false };
     head.header("content-length").and_then(|length| length.parse::<usize>().ok()).is_some_and(|n| raw.len() >= at + n)

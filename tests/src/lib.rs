@@ -1,26 +1,27 @@
-//! What the end-to-end tests stand on: the real broker on free ports, and clients made of bytes.
+//! The harness of the end-to-end tests: the real broker on free ports, and clients that encode their own packets.
 //!
 //! | | |
 //! | --- | --- |
 //! | [`Broker`] | a broker process with its own directory and ports; ends with the test, shows its log if that failed |
-//! | [`Cluster`] | several of them as one, on loopback addresses of their own |
+//! | [`Cluster`] | several brokers as one cluster, each on its own loopback address |
 //! | [`Client`] | MQTT 3.1, 3.1.1 and 5 over TCP or WebSocket, packet by packet, malformed ones included |
 //! | [`amqp`] | AMQP 0-9-1, frame by frame |
-//! | [`Watcher`] | a superuser on `#`: what really went through |
+//! | [`Watcher`] | a superuser subscribed to `#`, which shows what the broker has really delivered |
 //! | [`Traffic`] | persistent clients that move between nodes and check every message |
-//! | [`Rest`] | the REST API, and raw HTTP for what no proper client sends |
-//! | [`Detour`] | a way to a port that can be closed without a word |
-//! | [`slow_link`] | a way to a port with a limited rate |
+//! | [`Rest`] | the REST API; [`request`] and [`exchange`] send raw HTTP, including malformed requests |
+//! | [`Detour`] | a TCP proxy that can silently stop forwarding |
+//! | [`slow_link`] | a TCP proxy with a limited rate |
 //! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
 //! | [`Cgroup`] | a memory limit that the kernel enforces |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
-//! | [`vault`] | vaults: a small one that can misbehave, and a real OpenBao |
+//! | [`vault`] | a mock vault that can simulate failures, and a real OpenBao |
 //! | [`programs`] | external clients and servers |
 //!
-//! Everything blocks with a deadline and panics with what it saw: a helper that fails is a failed test. Nothing
-//! sleeps to see that a message does *not* come: something sent later does come ([`Client::until`], [`Watcher::seen`]).
+//! Every helper blocks with a deadline. If it fails, it panics with what it saw, which fails the test. No helper sleeps
+//! to show that a message does *not* arrive. Instead, a test sends a later message and reads up to that one
+//! ([`Client::until`], [`Watcher::seen`]).
 #![allow(clippy::unwrap_used)]
 
 pub mod amqp;

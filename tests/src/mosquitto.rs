@@ -16,7 +16,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it with additional configuration lines.
+    /// Starts Mosquitto with additional configuration lines.
     pub fn start(settings: &str) -> Self {
         let mut command = programs::find("mosquitto");
         let [addr] = free_addresses();
@@ -45,7 +45,7 @@ impl Server {
 pub struct Subscriber(Process);
 
 impl Subscriber {
-    /// Starts it and waits for its one subscription.
+    /// Starts `mosquitto_sub`, and waits until the broker lists its subscription.
     pub fn start(broker: &Broker, account: &Account, args: &[&str]) -> Self {
         const CLIENT_ID: &str = "mosquitto_sub";
         let mut command = programs::find("mosquitto_sub");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::Cgroup;
 
-/// A value as it stands in TOML.
+/// A value in TOML syntax.
 #[derive(Debug, Clone)]
 pub struct Toml(pub String);
 
@@ -41,10 +41,10 @@ impl<const N: usize> From<[&str; N]> for Toml {
     }
 }
 
-/// What differs from the harness's defaults.
+/// The settings of a test's broker that differ from the harness's defaults.
 ///
-/// Those are: free ports on the loopback address, a database in the test's directory, a token, and cheap password hashes
-/// with a brake that a test does not meet by accident.
+/// The defaults are free ports on the loopback address, a database in the test's directory, an API token, cheap
+/// password hashes, and login throttling with limits so high that no test reaches them by accident.
 #[derive(Debug, Clone, Default)]
 pub struct BrokerOptions {
     pub(crate) keys: BTreeMap<String, Toml>,
@@ -65,21 +65,22 @@ impl BrokerOptions {
         Self::default()
     }
 
-    /// Only listeners, API address, token and database: everything else is as an operator has it.
+    /// Sets only the listeners, the API address, the token and the database. Password hashing and throttling keep the
+    /// broker's own defaults.
     #[must_use]
     pub fn minimal(mut self) -> Self {
         self.minimal = true;
         self
     }
 
-    /// No token in the configuration: the broker makes one.
+    /// Leaves the API token out of the configuration, so that the broker generates one.
     #[must_use]
     pub fn own_token(mut self) -> Self {
         self.own_token = true;
         self
     }
 
-    /// No token in the configuration: the broker gets this one from elsewhere.
+    /// Leaves the API token out of the configuration. The test must supply this token in another way, such as a vault.
     #[must_use]
     pub fn outside_token(mut self, token: &str) -> Self {
         self.outside_token = Some(token.into());
@@ -93,7 +94,8 @@ impl BrokerOptions {
         self
     }
 
-    /// Sets the keys of a configuration file that has one key on a line, apart from its listeners.
+    /// Sets every key of a configuration file, except for the listeners' addresses. The file must have one key per
+    /// line.
     #[must_use]
     pub fn set_all(mut self, file: &str) -> Self {
         let mut table = "";
@@ -129,14 +131,14 @@ impl BrokerOptions {
         self
     }
 
-    /// Adds an environment variable; nothing but `PATH` is inherited.
+    /// Adds an environment variable. The broker inherits only `PATH` and a few others that it needs to run.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.env.push((name.into(), value.into()));
         self
     }
 
-    /// The file, with `own` keys set unless the test did.
+    /// Renders the configuration file. The keys in `own` apply unless the test has set them.
     pub(crate) fn render(&self, own: &[(&str, Toml)]) -> String {
         let mut keys = self.keys.clone();
         for (key, value) in own {

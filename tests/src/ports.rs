@@ -43,7 +43,8 @@ impl Ports {
         }
     }
 
-    /// The search starts elsewhere in each process, because a broker may outlive its test by a moment.
+    /// Each process starts its search at a different block, because a broker may still hold ports for a moment after
+    /// its test has released their block.
     fn reserve_block(&mut self) {
         let blocks = RANGE.step_by(BLOCK_LEN.into());
         let skipped = std::process::id() as usize % blocks.len();

@@ -37,7 +37,7 @@ impl Rest {
     /// A request with the token, and JSON if there is any.
     ///
     /// # Panics
-    /// If nobody answers.
+    /// If the API does not respond.
     #[track_caller]
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
         let bearer = format!("Bearer {}", self.token);
@@ -103,7 +103,7 @@ impl Rest {
         sessions.iter().find(|session| session["clientid"] == client_id).cloned()
     }
 
-    /// Waits until the session of a client id is there and offline.
+    /// Waits until the session of a client id exists and is offline.
     #[track_caller]
     pub fn wait_offline(&self, client_id: &str) -> Value {
         eventually(&format!("{client_id} is offline"), || self.session(client_id).filter(|s| s["online"] == false))

@@ -1,4 +1,4 @@
-//! A way to a port whose responses pass at a limited rate.
+//! A TCP proxy that forwards the server's bytes to the client at a limited rate.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const CHUNK_BYTES: usize = 800;
 
-/// Where the bytes wait that the link has not carried yet.
+/// The place where bytes wait until the link carries them.
 #[derive(Debug, Clone, Copy)]
 pub enum Bottleneck {
     /// In the sender's kernel, as with a direct connection.
@@ -17,7 +17,8 @@ pub enum Bottleneck {
     BufferingProxy,
 }
 
-/// Carries one connection to `target`, and returns the address for the client. It ends with that connection.
+/// Starts a proxy for one connection to `target`, and returns the address for the client. The proxy ends with that
+/// connection.
 pub fn open(target: SocketAddr, bytes_per_sec: u32, bottleneck: Bottleneck) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = listener.local_addr().unwrap();
@@ -33,7 +34,7 @@ pub fn open(target: SocketAddr, bytes_per_sec: u32, bottleneck: Bottleneck) -> S
         };
         let (buffer, buffered) = mpsc::sync_channel::<Vec<u8>>(capacity);
         let (mut client, mut server) = (&client, &server);
-        // An error means that one side has closed, which ends all three directions.
+        // An error means that one side has closed, which ends all three copy loops.
         thread::scope(|scope| {
             scope.spawn(move || {
                 io::copy(&mut client, &mut server).ok();

@@ -17,7 +17,7 @@ use session::Session;
 
 /// The longest wait for progress, faults included.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Arrays of two have QoS 1 first, then QoS 2.
+/// The topics for QoS 1 and QoS 2. The arrays of two in `Progress` have the same order.
 const TOPICS: [&str; 2] = ["chat/numbers/1", "chat/numbers/2"];
 const SUBSCRIBERS: usize = 4;
 

@@ -1,5 +1,5 @@
-//! Vaults for the tests: a small server that speaks hyperion-vault's API and can misbehave, and a real OpenBao; and a load
-//! of requests to run meanwhile.
+//! Vaults for the tests: a mock of hyperion-vault that can simulate failures, and a real OpenBao. [`Load`] sends API
+//! requests to the broker during a test.
 
 mod hyperion;
 mod load;

@@ -13,7 +13,7 @@ pub struct Watcher {
 const MARKER: &str = "watcher/marker";
 
 impl Watcher {
-    /// Begins to watch.
+    /// Subscribes the client to `#`.
     #[track_caller]
     pub fn new(mut client: Client) -> Self {
         client.subscribe(&["#"]);
@@ -37,7 +37,7 @@ impl Watcher {
         self.client.until(MARKER, &marker)
     }
 
-    /// Waits for the next message, which has to be this.
+    /// Waits for the next message, which must have this topic and payload.
     #[track_caller]
     pub fn expect(&mut self, topic: &str, payload: &str) -> Message {
         self.client.expect(topic, payload)

@@ -16,11 +16,11 @@ pub type Reply<T> = Result<T, Closed>;
 /// What the broker closed, with its reply code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Closed {
-    /// It sent `channel.close`.
+    /// The broker sent `channel.close`.
     Channel(u16),
-    /// It sent `connection.close`.
+    /// The broker sent `connection.close`.
     Connection(u16),
-    /// It closed the socket without either.
+    /// The broker closed the socket without sending either method.
     Socket,
 }
 
@@ -33,9 +33,9 @@ pub struct Command {
     pub method: Method,
     /// Its arguments.
     pub arguments: Reader,
-    /// The default for a method without content.
+    /// The content's properties. A method without content has the default ones.
     pub properties: Properties,
-    /// Empty for a method without content.
+    /// The content's body. It is empty for a method without content.
     pub body: Vec<u8>,
 }
 
@@ -119,7 +119,7 @@ impl Client {
         self.call(method::CHANNEL_CLOSE, &Fields::new().short(200).short_text("").long(0)).map(drop)
     }
 
-    /// Closes the connection in order.
+    /// Closes the connection with `connection.close`, and waits for the broker's response.
     ///
     /// # Panics
     /// If the broker has closed something first.

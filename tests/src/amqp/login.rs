@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::{Client, Fields, Reply, Value, method, table};
 use crate::Account;
 
-/// What a client says in the handshake.
+/// The values that a client sends in the handshake.
 #[derive(Debug, Clone)]
 pub struct Login {
     /// The user name.

@@ -1,4 +1,5 @@
-//! AMQP 0-9-1 as bytes. The client shares no code with the broker, so a fault in the broker's codec cannot hide.
+//! An AMQP 0-9-1 test client. It shares no code with the broker, so a bug in the broker's codec cannot cancel itself
+//! out.
 
 mod client;
 mod exchanges;

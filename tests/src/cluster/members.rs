@@ -28,7 +28,8 @@ impl Cluster {
 
     /// Returns all nodes, starting with one that has this role. All nodes must be running.
     ///
-    /// The released version has no session log. Its routing leader is used, so that tests can compare both versions.
+    /// A binary without a session log reports only a routing leader. That leader is used instead, so that tests can
+    /// compare such a binary with the current one.
     #[track_caller]
     pub fn by_role<const N: usize>(&self, role: Role) -> [u8; N] {
         let seen_by = |n| {
@@ -82,7 +83,7 @@ impl Cluster {
         self.add(n, via);
     }
 
-    /// The API returns 503 during an election and while a new member catches up.
+    /// Retries on 503, which the API returns during an election and while a new member catches up.
     #[track_caller]
     fn change_members(&self, via: u8, method: &str, path: &str, body: Option<&Value>) {
         let response = eventually_within(FORMED, &format!("{method} {path} is accepted"), || {

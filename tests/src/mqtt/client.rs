@@ -30,7 +30,7 @@ pub enum Event {
     Packet(Packet),
     /// the end of the connection
     Closed,
-    /// nothing
+    /// nothing arrived before the timeout
     Timeout,
 }
 
@@ -41,7 +41,7 @@ pub struct Client {
     pub version: Version,
     /// acknowledge what arrives (default)
     pub auto_ack: bool,
-    /// the transport, for what is below MQTT
+    /// the transport, for tests of TCP and WebSocket behaviour
     pub stream: Stream,
     buffer: Vec<u8>,
     inbox: VecDeque<Message>,
@@ -69,7 +69,7 @@ impl Client {
     /// Opens a connection, sends CONNECT and waits for the answer.
     ///
     /// # Panics
-    /// If nothing is answered.
+    /// If the broker does not respond.
     #[track_caller]
     pub fn connect(connect: &Connect, addr: SocketAddr) -> Answer {
         let mut client = Self::open(connect, addr).unwrap_or_else(|e| panic!("{addr} cannot be reached: {e}"));
@@ -80,7 +80,7 @@ impl Client {
     /// Waits for the answer to a CONNECT that was sent.
     ///
     /// # Panics
-    /// If something else comes, or nothing.
+    /// If another packet arrives, or none arrives in time.
     #[track_caller]
     pub fn connack(self) -> Answer {
         self.connack_within(WAIT)
@@ -89,7 +89,7 @@ impl Client {
     /// Like [`Self::connack`] with a timeout, for a node that is still starting and responds once it is ready.
     ///
     /// # Panics
-    /// If something else comes, or nothing.
+    /// If another packet arrives, or none arrives in time.
     #[track_caller]
     pub fn connack_within(mut self, timeout: Duration) -> Answer {
         match self.next(timeout) {
@@ -119,10 +119,10 @@ impl Client {
         }
     }
 
-    /// The next packet, raw: nothing is acknowledged, nothing kept.
+    /// Waits for the next packet, and neither acknowledges nor queues it.
     ///
     /// # Panics
-    /// On bytes that are no packet.
+    /// If the broker sends a malformed packet.
     #[track_caller]
     pub fn next(&mut self, timeout: Duration) -> Event {
         let deadline = Instant::now() + timeout;
@@ -171,7 +171,7 @@ impl Client {
         }
     }
 
-    /// Sends PUBACK or PUBREC for a message, if it is automatic.
+    /// Sends PUBACK or PUBREC for a message, if `auto_ack` is set.
     fn acknowledge(&mut self, message: &Message) {
         if let (true, Some(id)) = (self.auto_ack, message.packet_id) {
             self.ack(if message.qos == 1 { kind::PUBACK } else { kind::PUBREC }, id);
@@ -232,7 +232,7 @@ impl Client {
         }
     }
 
-    /// Unsubscribes and gives the codes (none before v5).
+    /// Unsubscribes, and returns the Reason Codes. Only MQTT 5 has them.
     ///
     /// # Panics
     /// If there is no UNSUBACK.
@@ -246,7 +246,7 @@ impl Client {
         }
     }
 
-    /// Sends a message and does not wait; gives the packet identifier that was used.
+    /// Sends a message without waiting, and returns its Packet Identifier, or 0 at QoS 0.
     pub fn send_publish(&mut self, message: &Publish) -> u16 {
         let id = if message.qos > 0 { self.packet_id() } else { 0 };
         self.send(&publish(self.version, message, id));
@@ -256,7 +256,7 @@ impl Client {
     /// Sends a message and waits until the exchange is over.
     ///
     /// # Panics
-    /// If it stays open.
+    /// If the exchange does not complete in time.
     #[track_caller]
     pub fn publish(&mut self, message: &Publish) -> Outcome {
         let id = self.send_publish(message);
@@ -269,7 +269,7 @@ impl Client {
     /// Waits until the exchange of a message that was sent is over.
     ///
     /// # Panics
-    /// If it stays open.
+    /// If the exchange does not complete in time.
     #[track_caller]
     pub fn finish_publish(&mut self, qos: u8, id: u16) -> Outcome {
         let awaited = if qos == 1 { kind::PUBACK } else { kind::PUBREC };
@@ -292,7 +292,7 @@ impl Client {
     /// Publishes a message that the broker must accept.
     ///
     /// # Panics
-    /// If it is not.
+    /// If the broker refuses the message or closes the connection.
     #[track_caller]
     pub fn publish_ok(&mut self, topic: &str, payload: &str, qos: u8) {
         let outcome = self.publish(&Publish::new(topic, payload, qos));
@@ -310,10 +310,10 @@ impl Client {
         self.message_within(WAIT).unwrap_or_else(|event| panic!("in place of a message: {event:?}"))
     }
 
-    /// The next message, or what came instead.
+    /// Waits for the next message.
     ///
     /// # Errors
-    /// What came instead.
+    /// The event that came first: another packet, the end of the connection, or the timeout.
     #[track_caller]
     pub fn message_within(&mut self, timeout: Duration) -> Result<Message, Event> {
         if let Some(message) = self.inbox.pop_front() {
@@ -339,7 +339,7 @@ impl Client {
     /// Receives the next message, which must have this topic and payload.
     ///
     /// # Panics
-    /// If it is another, or there is none.
+    /// If a different message arrives, or none.
     #[track_caller]
     pub fn expect(&mut self, topic: &str, payload: &str) -> Message {
         let message = self.message();
@@ -350,7 +350,7 @@ impl Client {
     /// Receives up to the message with this topic and payload, and returns the messages before it.
     ///
     /// # Panics
-    /// If it does not come.
+    /// If the message does not arrive.
     #[track_caller]
     pub fn until(&mut self, topic: &str, payload: &str) -> Vec<Message> {
         let mut before = Vec::new();
@@ -363,10 +363,10 @@ impl Client {
         }
     }
 
-    /// PINGREQ and its answer: `false` if the connection is closed instead.
+    /// Sends PINGREQ and waits for PINGRESP. Returns `false` if the connection is closed instead.
     ///
     /// # Panics
-    /// If nothing happens.
+    /// If another response arrives, or none.
     #[track_caller]
     pub fn ping(&mut self) -> bool {
         self.send(&packet(kind::PINGREQ, 0, &[]));
@@ -377,10 +377,10 @@ impl Client {
         }
     }
 
-    /// Waits for the end of the connection: the reason code of the DISCONNECT, if there was one.
+    /// Waits until the broker closes the connection. Returns the Reason Code of its DISCONNECT, if it sent one.
     ///
     /// # Panics
-    /// If it stays open.
+    /// If the connection stays open.
     #[track_caller]
     pub fn expect_closed(&mut self) -> Option<u8> {
         loop {
@@ -395,7 +395,7 @@ impl Client {
     /// Sends DISCONNECT, closes the sending direction, and waits until the broker closes the connection.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the broker does not close the connection.
     #[track_caller]
     pub fn disconnect(self) {
         self.goodbye(&[]);

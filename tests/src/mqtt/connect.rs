@@ -27,11 +27,11 @@ pub struct Connect {
     pub password: Option<Vec<u8>>,
     /// Clean Session or Clean Start
     pub clean: bool,
-    /// seconds
+    /// Keep Alive, in seconds
     pub keep_alive: u16,
     /// Will Message
     pub will: Option<Will>,
-    /// v5
+    /// properties (MQTT 5 only)
     pub properties: Properties,
     /// overrides the Connect Flags that the other fields imply
     pub flags: Option<u8>,
@@ -53,7 +53,7 @@ pub enum Answer {
 pub struct Connack {
     /// Session Present
     pub session_present: bool,
-    /// v5
+    /// properties (MQTT 5 only)
     pub properties: Properties,
 }
 
@@ -148,7 +148,7 @@ impl Connect {
 }
 
 impl Answer {
-    /// The client.
+    /// Returns the connected client and its CONNACK.
     ///
     /// # Panics
     /// If the connection was not accepted.
@@ -163,7 +163,7 @@ impl Answer {
     /// The code of the refusal.
     ///
     /// # Panics
-    /// If there was none.
+    /// If the broker did not refuse the connection with a CONNACK.
     #[track_caller]
     pub fn refused(self) -> u8 {
         match self {

@@ -16,9 +16,9 @@ pub struct Message {
     pub retain: bool,
     /// DUP
     pub dup: bool,
-    /// if the QoS is above 0
+    /// Packet Identifier, if the QoS is above 0
     pub packet_id: Option<u16>,
-    /// v5
+    /// properties (MQTT 5 only)
     pub properties: Properties,
 }
 
@@ -61,7 +61,7 @@ pub enum Packet {
     },
 }
 
-/// Reads one packet off the front of `bytes`; `None` if it is not complete yet, else also its length.
+/// Parses the first packet in `bytes`, and returns it with its length. Returns `None` if it is not complete yet.
 pub fn parse(version: Version, bytes: &[u8]) -> Result<Option<(Packet, usize)>, String> {
     let mut reader = Reader { bytes, at: 0 };
     let (Some(first), Some(len)) = (reader.maybe_byte(), reader.maybe_varint()?) else { return Ok(None) };

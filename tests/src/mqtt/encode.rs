@@ -14,15 +14,15 @@ pub enum Version {
 }
 
 impl Version {
-    /// The versions in use.
+    /// The versions that most tests cover.
     pub const COMMON: [Self; 2] = [Self::V311, Self::V5];
 
-    /// Whether it is 5.
+    /// Whether this is MQTT 5.
     pub fn is_v5(self) -> bool {
         self == Self::V5
     }
 
-    /// One value for 5, another for the others.
+    /// Returns `v5` for MQTT 5, and `v3` for the earlier versions.
     pub fn pick<T>(self, v5: T, v3: T) -> T {
         if self.is_v5() { v5 } else { v3 }
     }
@@ -60,10 +60,10 @@ pub fn varint(mut n: usize) -> Vec<u8> {
     }
 }
 
-/// Bytes with their length before them.
+/// Encodes a string or binary data with its two-byte length prefix.
 ///
 /// # Panics
-/// If they are more than 65,535.
+/// If there are more than 65,535 bytes.
 pub fn text(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     let bytes = bytes.as_ref();
     let len = u16::try_from(bytes.len()).unwrap();
@@ -88,7 +88,7 @@ pub struct Publish {
     pub retain: bool,
     /// DUP
     pub dup: bool,
-    /// v5
+    /// properties (MQTT 5 only)
     pub properties: Properties,
 }
 
@@ -98,7 +98,7 @@ impl Publish {
         Self { topic: topic.as_ref().into(), payload: payload.as_ref().into(), qos, ..Self::default() }
     }
 
-    /// Retained.
+    /// With the RETAIN flag.
     #[must_use]
     pub fn retained(mut self) -> Self {
         self.retain = true;

@@ -1,4 +1,4 @@
-//! MQTT as bytes: packets built and read by hand, so that no library hides a fault of the broker.
+//! An MQTT test client that encodes and parses its own packets, so that no library hides a bug of the broker.
 
 mod client;
 mod connect;

@@ -57,12 +57,12 @@ impl Properties {
         self.with(id, Value::Int(value))
     }
 
-    /// The first with that identifier.
+    /// The first property with this identifier.
     pub fn get(&self, id: u8) -> Option<&Value> {
         self.0.iter().find(|(known, _)| *known == id).map(|(_, value)| value)
     }
 
-    /// The first with that identifier, as a number.
+    /// The first property with this identifier, as a number.
     pub fn number(&self, id: u8) -> Option<u32> {
         match self.get(id)? {
             Value::Byte(n) => Some((*n).into()),

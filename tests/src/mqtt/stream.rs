@@ -10,11 +10,11 @@ use base64::Engine as _;
 /// How to reach the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Link {
-    /// plain
+    /// plain TCP
     Tcp,
     /// WebSocket
     Ws {
-        /// of the request
+        /// the path of the upgrade request
         path: String,
         /// the header `Sec-WebSocket-Protocol`
         protocol: Option<String>,
@@ -22,7 +22,7 @@ pub enum Link {
 }
 
 impl Link {
-    /// WebSocket as most clients speak it.
+    /// WebSocket with the path and the subprotocol that most clients use.
     pub fn ws() -> Self {
         Self::Ws { path: "/mqtt".into(), protocol: Some("mqtt".into()) }
     }
@@ -85,7 +85,7 @@ struct WebSocket {
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Stream {
-    /// Connects; for WebSocket with the upgrade.
+    /// Connects, and performs the upgrade if the transport is WebSocket.
     ///
     /// # Errors
     /// A socket error. A refused upgrade is [`ErrorKind::ConnectionRefused`] around a [`WebSocketError`].
@@ -131,7 +131,7 @@ impl Stream {
         self.socket.write_all(&frame)
     }
 
-    /// Sends bytes as they are, below WebSocket.
+    /// Writes bytes to the socket without WebSocket framing.
     ///
     /// # Errors
     /// A socket error.
@@ -159,11 +159,11 @@ impl Stream {
 
     /// Closes the socket without a reset, a DISCONNECT or a close frame.
     pub fn cut(&self) {
-        // It may be closed already, which is what is wanted.
+        // The socket may already be closed.
         self.socket.shutdown(Shutdown::Both).ok();
     }
 
-    /// Ends the connection with a reset; what the broker still writes fails.
+    /// Ends the connection with a TCP reset, so that the broker's later writes fail.
     #[cfg(unix)]
     pub fn reset(self) {
         rustix::net::sockopt::set_socket_linger(&self.socket, Some(Duration::ZERO)).ok();
@@ -178,7 +178,7 @@ impl Stream {
     /// Waits for more bytes of MQTT and adds them to `buffer`.
     ///
     /// # Errors
-    /// Those of the socket that do not mean "closed".
+    /// A socket error, unless it only means that the connection is closed.
     pub fn fill(&mut self, buffer: &mut Vec<u8>, deadline: Instant) -> io::Result<Fill> {
         loop {
             if let Some(fill) = self.unframe(buffer)? {
@@ -286,7 +286,7 @@ impl std::fmt::Display for WebSocketError {
 
 impl std::error::Error for WebSocketError {}
 
-/// The first whole frame of a server: its type, its payload, and its length altogether.
+/// Parses the first frame from the server, if it is complete. Returns its opcode, its payload and its total length.
 fn frame(raw: &[u8]) -> Option<(u8, Vec<u8>, usize)> {
     let (first, second) = (*raw.first()?, *raw.get(1)?);
     let (len, head) = match second & 0x7f {

@@ -8,9 +8,10 @@ use super::{PATIENCE, Session, TOPICS};
 use crate::mqtt::{Event, Packet, Publish, kind, publish};
 
 const PACE: Duration = Duration::from_millis(10);
-/// The lead over the slowest subscriber. It keeps the queues below the limit in [`super::Traffic::options`].
+/// How many messages a publisher may be ahead of the slowest subscriber. This keeps the queues below the limit in
+/// [`super::Traffic::options`].
 const AHEAD_MAX: u32 = 5_000;
-/// After one packet in this many, the client moves without reading the response.
+/// After one packet in this many, the client reconnects to a random node without reading the response.
 const MOVE_ONE_IN: u64 = 100;
 
 pub(super) fn run(mut session: Session, qos: u8) -> Option<()> {
@@ -20,7 +21,8 @@ pub(super) fn run(mut session: Session, qos: u8) -> Option<()> {
         thread::sleep(PACE);
         if number < progress.received_by_all(stream) + AHEAD_MAX {
             number += 1;
-            // Reusing identifiers soon exposes a release that the broker has forgotten.
+            // Reuse Packet Identifiers early: if the broker forgets a PUBREL, it drops the next message with that
+            // identifier as a duplicate, and the subscribers see a gap.
             let packet_id = (number % 50 + 1) as u16;
             exchange(&mut session, Publish::new(TOPICS[stream], number.to_string(), qos), packet_id)?;
             progress.acknowledged[stream].store(number, Relaxed);

@@ -23,16 +23,16 @@ pub enum Mood {
     BlackHole,
     /// responds correctly after this delay
     Late(Duration),
-    /// with this status and body, whatever is asked for
+    /// responds to every request with this status and body
     Says(u16, Vec<u8>),
-    /// the same, with a header
+    /// responds to every request with this status, header and body
     SaysWith(u16, (&'static str, String), Vec<u8>),
     /// closes the connection in the middle of a correct body
     Cut,
 }
 
 impl Mood {
-    /// Status and a body of text.
+    /// [`Self::Says`] with a body of text.
     pub fn says(status: u16, body: &str) -> Self {
         Self::Says(status, body.into())
     }
@@ -55,7 +55,7 @@ pub struct Hyperion {
 }
 
 impl Hyperion {
-    /// Starts one with these secrets.
+    /// Starts a server with these secrets.
     ///
     /// # Panics
     /// If it cannot listen.
@@ -71,12 +71,12 @@ impl Hyperion {
         Self { addr, state, thread: Some(thread) }
     }
 
-    /// What `VAULT_ADDR` is set to.
+    /// The value for `VAULT_ADDR`.
     pub fn url(&self) -> String {
         format!("http://{}", self.addr)
     }
 
-    /// From now on it answers like this.
+    /// Changes how the server responds, and waits until its port has opened or closed accordingly.
     ///
     /// # Panics
     /// If the port does not close or open as it should.
@@ -99,7 +99,7 @@ impl Hyperion {
         self.state.lock().unwrap().secrets.remove(name);
     }
 
-    /// How often it was asked for a secret.
+    /// The number of requests for this secret so far.
     pub fn asked(&self, name: &str) -> usize {
         self.state.lock().unwrap().asked.get(name).copied().unwrap_or_default()
     }
@@ -140,7 +140,7 @@ fn serve(addr: SocketAddr, listener: TcpListener, state: &Arc<Mutex<State>>) {
     }
 }
 
-/// Answers one request; a client that went away meanwhile is no fault.
+/// Responds to one request. It is not an error if the client has disconnected meanwhile.
 fn answer(mut socket: TcpStream, state: &Arc<Mutex<State>>) {
     let Some(name) = read_name(&mut socket) else { return };
     let mood = {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::http::request;
 
-/// Threads that send.
+/// The number of threads that send requests.
 const THREADS: usize = 8;
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Load {
     /// Stops the load, and returns the number of requests and their rate per second.
     ///
     /// # Panics
-    /// If one was not answered as expected.
+    /// If a request failed, or got an unexpected status.
     #[track_caller]
     pub fn finish(mut self) -> (usize, f64) {
         self.shared.stop.store(true, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! A real OpenBao or HashiCorp Vault server in development mode: in memory, on a free port, gone with the test.
+//! A real OpenBao or HashiCorp Vault server in development mode. It runs in memory on a free port until the test ends.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ pub struct OpenBao {
 }
 
 impl OpenBao {
-    /// Starts one.
+    /// Starts OpenBao.
     ///
     /// # Panics
     /// If it does not get ready, or is not installed.
@@ -39,7 +39,7 @@ impl OpenBao {
         Self::launch(programs::hashicorp_vault(), false)
     }
 
-    /// The same with TLS, and an authority of its own.
+    /// Starts OpenBao with TLS. The server generates its own certificate authority.
     ///
     /// # Panics
     /// As [`OpenBao::start`].
@@ -49,7 +49,7 @@ impl OpenBao {
 
     fn launch(mut command: Command, tls: bool) -> Self {
         let dir = tempfile::Builder::new().prefix("openbao-").tempdir().unwrap();
-        // It takes the next port too.
+        // Reserve two ports, because the server also listens on the port after its own.
         let [addr, _] = free_addresses();
         let root = random_token();
         let log = File::create(dir.path().join("log")).unwrap();
@@ -62,12 +62,12 @@ impl OpenBao {
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let child = command.spawn().unwrap();
         let bao = Self { root, addr, tls, dir, child };
-        // The keys are printed when everything is up.
+        // The server prints its root token once it is ready.
         eventually_within(4 * WAIT, "the vault is up", || bao.log().contains("Root Token:").then_some(()));
         bao
     }
 
-    /// What `VAULT_ADDR` is set to.
+    /// The value for `VAULT_ADDR`.
     pub fn url(&self) -> String {
         format!("{}://{}", if self.tls { "https" } else { "http" }, self.addr)
     }
@@ -80,7 +80,7 @@ impl OpenBao {
     /// A request with the root token.
     ///
     /// # Panics
-    /// If it is refused, or with TLS.
+    /// If the request is refused, or the server uses TLS.
     #[track_caller]
     pub fn call(&self, method: &str, path: &str, body: &Value) -> Value {
         let response = self.try_call(method, path, &[], body);
@@ -112,20 +112,21 @@ impl OpenBao {
         request(self.addr, method, &format!("/v1/{path}"), &all, Some(body.as_bytes())).unwrap()
     }
 
-    /// Stores a value as `ciqada/{name}` in the KV engine, version 2, that is there from the start.
+    /// Stores a value as `ciqada/{name}` in the KV engine (version 2) that development mode mounts at `secret`.
     #[track_caller]
     pub fn put(&self, name: &str, value: &str) {
         self.call("POST", &format!("secret/data/ciqada/{name}"), &json!({"data": {"value": value}}));
     }
 
-    /// A policy that allows to read `path`, and everything below it.
+    /// Creates a policy that allows reading everything below `path`.
     #[track_caller]
     pub fn allow_reading(&self, policy: &str, path: &str) {
         let rules = format!("path \"{path}/*\" {{ capabilities = [\"read\"] }}");
         self.call("PUT", &format!("sys/policies/acl/{policy}"), &json!({"policy": rules}));
     }
 
-    /// An AppRole with that policy, whose tokens live that long (`"5s"`): role id and secret id.
+    /// Creates an AppRole with this policy and these token lifetimes, such as `"5s"`. Returns its role id and secret
+    /// id.
     #[track_caller]
     pub fn app_role(&self, policy: &str, ttl: &str, max_ttl: &str) -> (String, String) {
         self.call("POST", "sys/auth/approle", &json!({"type": "approle"}));
@@ -136,13 +137,13 @@ impl OpenBao {
         (role_id.as_str().unwrap().into(), secret_id.as_str().unwrap().into())
     }
 
-    /// Seals it: it answers 503 from here on.
+    /// Seals the vault, which then responds with 503.
     #[track_caller]
     pub fn seal(&self) {
         self.call("PUT", "sys/seal", &json!({}));
     }
 
-    /// Unseals it.
+    /// Unseals the vault.
     ///
     /// # Panics
     /// If the unseal key is not in the server's output.
@@ -151,14 +152,14 @@ impl OpenBao {
         let log = self.log();
         let key = log.lines().find_map(|line| line.trim().strip_prefix("Unseal Key:")).expect("an unseal key");
         self.call("PUT", "sys/unseal", &json!({"key": key.trim()}));
-        // It takes requests when it is active again.
+        // The server accepts requests only after it has become active again.
         eventually("OpenBao is unsealed", || {
             let answer = self.try_call("GET", "sys/mounts", &[], &json!({}));
             (answer.status == 200).then_some(())
         });
     }
 
-    /// What it printed. In development mode the root token is in it.
+    /// The server's output. In development mode it contains the root token.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
