@@ -13,11 +13,11 @@ type Digest = [u8; 32];
 /// Holds the tags of each response. Using an entry does not extend its life.
 type Responses = Cache<Digest, Box<str>>;
 
-/// Each part is `None` if it is off.
+/// The caches of allowed logins and allowed permissions. Each is `None` if it is turned off.
 pub(crate) struct Allowed {
     logins: Option<Responses>,
     permissions: Option<Responses>,
-    /// A request can hold a password.
+    /// Salts the digests that serve as keys, because a request can hold a password.
     salt: [u8; 32],
 }
 

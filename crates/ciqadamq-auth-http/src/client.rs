@@ -17,13 +17,13 @@ use crate::config::{AuthHttpConfig, Method};
 use crate::metrics::Metrics;
 use crate::protocol::{Path, Request, Verdict};
 
-/// A longer request is denied, because a client chooses most of it.
+/// A longer request is denied without being sent. The limit is needed because the client chooses most of the content.
 const FORM_BYTES_MAX: usize = 32 * 1024;
 const BODY_BYTES_MAX: usize = 4096;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 3;
 
-/// The right to have a request open.
+/// A permit for one open request. The number of permits limits the concurrent requests to the service.
 pub(crate) type Turn = OwnedSemaphorePermit;
 
 /// Why the settings cannot be used.
@@ -86,8 +86,8 @@ impl From<reqwest::Error> for Failure {
 pub(crate) struct Client {
     http: reqwest::Client,
     config: AuthHttpConfig,
-    /// Logins have turns of their own, so a storm of them does not disconnect the clients that are online.
-    /// A connection takes further turns only while they are free, which limits both queues.
+    /// Logins have their own permits, so a storm of logins does not disconnect the clients that are online. A
+    /// connection runs several checks at once only while permits are free, which limits the number of waiting requests.
     login_turns: Arc<Semaphore>,
     permission_turns: Arc<Semaphore>,
     metrics: Arc<Metrics>,
@@ -115,7 +115,8 @@ impl Client {
         self.permission_turns.available_permits()
     }
 
-    /// Returns the tags of a response that allows the request. It waits for a turn unless `turn` has one, and leaves that there.
+    /// Sends a request, and returns the response's tags if the service allows it. This waits for a permit unless `turn`
+    /// holds one, and leaves the permit in `turn` for the caller's next request.
     pub(crate) async fn ask(&self, request: &Request, turn: &mut Option<Turn>) -> Result<String, ServiceRefusal> {
         if request.form.len() > FORM_BYTES_MAX {
             return Err(ServiceRefusal::Denied);
@@ -138,7 +139,8 @@ impl Client {
         verdict
     }
 
-    /// The wait does not shorten the request's time. In a storm, every request would otherwise be sent and then given up.
+    /// The wait for a permit and the request each get the full timeout. With a shared one, a request in a storm would
+    /// be sent with almost no time left, and then abandoned.
     async fn send_in_turn(&self, request: &Request, turn: &mut Option<Turn>) -> Result<Verdict, Failure> {
         if turn.is_none() {
             let turns = if request.path.is_for_login() { &self.login_turns } else { &self.permission_turns };
@@ -150,7 +152,7 @@ impl Client {
 
     async fn send(&self, request: &Request) -> Result<Verdict, Failure> {
         let response = match self.build(request).send().await {
-            // The service may have closed an idle connection just as it was used again.
+            // Retry once, because the service may have closed an idle connection just as it was reused.
             Err(error) if !error.is_connect() => self.build(request).send().await?,
             sent => sent?,
         };
@@ -162,7 +164,8 @@ impl Client {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.config.authorization.is_none() => {
                 Ok(Verdict::Deny)
             }
-            // With credentials of the broker's own, 401 and 403 may be about those.
+            // If the broker sends its own credentials, 401 and 403 may refuse those rather than the user, so they count
+            // as failures.
             status => Err(Failure::Status(status.as_u16())),
         }
     }

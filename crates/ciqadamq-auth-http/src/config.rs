@@ -22,16 +22,16 @@ pub struct AuthHttpConfig {
     pub vhost: String,
     /// The exchange that requests name for MQTT topics.
     pub exchange: String,
-    /// The longest time for one request. It may wait as long for its turn.
+    /// The timeout of one request. Before it is sent, a request may wait equally long for `requests_max` to allow it.
     pub timeout: Duration,
     /// Concurrent requests for logins. As many again are allowed for permissions.
     pub requests_max: usize,
     /// How long a connection may rely on a permission that the service has allowed. Zero turns the cache off.
     pub cache_ttl: Duration,
-    /// Cached permissions of all connections. The least recently used one makes room.
+    /// The most cached permissions, for all connections together. A full cache evicts the least recently used entry.
     pub cache_entries_max: u64,
-    /// How long a login that the service has allowed may be repeated without it. Zero turns this cache off.
-    /// It has up to `cache_entries_max` entries of its own, two for each login.
+    /// How long an allowed login may be repeated without asking the service. Zero turns this cache off. The cache has
+    /// up to `cache_entries_max` entries of its own, two for each login.
     pub login_cache_ttl: Duration,
     /// Whether the routing key of a Sparkplug topic starts like `spBv1___0`.
     pub sparkplug: bool,

@@ -15,7 +15,7 @@ pub(crate) enum Path {
     Topic,
 }
 
-/// It has no `Debug`, because the fields can include a password.
+/// One request to the service. The type has no `Debug`, because the fields can include a password.
 pub(crate) struct Request {
     pub(crate) path: Path,
     /// The fields, as `application/x-www-form-urlencoded`.
@@ -32,7 +32,7 @@ pub(crate) enum Verdict {
     Deny,
 }
 
-/// What every request of one login says about it.
+/// The fields that all requests of one login have in common.
 pub(crate) struct Caller {
     pub(crate) username: String,
     /// `None` for an AMQP connection.
@@ -40,7 +40,7 @@ pub(crate) struct Caller {
     pub(crate) vhost: String,
     /// The exchange of MQTT topics.
     pub(crate) exchange: String,
-    /// From the response to the password.
+    /// The user's tags, from the service's response to the password check.
     pub(crate) tags: String,
 }
 
@@ -112,7 +112,7 @@ impl Caller {
         self.request(Path::Vhost, &[("ip", &ip)], "client_id")
     }
 
-    /// RabbitMQ declares a queue, binds it and consumes from it.
+    /// The requests for a subscription. For one, RabbitMQ declares a queue, binds it and consumes from it.
     fn subscribe(&self, prefix: Option<FilterPrefix<'_>>, filter: &str, qos: u8) -> Option<Vec<Request>> {
         let queue = self.session_queue(qos)?;
         let binding = |filter: &str| self.topic(&self.exchange, &routing_key(filter), Read);

@@ -28,7 +28,8 @@ struct Rights {
     shared: Arc<Shared>,
     number: u64,
     caller: Caller,
-    /// The turn in which the password was checked. The first check uses it, so a login ends before later ones begin.
+    /// The permit that the password check used. The first call of `check` reuses it, so a login that has begun finishes
+    /// without queueing again behind later logins.
     login_turn: Mutex<Option<Turn>>,
 }
 
@@ -101,7 +102,7 @@ impl ServiceRights for Rights {
     }
 
     fn concurrent_checks(&self) -> usize {
-        // The other half stays free for the clients that are online.
+        // Use at most half of the free permits, so that the rest stay free for the clients that are online.
         (self.shared.client.free_permission_turns() / 2).max(1)
     }
 }

@@ -9,8 +9,8 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 const MAGIC: &[u8] = b"ciqadamq backup\n";
-/// Version 2 adds [`Record::Extra`]. Each later version adds the items of the next cluster version: 3 those of 4, and so on.
-/// A backup has the lowest version that can hold it, so that earlier releases can restore it.
+/// The newest format version. Version 2 adds [`Record::Extra`]. From then on, format version N holds the items of
+/// cluster version N + 1. A backup has the lowest version that can hold it, so that earlier releases can restore it.
 const VERSION: u8 = 5;
 /// Twice the largest MQTT packet.
 const RECORD_BYTES_MAX: usize = 512 << 20;
@@ -72,7 +72,7 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// `cluster_version` is the first one that has all the items.
+    /// Writes the header. `cluster_version` is the lowest cluster version that supports all items of the backup.
     pub(crate) fn new(cluster_version: u16) -> Self {
         let version = match cluster_version {
             ..=2 => 1,

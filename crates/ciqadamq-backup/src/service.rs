@@ -56,11 +56,13 @@ struct Context<'a> {
     peer: &'a str,
 }
 
-/// A transfer between two calls. A call takes it out, so a call that fails or is cancelled ends the transfer.
+/// Holds a running transfer between its calls. Each call takes the transfer out and puts it back on success, so a call
+/// that fails or is cancelled ends the transfer.
 struct Slot<T>(Mutex<Option<(Transfer, Instant, T)>>);
 
 impl BackupService {
-    /// Also starts a task, which ends with the service.
+    /// Creates the service, and starts a task that expires idle transfers and reports an unfinished restore. The task
+    /// ends with the service.
     pub fn start(deps: BackupDeps) -> Arc<Self> {
         let service = Arc::new(Self { deps, backup: Slot(Mutex::default()), restore: Slot(Mutex::default()) });
         tokio::spawn(maintain(Arc::downgrade(&service)));
@@ -112,7 +114,7 @@ impl InternalService for BackupService {
 }
 
 impl Context<'_> {
-    /// Runs as a task, so that a caller who hangs up cannot separate the change from its audit line.
+    /// Runs as a task, so that a caller who disconnects cannot separate the change from its audit event.
     async fn change(&self, event: &'static str, detail: String, command: Command) -> anyhow::Result<()> {
         let (directory, by, peer) = (self.deps.directory.clone(), self.by.to_owned(), self.peer.to_owned());
         let task = tokio::spawn(async move {

@@ -210,7 +210,7 @@ fn decode(bytes: &[u8]) -> Result<String, FileError> {
 enum Heading {
     Column(&'static str),
     Ignored,
-    /// This is an error, because a misspelt `disabled` would otherwise let users in.
+    /// An unknown heading is an error, because a misspelt `disabled` would otherwise import disabled users as enabled.
     Unknown,
 }
 

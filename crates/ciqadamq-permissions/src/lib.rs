@@ -1,7 +1,7 @@
 //! Explains why the process may not use a file, and gives the command that corrects it.
 //!
 //! A mounted file keeps the owner that it has on the host, and an operator seldom knows the user of a container. An
-//! explanation therefore names both. This crate is wiring, and its API may change in any release.
+//! explanation therefore names both. This crate is internal, and its API may change in any release.
 
 #[cfg(unix)]
 mod unix;
@@ -17,7 +17,7 @@ pub fn explain_read(path: &Path, error: Error) -> Error {
     with_remedy(error, || system::read_remedy(path))
 }
 
-/// The same for an error from creating a file in `dir`.
+/// Like [`explain_read`], for an error from creating a file in `dir`.
 pub fn explain_create(dir: &Path, error: Error) -> Error {
     with_remedy(error, || system::directory_remedy(dir, &[]))
 }
@@ -27,7 +27,7 @@ pub fn directory_remedy(dir: &Path, entries: &[&Path]) -> Option<String> {
     system::directory_remedy(dir, entries)
 }
 
-/// How to close a file to other users, so that this process can still read it.
+/// The command that makes a file private, and leaves it readable for this process.
 pub fn privacy_remedy(path: &Path) -> String {
     system::handover_remedy(path).unwrap_or_else(|| "run chmod 600".into())
 }

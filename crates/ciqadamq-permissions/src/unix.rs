@@ -1,4 +1,4 @@
-//! Finds the file or directory whose owner and mode are in the way, and words the remedy.
+//! Finds the file or directory whose owner or mode denies the access, and describes the remedy.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
@@ -113,7 +113,8 @@ fn first_unwritable(path: &Path) -> Option<Obstacle> {
     })
 }
 
-/// A directory above `path` belongs to somebody else, so the remedy only opens the way through it.
+/// The remedy if the process may not search a directory above `path`. That directory belongs to somebody else, so the
+/// remedy only adds the search permission.
 fn closed_ancestor_remedy(path: &Path) -> Option<String> {
     let obstacle = path.ancestors().skip(1).find_map(|ancestor| Obstacle::at(ancestor, SEARCH))?;
     Some(obstacle.remedy(&format!("chmod a+x {}", quoted(&obstacle.path))))
@@ -125,7 +126,7 @@ fn creation_remedy(dir: &Path) -> Option<String> {
     Some(obstacle.remedy(&format!("install -d -m 700 -o {user} -g {group} {}", quoted(dir))))
 }
 
-/// Asks the kernel, which also knows the process's further groups and the file's ACL.
+/// Asks the kernel, which also considers the process's supplementary groups and the file's ACL.
 fn is_denied(path: &Path, needed: u32) -> bool {
     let rights = [(READ, Access::READ_OK), (WRITE, Access::WRITE_OK), (SEARCH, Access::EXEC_OK)];
     let wanted = rights.into_iter().filter(|(bit, _)| needed & bit != 0).map(|(_, right)| right);

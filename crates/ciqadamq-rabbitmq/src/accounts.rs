@@ -19,14 +19,15 @@ use crate::password::Password;
 use crate::plugin::RabbitmqDeps;
 use crate::userid;
 
-/// Changes of one request that run at once. They share commits, and fill half of the user store's queue.
+/// How many changes of one request run at once. Concurrent changes share commits, and this many fill half of the user
+/// store's queue.
 pub(crate) const CONCURRENT_CHANGES: usize = 500;
-/// Passwords that are hashed at once. More would only pass their deadline in the hashing queue.
+/// How many passwords are hashed at once. More would only wait in the hashing queue until they time out.
 const CONCURRENT_HASHES: usize = 16;
-/// How often a change is tried that meets another change or a full queue.
+/// How often a change is tried if it conflicts with another change, or the user store's queue is full.
 const ATTEMPTS: u32 = 12;
 const RETRY_STEP: Duration = Duration::from_millis(10);
-/// Users that are read under one lock of the directory.
+/// How many users are read each time the directory is locked.
 const PAGE: usize = 1000;
 
 /// Why a user was not changed.
@@ -67,7 +68,7 @@ pub(crate) enum Effect {
 /// Who makes a change, and how.
 #[derive(Clone, Copy)]
 pub(crate) struct Order<'a> {
-    /// For the audit log.
+    /// The caller's name in the audit log.
     pub(crate) by: &'a str,
     pub(crate) peer: Option<SocketAddr>,
     /// The virtual host of a new user.
@@ -170,7 +171,7 @@ impl Accounts {
         let stored = before.as_ref().map(|user| &user.password);
         let verifier = self.verifier(stored, password.unwrap_or(&Password::Keep), &mut profile).await?;
         let hash = PasswordHash::with_profile(&verifier, &profile);
-        // An amendment also carries the userid.
+        // Leave room for the userid, which `Command::amend` encodes together with the profile.
         if hash.profile_bytes() + 2 * UserId::MAX > PROFILE_BYTES_MAX {
             return Err(ChangeError::Invalid(format!("the permissions exceed {PROFILE_BYTES_MAX} bytes")));
         }
@@ -185,7 +186,8 @@ impl Accounts {
             Some(user) if old.read_regex() == profile.read_regex() || is_widened => {
                 order.userid_pattern.and_then(|_| find()).unwrap_or_else(|| user.userid.clone())
             }
-            // Tools replace a topic row by deleting it first, so the userid stays through both steps if it can.
+            // Tools replace a topic row by deleting it and adding the new one. This arm keeps the userid after the
+            // deletion, and the next arm keeps it after the addition if it fits the new row.
             Some(user) if keeps_sessions && profile.read_regex().is_empty() && profile.mqtt_topics().is_none() => {
                 user.userid.clone()
             }
@@ -212,7 +214,7 @@ impl Accounts {
         Ok(Changed { effect, userid, value })
     }
 
-    /// The verifier to store. It is the stored one if that is known to be for the same password.
+    /// Returns the verifier to store. The stored verifier is kept if it is known to be for the same password.
     async fn verifier(
         &self,
         stored: Option<&PasswordHash>,
@@ -224,7 +226,8 @@ impl Accounts {
             Password::Keep => return Ok(current.into()),
             Password::Unusable(_) => (PasswordHash::LOCKED.into(), None),
             Password::Hash(hash) => {
-                // The salt goes with the imported hash, so testing a password against this digest takes 2^32 tries.
+                // The digest recognises a repeated import after a login has replaced the imported hash. The 32-bit salt
+                // is discarded with that hash, so testing one password against the digest takes 2^32 tries.
                 let digest = Some(format!("{:.32x}", Sha256::digest(hash)));
                 (if digest == profile.hash_digest { current.into() } else { hash.clone() }, digest)
             }

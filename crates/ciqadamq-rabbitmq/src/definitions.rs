@@ -14,7 +14,7 @@ pub(crate) struct Rows<'a> {
     pub(crate) user: Option<(Fields<'a>, Password)>,
     pub(crate) resources: Option<Fields<'a>>,
     pub(crate) topics: Vec<Fields<'a>>,
-    /// The other virtual hosts in which it has permissions.
+    /// The other virtual hosts in which the user has permissions.
     pub(crate) other_vhosts: BTreeSet<&'a str>,
 }
 

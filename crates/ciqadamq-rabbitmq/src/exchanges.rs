@@ -42,12 +42,13 @@ impl App {
         Ok(Merged { is_created: true, ..Merged::default() })
     }
 
-    /// Adds the binding if it is missing, and returns whether it was.
+    /// Adds the binding if it is missing, and returns whether it is new.
     pub(crate) async fn merge_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<bool, QueueError> {
         let destination = entry.destination();
         let binding = entry.binding();
         binding.validate()?;
-        // A dry run has not created what the document declares.
+        // Skip the existence checks for exchanges and queues that the document declares, because a dry run has not
+        // created them.
         if !entry.is_source_in_file && self.exchange(&binding.source).is_none() {
             return Err(QueueError::NoExchange(entry.source.clone()));
         }
@@ -77,7 +78,8 @@ impl App {
         self.change_exchange_for(None, order, name, request).await
     }
 
-    /// `user` pays for what the change creates, unless it is trusted.
+    /// Changes an exchange on behalf of `user`. What the change creates counts against that user's account, unless the
+    /// user is trusted.
     ///
     /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
     pub(crate) async fn change_exchange_for(

@@ -42,11 +42,11 @@ pub(crate) fn entries(map: &Value) -> Option<Vec<(&str, &Value)>> {
     }
 }
 
-/// A JSON object and its place. Unknown fields are ignored, as RabbitMQ ignores them.
+/// A JSON object and its position in the document. Unknown fields are ignored, as RabbitMQ ignores them.
 #[derive(Clone, Copy)]
 pub(crate) struct Fields<'a> {
     pub(crate) value: &'a Value,
-    /// The list and the index. `None` at the top level.
+    /// The name of the list that holds the object, and its index there. `None` at the top level.
     place: Option<(&'static str, usize)>,
 }
 

@@ -8,7 +8,8 @@ use ciqadamq_core::{escape_sparkplug, unescape_sparkplug};
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::Publish;
 
-/// Before the ACL (200), which must judge a Will by the topic on which it is delivered.
+/// These hooks run before the ACL's (200), because the ACL must check a Will against the topic on which it is
+/// delivered.
 const PRIORITY: Priority = 300;
 
 pub(crate) async fn add(register: &dyn Register, sparkplug: bool) {
@@ -55,7 +56,7 @@ impl Dots {
     }
 }
 
-/// Rewrites the topic of a message, after what earlier hooks have made of it.
+/// Rewrites the topic of a message. If an earlier hook has changed the message, this starts from that result.
 fn with_topic(
     publish: &Publish,
     earlier: &Option<HookResult>,

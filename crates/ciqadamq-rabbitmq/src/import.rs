@@ -51,9 +51,9 @@ enum Step {
     Apply { dry_run: bool, vhost: String, userid_pattern: Option<String>, users: Vec<Entry> },
     /// Returns a [`QueueOutcome`].
     Queue { dry_run: bool, vhost: String, queue: QueueEntry },
-    /// Returns the same.
+    /// Returns a [`QueueOutcome`].
     Exchange { dry_run: bool, vhost: String, exchange: ExchangeEntry },
-    /// Returns the same for each binding.
+    /// Returns a [`QueueOutcome`] for each binding.
     Bindings { dry_run: bool, vhost: String, bindings: Vec<BindingEntry> },
     /// Returns a [`PolicyOutcome`].
     Policy { dry_run: bool, vhost: String, policy: PolicyEntry },
@@ -70,9 +70,10 @@ struct Entry {
 struct Status {
     compatible: bool,
     default_vhost: String,
-    /// What the import means for the node's authentication service.
+    /// A note on how the node's HTTP authentication service treats imported users. `None` without such a service.
     service_note: Option<String>,
-    /// The settings that RabbitMQ 3 needs and the node lacks. `None` from a node that does not report them.
+    /// The settings that the node needs in order to behave like RabbitMQ 3. `None` from a node that does not report
+    /// them.
     #[serde(default)]
     lacks_for_version_3: Option<Vec<String>>,
     /// The next page of the RabbitMQ users that the broker has. Empty at the end.
@@ -96,7 +97,7 @@ enum PolicyOutcome {
 
 impl Plan {
     /// Imports the users, exchanges, queues, bindings and policies. `post` sends a body to `/api/v1/import/rabbitmq`;
-    /// `progress` hears how many of all users are done.
+    /// `progress` receives the number of finished users and their total.
     pub async fn run<E>(
         mut self,
         post: impl AsyncFn(&Value) -> Result<Value, E>,
@@ -128,9 +129,10 @@ impl Plan {
             let outcomes: Vec<QueueOutcome> = call(&post, &step).await?;
             batch.iter().zip(outcomes).for_each(|(binding, outcome)| report.count_binding(binding, outcome));
         }
-        // A policy can make dead letters at once, so their routes come first.
+        // Import the policies last. A policy can dead-letter messages at once, so their exchanges and bindings must
+        // exist.
         for policy in policies {
-            let name: String = policy.name.clone();
+            let name = policy.name.clone();
             let step = Step::Policy { dry_run: options.dry_run, vhost: options.vhost.clone(), policy };
             report.count_policy(&name, call(&post, &step).await?);
         }
@@ -162,7 +164,7 @@ impl Plan {
     }
 }
 
-/// Sends a queue with a part of its bindings at a time.
+/// Imports a queue, and sends its bindings in batches.
 async fn import_queue<E>(
     post: &impl AsyncFn(&Value) -> Result<Value, E>,
     options: &Options,

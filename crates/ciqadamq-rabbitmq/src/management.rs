@@ -67,9 +67,9 @@ impl Role {
 struct Call {
     app: Arc<App>,
     user: Account,
-    /// The caller's. Its virtual host is the one that the broker serves.
+    /// The caller's profile. Its virtual host is the one that the broker serves.
     profile: Arc<Profile>,
-    /// The caller in the audit log.
+    /// The caller's name in the audit log.
     by: String,
     peer: SocketAddr,
     query: HashMap<String, String>,
@@ -195,7 +195,7 @@ impl Call {
         self.app.deps.directory.get(name)?.ok_or_else(Reply::not_found)
     }
 
-    /// The body, whatever its Content-Type says.
+    /// Parses the body as JSON, whatever its Content-Type says. An empty body is an empty object.
     fn json(&self) -> Input<Value> {
         if self.body.is_empty() { Ok(json!({})) } else { fields::parse(&self.body) }
     }

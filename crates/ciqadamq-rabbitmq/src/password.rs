@@ -9,8 +9,9 @@ use crate::fields::{Fields, Input};
 
 /// The `hashing_algorithm` that the management API shows. Sending it back without a hash keeps the password.
 pub(crate) const WITHHELD: &str = "withheld";
-/// The `password_hash` that it shows: that word in base64. Sending it back keeps the password, whatever the algorithm.
-/// An empty hash would not do, because tools omit it, and RabbitMQ's API then erases the password.
+/// The `password_hash` that the management API shows: "withheld" in base64. Sending it back keeps the password,
+/// whatever the algorithm. An empty hash would not work, because tools omit it, and a PUT without a hash erases the
+/// password.
 pub(crate) const WITHHELD_HASH: &str = "d2l0aGhlbGQ=";
 
 /// RabbitMQ's default algorithm.
@@ -19,11 +20,11 @@ pub(crate) const SHA256: &str = "rabbit_password_hashing_sha256";
 pub(crate) const MD5: &str = "rabbit_password_hashing_md5";
 const SHA512: &str = "rabbit_password_hashing_sha512";
 
-/// It has no `Debug`, so that it cannot be logged.
+/// The password that a request or a file gives a user. The type has no `Debug`, so that it cannot be logged.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Password {
-    /// The stored one stays. A new user has none.
+    /// Keeps the stored password. A new user gets none.
     Keep,
     /// No password works, for this reason.
     Unusable(String),

@@ -32,12 +32,12 @@ impl App {
         policies_of(&*self.deps.sessions)?.policy_of_exchange(name)
     }
 
-    /// As in RabbitMQ, it replaces an existing policy.
+    /// Stores an imported policy. As in RabbitMQ, it replaces an existing policy of the same name.
     pub(crate) async fn merge_policy(&self, order: Order<'_>, entry: &PolicyEntry) -> Result<Effect, QueueError> {
         let id = PolicyName { is_operator: entry.is_operator, name: entry.name.as_str().into() };
         let reading = read_policy(&id, Fields::new(&entry.body), &entry.body);
-        let policy: QueuePolicy = reading.map_err(|error| QueueError::Invalid(error.to_string()))?.policy;
-        let effect: Effect = match self.policy(&id) {
+        let policy = reading.map_err(|error| QueueError::Invalid(error.to_string()))?.policy;
+        let effect = match self.policy(&id) {
             Some(existing) if existing == policy => return Ok(Effect::Unchanged),
             Some(_) => Effect::Updated,
             None => Effect::Created,
@@ -57,14 +57,14 @@ impl App {
         id: PolicyName,
         policy: Option<QueuePolicy>,
     ) -> Result<bool, QueueError> {
-        let action: &str = if policy.is_some() { "set" } else { "delete" };
+        let action = if policy.is_some() { "set" } else { "delete" };
         let sessions = self.deps.sessions.clone();
-        let by: String = order.by.to_owned();
+        let by = order.by.to_owned();
         let peer = order.peer.map(tracing::field::display);
         let task = tokio::spawn(async move {
             let policies = policies_of(&*sessions).ok_or(QueueError::Unsupported("policies"))?;
             let outcome = policies.change_policy(id.clone(), policy).await;
-            // A change whose result is unknown may take effect.
+            // Log a change with an unknown result too, because it may still take effect.
             if matches!(outcome, Ok(_) | Err(QueueError::Unavailable(_))) {
                 let PolicyName { is_operator: operator, name } = id;
                 info!(target: AUDIT, event = "policy_changed", policy = &*name, operator, action, by, peer, "policy changed");

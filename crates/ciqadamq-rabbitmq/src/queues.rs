@@ -18,9 +18,9 @@ pub(crate) use self::settings::{argument, arguments, read_declaration};
 use crate::accounts::Order;
 use crate::plugin::App;
 
-/// Bindings that are added at once. They share commits.
+/// How many bindings are added at once. Concurrent changes share commits.
 pub(crate) const CONCURRENT_BINDINGS: usize = 64;
-/// Queues that are read under one lock of the replica.
+/// How many queues are read each time the replica is locked.
 const PAGE: usize = 1000;
 
 /// What a definitions document says about one queue.
@@ -66,7 +66,7 @@ impl QueueEntry {
         ];
         let arguments =
             texts.into_iter().filter_map(|(name, text)| Some((name, QueueArgument::Text(text.as_deref()?))));
-        let target: Option<DeadLettering> = QueueDeclaration::from_arguments(arguments)?.dead_lettering;
+        let target = QueueDeclaration::from_arguments(arguments)?.dead_lettering;
         Ok(Some(QueueDeclaration::new(settings.clone(), target).with_options(self.options)))
     }
 }
@@ -75,7 +75,7 @@ impl QueueEntry {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Merged {
     pub(crate) is_created: bool,
-    /// The existing one keeps its own value of this flag or argument.
+    /// A flag or argument in which the existing queue or exchange differs from the document. It keeps its own value.
     pub(crate) differs_in: Option<String>,
     pub(crate) new_bindings: usize,
 }
@@ -119,7 +119,7 @@ impl App {
             (Some(queue), Some(wanted)) => {
                 merged.differs_in = queue.declaration().difference(&wanted).map(Into::into);
                 if merged.differs_in.is_none() && self.lacks_trusted_creator(&entry.name).await? {
-                    // Only a declaration in the log can give the queue a new creator.
+                    // Declare the queue again, because only a declaration in the log can give it a trusted creator.
                     self.change_queue(order, &entry.name, wanted.into_request()).await?;
                 }
             }
@@ -191,7 +191,7 @@ impl App {
                 Some(user) => queues.change_queue_for(&user, &queue, request).await,
                 None => queues.change_queue(&queue, request).await,
             };
-            // Messages may be gone although the result is unknown.
+            // Log a purge or a deletion with an unknown result too, because its messages may be gone.
             if outcome.is_ok() || (discards && matches!(outcome, Err(QueueError::Unavailable(_)))) {
                 let count = outcome.as_ref().ok().filter(|_| discards).map(|reply| reply.messages);
                 let source = binding.as_ref().map(|binding| binding.source.as_str());

@@ -36,13 +36,14 @@ pub(crate) fn find(username: &str, profile: &Profile, pattern: Option<&Pattern>)
     UserId::new(found.first().filter(|_| found.len() == 1)?).ok()
 }
 
-/// Tries the words in topics, so the result does not depend on how the regex is spelled.
+/// The words that the regex allows specifically as the second topic level. It tests sample topics, so the result does
+/// not depend on how the regex is spelled.
 fn second_levels<'a>(regex: &Pattern, words: &BTreeSet<&'a str>, username: &str) -> BTreeSet<&'a str> {
     let allows = |first: &str, second: &str| regex.is_match(&format!("{first}.{second}.{OTHER}"));
     let opens = |first: &str, word: &str| allows(first, word) && !allows(first, OTHER);
     let is_userid = |word: &&str| {
         if opens(OTHER, word) {
-            // An unanchored `fanout.*` matches at every level.
+            // An unanchored `fanout.*` matches at every level, so such a word counts only if it looks like a userid.
             return !allows(word, OTHER) || looks_like_id(word, username);
         }
         looks_like_id(word, username) && words.iter().any(|first| opens(first, word))
@@ -50,7 +51,8 @@ fn second_levels<'a>(regex: &Pattern, words: &BTreeSet<&'a str>, username: &str)
     if words.len() > WORDS_MAX { BTreeSet::new() } else { words.iter().copied().filter(is_userid).collect() }
 }
 
-/// Under a fixed first level, `news.sport` and `api.v2` name no person.
+/// Whether a word is probably a userid: it is the username, or it has a digit and is not a version. This rules out the
+/// second levels of `news.sport` and `api.v2`.
 fn looks_like_id(word: &str, username: &str) -> bool {
     let is_version = word.strip_prefix('v').is_some_and(|number| number.parse::<u8>().is_ok());
     word == username || (word.contains(|c: char| c.is_ascii_digit()) && !is_version)

@@ -39,7 +39,8 @@ pub fn allowed(limit: u64, caller: Caller) -> u64 {
     limit - reserve * eighths_kept / 8
 }
 
-/// Counts the open files. Before Linux 6.2, which gives the count as a size, this takes time for each file.
+/// Counts the open files. Linux 6.2 and later report the count as the size of `/proc/self/fd`. Other systems need a
+/// listing, whose time grows with the number of files.
 pub fn count() -> Option<u64> {
     let counted = fs::metadata("/proc/self/fd").ok().map(|dir| dir.len()).filter(|count| *count > 0);
     counted.or_else(|| Some(fs::read_dir("/dev/fd").ok()?.count() as u64))

@@ -1,7 +1,7 @@
 //! The process's limits of memory and open files, and the connections that they allow.
 //!
 //! The limits belong to the process, so its [`Usage`] is global. The launcher measures it, and every listener asks
-//! [`admit`]. This crate is wiring, and its API may change in any release.
+//! [`admit`]. This crate is internal, and its API may change in any release.
 
 pub mod files;
 pub mod memory;
@@ -24,7 +24,7 @@ pub struct Usage {
     pub refuses_clients: bool,
     /// The open file descriptors.
     pub open_files: u64,
-    /// Their limit.
+    /// The limit of open file descriptors.
     pub open_files_max: u64,
     /// The free space for the session store.
     pub disk_free_bytes: u64,
@@ -54,7 +54,7 @@ impl Usage {
     }
 }
 
-/// The users of a listener, in the order in which they are refused.
+/// The kinds of callers, in the order in which they are refused when open files run short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
     /// An MQTT or AMQP client.
@@ -67,7 +67,7 @@ pub enum Caller {
     Node,
 }
 
-/// The resource for whose sake a connection is refused.
+/// The resource whose shortage causes a connection to be refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// The remaining files are reserved.

@@ -1,4 +1,4 @@
-//! The memory that the process has, and may have. Only Linux gives these figures.
+//! The process's memory use and memory limits. Only Linux gives these figures.
 
 mod cgroup;
 #[cfg(all(test, unix))]
@@ -26,7 +26,7 @@ pub struct MemoryLimit {
 /// The limits at one moment. They can change while the process runs.
 #[derive(Debug, Default)]
 pub struct Limits {
-    /// The lower one of the configuration and the machine.
+    /// The configured limit or the machine's memory, whichever is lower.
     process_bytes: Option<u64>,
     /// The cgroups that have a limit below the machine's memory.
     cgroups: Vec<(Cgroup, u64)>,
@@ -88,7 +88,7 @@ pub fn resident_bytes() -> Option<u64> {
 }
 
 fn read_size(path: &str, label: &str) -> Option<u64> {
-    let text: String = fs::read_to_string(path).ok()?;
-    let kilobytes: &str = text.lines().find_map(|line| line.strip_prefix(label)?.strip_suffix("kB"))?;
+    let text = fs::read_to_string(path).ok()?;
+    let kilobytes = text.lines().find_map(|line| line.strip_prefix(label)?.strip_suffix("kB"))?;
     Some(kilobytes.trim().parse::<u64>().ok()? * 1024)
 }

@@ -17,7 +17,7 @@ use crate::protocol::PIECE_BYTES;
 
 pub(super) struct Backup {
     encoder: Encoder,
-    /// `None` after the end.
+    /// The remaining records. `None` once the last one is encoded.
     records: Option<Box<dyn Iterator<Item = anyhow::Result<Record>> + Send>>,
 }
 
@@ -27,14 +27,15 @@ impl Backup {
         deps.commits.catch_up().await?;
         let (state, payloads) = spawn_blocking(move || log.capture_shared()).await?;
         ensure!(!state.is_restoring(), "a restore is not complete; finish it first");
-        // The users come second, so that they are at least as new as every login in the state.
+        // Read the users after the state, so that they are at least as new as every login in it.
         directory.up_to_date().await?;
         info!(target: AUDIT, event = "users_exported", by, peer, "a backup with password hashes and messages is being read");
         let now = deps.log.now();
         spawn_blocking(move || Self::new(state, payloads, all_users(&*directory)?, logs_retained, now)).await?
     }
 
-    /// Blocks for the disk, and for another node's copy of a damaged message. Returns no bytes after the end.
+    /// Encodes the next piece, or returns no bytes after the end. This blocks while it reads the disk, and while it
+    /// fetches another node's copy of a damaged message.
     pub(super) fn next_piece(&mut self) -> anyhow::Result<Vec<u8>> {
         while let Some(records) = self.records.as_mut().filter(|_| self.encoder.output.len() < PIECE_BYTES) {
             match records.next() {
@@ -122,7 +123,8 @@ fn all_users(directory: &dyn UserDirectory) -> anyhow::Result<Vec<Arc<User>>> {
     }
 }
 
-/// Judges logins by the users in the backup. The log ends a revoked session only some time after its user's change.
+/// Finds the sessions and messages whose login was revoked, by comparing their owners with the users in the backup. The
+/// state may still hold them, because the log ends a revoked session only some time after its user's change.
 struct Owners<'a> {
     by_name: HashMap<&'a str, &'a User>,
     disabled_userids: HashSet<&'a str>,

@@ -8,7 +8,7 @@ use super::Context;
 use crate::protocol::{Mode, Outcome, ROWS_MAX};
 use crate::user_file::{Credential, Row};
 
-/// Passwords that wait for the hashing pool at once. More could pass its deadline.
+/// How many passwords wait for the hashing pool at once. More could time out in its queue.
 const HASHES_AT_ONCE: usize = 16;
 const NEEDS_UPGRADE: &str = "version 2.1 cannot verify this hash; upgrade all nodes and leave cluster version 1 first";
 
@@ -82,14 +82,15 @@ impl Context<'_> {
             return Ok(Outcome::Unchanged);
         }
         if mode == Mode::Apply {
-            // A login has replaced the imported hash, so this is probably the same password again.
+            // A login replaces an imported hash with the broker's own, so a differing foreign hash is probably for the
+            // same password. The user therefore keeps its sessions.
             let keeps_sessions = is_foreign(row.credential.as_ref());
             let password = match row.credential.filter(|_| !is_same_password) {
                 Some(credential) => Some(self.hash(credential).await?),
                 None => None,
             };
             let command = match password {
-                // An update would keep the user's old RabbitMQ permissions.
+                // Use `Put`, because `Update` would keep the user's old RabbitMQ permissions.
                 Some(password) if password.profile_bytes() > 0 => Command::Put {
                     username: row.username,
                     userid: userid.unwrap_or_else(|| user.userid.clone()),

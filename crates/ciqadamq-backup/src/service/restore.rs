@@ -9,7 +9,7 @@ use tracing::info;
 use super::Context;
 use crate::archive::{Decoder, Record, SavedUser, Summary};
 
-/// Users that are written at once, so that they share commits.
+/// How many users are written at once. Concurrent writes share commits.
 const CONCURRENCY: usize = 128;
 
 pub(super) struct Upload {
@@ -143,7 +143,8 @@ async fn restore_user(context: &Context<'_>, user: SavedUser) -> anyhow::Result<
 
 /// Gives the item a login revision of this directory. `None` if its user was deleted during the restore.
 ///
-/// The old revision would either end the session at once, or be so high that no later change could revoke it.
+/// A revision from the backed-up directory means nothing here. It would either end the session at once, or be so high
+/// that no later change could revoke the session.
 fn with_new_login(directory: &dyn UserDirectory, mut item: Saved) -> anyhow::Result<Option<Saved>> {
     if let Some(owner) = item.owner_mut().filter(|owner| owner.userid.is_some() && !owner.login.is_external()) {
         let Some(user) = directory.get(&owner.username)? else { return Ok(None) };
@@ -152,7 +153,8 @@ fn with_new_login(directory: &dyn UserDirectory, mut item: Saved) -> anyhow::Res
     Ok(Some(item))
 }
 
-/// The same for a delayed message. One whose user is gone keeps a login that the next check of the users removes.
+/// Like [`with_new_login`], for an extra item such as a delayed message. If its user is gone, the item gets the lowest
+/// revision, so the next check for revoked logins removes it.
 fn extra_with_new_login(directory: &dyn UserDirectory, mut extra: SavedExtra) -> anyhow::Result<SavedExtra> {
     if let Some(owner) = extra.owner_mut().filter(|owner| owner.userid.is_some() && !owner.login.is_external()) {
         owner.login = directory.get(&owner.username)?.map(|user| user.valid_from).unwrap_or_default();

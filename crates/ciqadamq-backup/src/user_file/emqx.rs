@@ -69,7 +69,7 @@ pub(super) fn read_export(document: &Value, options: &Options) -> Option<Parsed>
     Some(Parsed { rows, origin: Some(origin) })
 }
 
-/// Importing a hash as a password would make the hash the password.
+/// Whether a `password` cell seems to hold a hash. Imported as a password, the hash itself would become the password.
 fn holds_hash(text: &str, cells: &Cells, options: &Options) -> bool {
     match options.scheme {
         Some(scheme) => scheme != Scheme::Plain,

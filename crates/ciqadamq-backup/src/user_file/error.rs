@@ -1,7 +1,7 @@
 //! Why a user file was refused.
 //!
-//! An error holds headings and no other cell, because a misplaced one may be a password. For that reason it also drops the
-//! errors of the base64 and hex decoders, which quote their input.
+//! An error may quote headings, but no other cell, because a misplaced cell may be a password. For the same reason, the
+//! errors of the base64 and hex decoders are dropped: they quote their input.
 
 use std::str::Utf8Error;
 

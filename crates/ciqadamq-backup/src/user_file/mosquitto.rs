@@ -46,7 +46,7 @@ fn user(line: &str, options: &Options) -> Result<Row, RowError> {
     let credential = match (secret.as_str(), scheme::hash_kind(&secret)) {
         ("", _) => return Err(MosquittoError::NoPassword.into()),
         (secret, _) if is_hash(secret) => hash(secret).ok_or(MosquittoError::DamagedHash)?,
-        // The file of mosquitto-go-auth, for one, does not say how its salts are encoded.
+        // Other hashes are refused. The file of mosquitto-go-auth, for example, does not say how its salts are encoded.
         (_, Some(kind)) => return Err(MosquittoError::UnsupportedHash { kind }.into()),
         (secret, None) if options.scheme == Some(Scheme::Plain) => scheme::plain(secret.as_bytes())?,
         _ => return Err(MosquittoError::NoHash.into()),
@@ -72,7 +72,7 @@ fn split(line: &str) -> Result<(String, String), MosquittoError> {
 
 fn dynamic_security_client(client: &Value) -> Result<Row, RowError> {
     let text = |field: &'static str| client[field].as_str().ok_or(MosquittoError::NotAString { field });
-    // Version 2.0 has three fields, and 2.1 has one.
+    // Mosquitto 2.0 stores the hash in three fields, and 2.1 in `encoded_password`.
     let encoded = match text("encoded_password") {
         Ok(encoded) => encoded.to_owned(),
         Err(_) => {

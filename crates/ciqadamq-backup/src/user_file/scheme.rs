@@ -24,7 +24,7 @@ const FUNCTIONS: [(&str, &str); 9] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scheme {
-    /// Not at all.
+    /// The passwords are plain text.
     Plain,
     /// Once with this function, with or without a salt.
     Digest(&'static str),
@@ -38,11 +38,11 @@ pub enum Scheme {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SaltPosition {
-    /// Before it.
+    /// Before the password.
     Prefix,
-    /// After it.
+    /// After the password.
     Suffix,
-    /// Nowhere.
+    /// No salt is used.
     Disable,
 }
 
@@ -135,7 +135,7 @@ pub(super) fn pbkdf2(function: &str, iterations: u32, salt: &[u8], key: &[u8]) -
 pub(super) fn self_describing(hash: &str) -> Option<Credential> {
     let is_bcrypt = ["$2a$", "$2b$", "$2y$"].iter().any(|prefix| hash.starts_with(prefix));
     let scheme = if is_bcrypt { "bcrypt" } else { hash.starts_with("$argon2").then_some("argon2")? };
-    // A space would begin a RabbitMQ profile.
+    // Refuse a space, because in a stored hash it marks the start of a RabbitMQ profile.
     (!hash.contains(' ')).then(|| stored(format!("{scheme}{hash}")))
 }
 

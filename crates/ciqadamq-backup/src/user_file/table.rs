@@ -42,7 +42,8 @@ pub(super) fn read(text: &str, options: &Options) -> Option<Result<Parsed, FileE
 
 /// The error for a text that is in none of the formats.
 pub(super) fn unrecognised(text: &str) -> FileError {
-    // A row with digits or signs is probably a user, and may hold a password.
+    // Quote a row only if it looks like a header. A row with digits or signs is probably a user, and may hold a
+    // password.
     let is_word = |cell: &str| cell.chars().all(|c| c.is_alphabetic() || " _-.()".contains(c));
     let has_known_column = |record: &StringRecord| record.iter().any(|cell| column(cell).is_some());
     let candidates = DELIMITERS.into_iter().filter_map(|delimiter| {
@@ -100,7 +101,7 @@ fn records(text: &str, delimiter: u8) -> impl Iterator<Item = (u64, StringRecord
         ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(text.as_bytes());
     // A flexible reader cannot fail on valid UTF-8 in memory.
     reader.into_records().flatten().filter(|record| !record.as_slice().trim().is_empty()).map(|record| {
-        // A record's position is in front of the empty lines above it.
+        // The reader reports the position before any empty lines above a record, so add those lines.
         let (line, offset) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         (line + text.as_bytes()[offset..].iter().take_while(|byte| **byte == b'\n').count() as u64, record)
     })
@@ -143,13 +144,13 @@ fn value<'a>(name: &'static str, cell: &'a str) -> Result<&'a str, RowError> {
     }
 }
 
-/// Formulas, and numbers that would lose leading zeros or digits.
+/// Whether a spreadsheet would change this text: a formula, or a number that would lose leading zeros or digits.
 fn needs_apostrophe(text: &str) -> bool {
     let is_fragile = text.bytes().all(|byte| byte.is_ascii_digit()) && (text.starts_with('0') || text.len() > 11);
     text.starts_with(['=', '+', '-', '@', '\'']) || is_fragile || is_rounded_number(text)
 }
 
-/// Such as `1.23457E+14`.
+/// Whether the text is a number that a spreadsheet has rounded, such as `1.23457E+14`.
 fn is_rounded_number(text: &str) -> bool {
     text.contains("E+") && text.replace(',', ".").parse::<f64>().is_ok()
 }

@@ -22,7 +22,8 @@ pub(crate) struct ExchangeEntry {
     pub(crate) alternate: Option<String>,
 }
 
-/// The same for a binding that is not [plain](Binding::is_plain), or that leads to an exchange.
+/// What a definitions document says about a binding that is not [plain](Binding::is_plain), or that leads to an
+/// exchange.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct BindingEntry {
     pub(crate) source: String,
@@ -38,7 +39,7 @@ pub(crate) struct BindingEntry {
 }
 
 impl ExchangeEntry {
-    /// Fails for the type of a plugin.
+    /// Fails if the exchange's type is unknown here, such as one that a RabbitMQ plugin provides.
     pub(crate) fn settings(&self) -> Result<ExchangeSettings, QueueError> {
         let mut settings = ExchangeSettings::new(ExchangeKind::named(&self.kind)?);
         settings.is_durable = self.is_durable;

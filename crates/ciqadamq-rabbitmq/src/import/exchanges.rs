@@ -17,7 +17,7 @@ pub(super) struct ExchangeReport {
     created: usize,
     unchanged: usize,
     skipped: usize,
-    /// The bindings between exchanges.
+    /// The number of new bindings between exchanges.
     pub(super) new_bindings: usize,
     /// Users with limited topics whose write permission matches an imported exchange.
     limited_writers: usize,

@@ -27,7 +27,8 @@ pub(super) fn vhosts(top: Fields<'_>) -> Input<BTreeSet<&str>> {
     declared.chain(top.rows("permissions")?.into_iter().map(|row| row.text("vhost"))).collect()
 }
 
-/// Names are printed with `Debug`, which escapes terminal codes.
+/// Returns a note for each part of the file that is not imported. Names are printed with `Debug`, which escapes
+/// terminal codes.
 pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
     let rows = |list| rows_of(top, list, vhost).map(Vec::into_iter);
     let mut notes = Vec::new();
@@ -70,7 +71,7 @@ pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
         ));
     }
 
-    // Their values may hold the credentials of other brokers.
+    // Never print a parameter's whole value, because it may hold the credentials of another broker.
     for parameter in rows("parameters")?.filter(|row| row.value["component"] != OPERATOR_COMPONENT) {
         let (name, component) = (parameter.text("name")?, parameter.text("component")?);
         let mut note = format!("Parameter {name:?} of {component:?} is not imported.");
@@ -90,7 +91,8 @@ pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
     Ok(notes)
 }
 
-/// Erlang writes a map as an object or as a list of pairs. A negative value means no limit.
+/// Reads `max-connections` from a map, which Erlang writes as an object or as a list of pairs. A negative value means
+/// no limit, and gives `None`.
 fn connections_max(limits: &Value) -> Option<u64> {
     match limits {
         Value::Array(pairs) => pairs.iter().find(|pair| pair[0] == "max-connections")?[1].as_u64(),

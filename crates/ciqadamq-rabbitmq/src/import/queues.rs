@@ -24,7 +24,7 @@ pub(super) enum QueueOutcome {
 }
 
 impl QueueOutcome {
-    /// Why it was not done.
+    /// Why the node did not make the change.
     pub(super) fn reason(&self) -> &str {
         if let Self::Refused(reason) = self { reason } else { "there is no such queue" }
     }
@@ -34,7 +34,7 @@ impl QueueOutcome {
 #[derive(Debug, Default, Serialize)]
 pub(super) struct QueueReport {
     created: usize,
-    /// They existed, and got a binding to the MQTT exchange.
+    /// Queues that already existed, and got a new binding to the MQTT exchange.
     updated: usize,
     unchanged: usize,
     skipped: usize,
@@ -65,7 +65,8 @@ impl QueueReport {
         let mut planned = Vec::new();
         for entry in std::mem::take(&mut layout.queues).into_values() {
             match &entry.settings {
-                // Its name may be random. Nobody would then consume it, and it would never end.
+                // An auto-delete queue may have a random name. Nobody would then consume the imported copy, so it would
+                // never be deleted.
                 Some(settings) if settings.is_auto_delete => {
                     let reason = "is auto-delete, so it ends when its consumers leave RabbitMQ";
                     self.add(Kind::Skipped, &entry.name, reason, "Its consumer declares it again.");
@@ -193,7 +194,7 @@ impl fmt::Display for QueueReport {
 
 /// The pattern of a policy that sets a TTL or a length limit.
 fn limiting_pattern(PolicyEntry { body, .. }: &PolicyEntry) -> Option<Pattern> {
-    let keys: [&str; 4] = ["message-ttl", "max-length", "max-length-bytes", "expires"];
+    let keys = ["message-ttl", "max-length", "max-length-bytes", "expires"];
     let has_limit = keys.iter().any(|key| !body["definition"][key].is_null());
     Pattern::new(body["pattern"].as_str().filter(|_| has_limit)?).ok()
 }

@@ -77,7 +77,7 @@ impl Report {
         }
     }
 
-    /// A binding counts for its destination.
+    /// Counts a binding in the report of its destination, which is an exchange or a queue.
     pub(super) fn count_binding(&mut self, binding: &BindingEntry, outcome: QueueOutcome) {
         let BindingEntry { source, destination, is_to_exchange, .. } = binding;
         let remedy = "Add the missing exchange or queue to the file, or let the backend declare and bind it.";

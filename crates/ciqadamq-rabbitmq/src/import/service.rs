@@ -16,7 +16,7 @@ const NAMES_PER_PAGE: usize = 10_000;
 #[async_trait]
 impl InternalService for App {
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
-        // serde's message might quote a password.
+        // Discard serde's error message, because it might quote a password.
         let invalid =
             |_| ServiceError::BadRequest("not a request of `ciqadamq import rabbitmq` in this version".into());
         let step = serde_json::from_slice(&body).map_err(invalid)?;

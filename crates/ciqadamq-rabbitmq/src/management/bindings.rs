@@ -11,7 +11,8 @@ use crate::exchanges::{binding_row, read_arguments};
 use crate::fields::Fields;
 
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-/// So many bytes of a hash tell bindings apart that differ only in their arguments.
+/// The bytes of the arguments' hash in a `properties_key`. They distinguish bindings that differ only in their
+/// arguments.
 const HASH_BYTES: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +22,7 @@ enum Change {
 }
 
 impl Call {
-    /// The calls on the bindings between two ends. `rest` may have a `properties_key`.
+    /// Routes the calls for the bindings between one source and one destination. `rest` may hold a `properties_key`.
     pub(super) async fn route_binding(
         &self,
         method: &str,
@@ -99,7 +100,8 @@ impl Call {
         }
     }
 
-    /// The binding with this `properties_key`. Some clients do not encode that again, so the key itself is accepted too.
+    /// The binding with this `properties_key`. A `properties_key` is already percent-encoded, and some clients do not
+    /// encode it a second time for the path, so the plain binding key is accepted too.
     fn find_binding(
         &self,
         source: &ExchangeName,
@@ -113,7 +115,8 @@ impl Call {
         exact.or_else(|| all.iter().find(has_key)).cloned().ok_or_else(Reply::not_found)
     }
 
-    /// A queue's first binding is the one to the default exchange.
+    /// Lists the bindings to a destination. For a queue, the list starts with its implicit binding to the default
+    /// exchange.
     fn bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Vec<Binding> {
         let mut all = self.app.bindings_to(destination);
         if let Destination::Queue(name) = destination {

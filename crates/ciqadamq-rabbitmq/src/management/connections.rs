@@ -91,7 +91,8 @@ fn protocol_name(protocol: u8) -> &'static str {
     }
 }
 
-/// RabbitMQ ends the name with the listener's address. Sessions do not record that, so the node stands there.
+/// A connection's name. RabbitMQ ends it with the listener's address. Sessions do not record that address, so the
+/// node's name takes its place.
 fn name(session: &SessionInfo) -> String {
     format!("{} -> {}", session.address.as_deref().unwrap_or_default(), node::name(session.node))
 }

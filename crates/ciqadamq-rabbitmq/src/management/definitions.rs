@@ -94,17 +94,17 @@ impl Call {
         let resources = self.render(&all, |user| Table::Resources.rows(user)).await;
         let topics = self.render(&all, |user| Table::Topics.rows(user)).await;
         let mut head = self.definitions_head(Some(&self.profile.vhost)).await.to_string();
-        // Reopens the object.
+        // Remove the closing brace, so that the rendered lists can be appended.
         head.pop();
         Reply::rendered(format!(r#"{head},"users":{users},"permissions":{resources},"topic_permissions":{topics}}}"#))
     }
 
-    /// Adds and overwrites, and deletes nothing.
+    /// Imports a definitions document. This adds and overwrites, but deletes nothing.
     pub(super) async fn merge_definitions(&self) -> Response {
         self.merge_document(true).await
     }
 
-    /// The same for the export of a single virtual host, which has no users.
+    /// Imports the export of a single virtual host, which has no users.
     pub(super) async fn merge_vhost_definitions(&self) -> Response {
         self.merge_document(false).await
     }
@@ -135,14 +135,14 @@ impl Call {
                 left_out.extend([of_exchanges, of_queues, of_policies].concat());
             }
         }
-        // Many clients do not show the body.
+        // Log the notes too, because many clients do not show the response's body.
         for note in &left_out {
             warn!(note, by = self.by, "a part of the definitions is left out");
         }
         if left_out.is_empty() { Reply::done() } else { Reply::ok(&json!({"left_out": left_out})) }
     }
 
-    /// Returns what is left out, as the next two methods do.
+    /// Returns a note for each part that is left out, as `merge_exchanges` and `merge_policies` do.
     async fn merge_queues(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
         let mut notes: Vec<String> =
             layout.gaps.iter().map(|(queue, gap)| format!("{queue:?} {}.", gap.reason())).collect();

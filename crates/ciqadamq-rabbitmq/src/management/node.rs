@@ -42,12 +42,12 @@ impl Call {
         json!({"name": self.profile.vhost, "description": "", "tags": [], "metadata": metadata, "tracing": false})
     }
 
-    /// Only the node that was asked.
+    /// Lists only the node that received the request.
     pub(super) async fn nodes(&self) -> Response {
         self.list(vec![(name(self.app.scx.node.id()), self.node())], Value::clone).await
     }
 
-    /// Typed clients need every field. Those that describe Erlang are 0 or empty.
+    /// Describes this node. Statically typed clients need every field, so the fields about Erlang are 0 or empty.
     pub(super) fn node(&self) -> Value {
         let usage = Usage::current();
         json!({
@@ -142,7 +142,7 @@ impl Call {
         }
     }
 
-    /// The same verdict as `/ready`.
+    /// Passes if `/ready` would.
     pub(super) fn readiness(&self) -> Response {
         match self.unmet_conditions().first() {
             Some((name, reason)) => failed(json!({"reason": format!("{name}: {reason}")})),
@@ -162,7 +162,7 @@ impl Call {
     /// Each unmet condition of `/ready` is an alarm, and so is each resource that is nearly used up.
     fn alarm_check(&self) -> Response {
         let usage = Usage::current();
-        let resources: [(&str, bool); 3] = [
+        let resources = [
             ("memory", usage.has_memory_alarm),
             ("disk", self.has_disk_alarm()),
             ("file descriptors", usage.has_file_alarm()),
@@ -198,7 +198,8 @@ impl Call {
         passed()
     }
 
-    /// Fails if the voters that answered this node's last call are no majority without it.
+    /// Fails if stopping this node would cost a quorum. Only the other voters that responded to its last call count as
+    /// available.
     fn quorum_check(&self) -> Response {
         for (name, part) in self.app.deps.cluster.all() {
             let raft = part.raft();

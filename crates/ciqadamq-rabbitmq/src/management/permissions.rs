@@ -91,7 +91,7 @@ impl Call {
         Reply::deleted(self.app.accounts.change(self.order(), name, None, edit).await?.value)
     }
 
-    /// RabbitMQ then allows the user every topic. Here it has none.
+    /// Deletes topic permissions. Without them, RabbitMQ allows a user every topic, but this broker allows none.
     pub(super) async fn delete_topics(&self, name: &str, exchange: Option<&str>) -> Response {
         let edit = |profile: &mut Profile| {
             profile

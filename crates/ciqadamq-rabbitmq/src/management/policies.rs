@@ -20,7 +20,7 @@ impl Call {
             ("GET", []) => self.list_policies(is_operator).await,
             ("GET", [vhost]) => self.viewing(vhost)?.list_policies(is_operator).await,
             ("GET", [vhost, name]) => {
-                let policy: QueuePolicy = self.viewing(vhost)?.app.policy(&id(name)).ok_or_else(Reply::not_found)?;
+                let policy = self.viewing(vhost)?.app.policy(&id(name)).ok_or_else(Reply::not_found)?;
                 self.show(self.describe_policy(name, &policy))
             }
             ("PUT", [vhost, name]) => self.making_policies(vhost, is_operator)?.put_policy(id(name)).await,
@@ -39,7 +39,7 @@ impl Call {
     }
 
     async fn put_policy(&self, id: PolicyName) -> Response {
-        let body: Value = self.json()?;
+        let body = self.json()?;
         let reading: Reading = read_policy(&id, Fields::new(&body), &body)?;
         let unsupported = reading.unsupported_keys();
         if !unsupported.is_empty() {
@@ -50,7 +50,7 @@ impl Call {
         if reading.policy.definition.is_empty() {
             return Err(Reply::bad_request("definition: is empty"));
         }
-        // An administrator could give itself any right.
+        // Administrators are exempt, because they could give themselves any permission.
         if !self.is_administrator() {
             self.check_targets(&reading.policy)?;
         }
@@ -62,7 +62,8 @@ impl Call {
 
     /// A policy that sends messages elsewhere needs the right to read them, and to write to their target.
     ///
-    /// Dead letters enter the MQTT exchange with the rights of their queue's creator, so steering them needs every topic.
+    /// Dead letters enter the MQTT exchange with the rights of their queue's creator. A caller who sets their exchange
+    /// or routing key therefore needs the right to write to every topic.
     fn check_targets(&self, policy: &QueuePolicy) -> Result<(), Reply> {
         let may_write =
             |target: &ExchangeName| self.require(target.resource(), |own| Some(own.write_every_key(target)));
@@ -82,7 +83,7 @@ impl Call {
 
     /// Like [`Self::in_vhost`], for a caller who may change this kind of policy.
     fn making_policies(&self, vhost: &str, is_operator: bool) -> Result<&Self, Reply> {
-        let is_policymaker: bool =
+        let is_policymaker =
             self.profile.resources.is_some() && self.profile.tags.iter().any(|tag| tag == "policymaker");
         if self.is_administrator() || is_policymaker && !is_operator {
             return self.in_vhost(vhost);
@@ -95,7 +96,7 @@ impl Call {
     }
 
     fn describe_policy(&self, name: &str, policy: &QueuePolicy) -> Value {
-        let mut row: Value = policy_body(policy);
+        let mut row = policy_body(policy);
         row["name"] = name.into();
         row["vhost"] = self.profile.vhost.as_str().into();
         row

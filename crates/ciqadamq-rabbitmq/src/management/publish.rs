@@ -43,7 +43,7 @@ impl Call {
             return Err(Reply::bad_request("control character in a string; see mqtt.allow_control_characters"));
         }
         self.authorize(key, &packet.topic)?;
-        // To RabbitMQ `a/b` is one word, which the subscribers of that topic do not receive.
+        // RabbitMQ treats the key `a/b` as one word, so subscribers of the MQTT topic `a/b` do not receive the message.
         if key.contains('/') && !key.contains('.') {
             return Reply::ok(&json!({"routed": false}));
         }
@@ -131,7 +131,7 @@ fn properties(amqp: Fields<'_>) -> Input<PublishProperties> {
         let value = match value {
             Value::String(text) => checked("headers", text)?,
             Value::Number(_) | Value::Bool(_) => value.to_string(),
-            // A User Property has no form for these.
+            // Skip these values, because a User Property can only hold a string.
             Value::Null | Value::Array(_) | Value::Object(_) => continue,
         };
         properties.user_properties.push((checked("headers", name)?.into(), value.into()));

@@ -42,7 +42,8 @@ impl Call {
         Ok(())
     }
 
-    /// Refuses unless the caller is a superuser or `judge` has nothing against the use of `resource`.
+    /// Checks the caller's permission to use `resource`. A superuser always passes. Another caller is refused if
+    /// `judge` returns a ruling that does not allow the use.
     pub(super) fn require(
         &self,
         resource: &str,

@@ -13,7 +13,8 @@ use crate::plugin::App;
 
 /// RabbitMQ's default `collect_statistics_interval`.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(5);
-/// The first [`LENGTHS`] are fields of the queue, and the others of its `message_stats`.
+/// The names of the counts. The first [`LENGTHS`] are fields of the queue's row, and the others are fields of its
+/// `message_stats`.
 const FIELDS: [&str; 8] =
     ["messages", "messages_ready", "messages_unacknowledged", "publish", "deliver_get", "deliver", "redeliver", "ack"];
 const LENGTHS: usize = 3;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::accounts::ChangeError;
 use crate::fields::InputError;
 
-/// Both sides are sent. `Err` lets a handler use `?`.
+/// A handler's result. The client gets the reply in either case; `Err` only lets a handler return early with `?`.
 pub(super) type Response = Result<Reply, Reply>;
 
 pub(super) struct Reply {

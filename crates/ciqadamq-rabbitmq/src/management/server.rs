@@ -26,7 +26,7 @@ use crate::plugin::{App, ManagementListener};
 
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 const DEFINITIONS_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// For a request's head. It also closes idle connections.
+/// The time in which a request's head must arrive. This timeout also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -91,7 +91,8 @@ impl Server {
         match Role::of(&profile) {
             None => return refuse("Not management user"),
             Some(role) if role < Role::needed_for(method, &path) => return refuse("Not administrator user"),
-            // A browser adds remembered Basic credentials to another site's POST, and any Content-Type is accepted.
+            // Prevent cross-site request forgery: a browser adds remembered Basic credentials to another site's POST,
+            // and this API accepts any Content-Type.
             Some(_) if method == "POST" && head.headers.contains_key(ORIGIN) => {
                 return refuse("Requests from web pages are refused");
             }
@@ -108,7 +109,7 @@ impl Server {
             return Err(Reply::unavailable("the node is not ready"));
         }
         if method != "GET" && !is_publish {
-            // An outdated record could make a change look unnecessary.
+            // Catch up first, because an outdated user record could make a change look unnecessary.
             self.app.deps.directory.up_to_date().await?;
         }
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();

@@ -1,7 +1,7 @@
 //! Changes an imported policy that has keys which this broker cannot apply with RabbitMQ's meaning.
 //!
-//! The policy keeps its place, because otherwise one with a lower priority would apply. It is changed so that it
-//! discards no message that RabbitMQ would keep.
+//! The policy is still imported, because otherwise one with a lower priority would apply to its queues. It is changed
+//! so that it discards no message that RabbitMQ would keep.
 
 use ciqadamq_core::{PolicyDefinition, PolicyValue, excerpt};
 use serde_json::Value;
@@ -9,7 +9,8 @@ use serde_json::Value;
 /// The keys by which a policy discards messages, apart from `delivery-limit`.
 const LIMITS: [&str; 4] = ["message-ttl", "max-length", "max-length-bytes", "expires"];
 
-/// Returns a sentence for each change. `unsupported` are the keys that `definition` is without, with their values.
+/// Adapts `definition`, and returns a sentence for each change. `unsupported` holds the keys that were left out of
+/// `definition`, with their values.
 pub(super) fn adapt(definition: &mut PolicyDefinition, unsupported: &[(String, Value)]) -> Vec<String> {
     let mut notes = Vec::new();
     let mut mirroring = Vec::new();
@@ -43,7 +44,8 @@ pub(super) fn adapt(definition: &mut PolicyDefinition, unsupported: &[(String, V
         if !removed.is_empty() {
             note += &format!(" It also loses {removed:?}, so its queues can grow until you set the policy again.");
         }
-        // With their own keys, the dead letters could reach other consumers.
+        // Without the policy's routing key, dead letters would keep their original keys and could reach the wrong
+        // consumers.
         if unknown.contains(&"dead-letter-routing-key") && definition.remove("dead-letter-exchange").is_some() {
             note += " It also loses its dead-letter exchange, so rejected messages are discarded.";
         }
@@ -62,16 +64,18 @@ pub(super) fn adapt_to_version_3(definition: &mut PolicyDefinition) -> Option<St
     })
 }
 
-/// Adds a key that sets nothing and belongs to one type of queue. Neither broker then applies the policy to another
-/// type. A narrower `apply-to` would also take the policy from its exchanges.
+/// Restricts a policy to one type of queue, by adding a key that only that type accepts and that has no other effect.
+/// Neither broker then applies the policy to another type. A narrower `apply-to` would not do, because the policy would
+/// then stop applying to its exchanges.
 fn restrict(definition: &mut PolicyDefinition, key: &str, value: PolicyValue) {
     definition.entry(key.into()).or_insert(value);
 }
 
-/// An unknown key may keep the policy from some queues in RabbitMQ, so its limits are not safe for any.
+/// Removes the limits, and returns their keys. In RabbitMQ, an unknown key may exclude some queues from the policy, and
+/// the import cannot tell which, so the limits could discard messages that RabbitMQ keeps.
 fn remove_limits(definition: &mut PolicyDefinition) -> Vec<&'static str> {
     let mut removed: Vec<_> = LIMITS.into_iter().filter(|key| definition.remove(*key).is_some()).collect();
-    // Without this key, the default limit would apply.
+    // Set -1, which means no limit. Removing the key would make the default limit apply.
     if let Some(limit @ PolicyValue::Number(0..)) = definition.get_mut("delivery-limit") {
         *limit = PolicyValue::Number(-1);
         removed.push("delivery-limit");

@@ -28,7 +28,8 @@ const SCOPES: [(&str, PolicyScope); 6] = [
     ("streams", PolicyScope::Streams),
 ];
 
-/// A policy's keys, the keys of `[mqtt]` that do the same for sessions, and the ratio of their units.
+/// Each row has a policy key, the `[mqtt]` setting that does the same for sessions, and the divisor that converts the
+/// value.
 const SESSION_KEYS: [(&str, &str, u64); 3] = [
     ("message-ttl", "message_expiry_secs", 1000),
     ("expires", "session_expiry_secs", 1000),
@@ -40,21 +41,22 @@ const SESSION_KEYS: [(&str, &str, u64); 3] = [
 pub(crate) struct PolicyEntry {
     pub(crate) name: String,
     pub(crate) is_operator: bool,
-    /// As in a PUT.
+    /// The policy, in the form of a PUT request's body.
     pub(crate) body: Value,
 }
 
 /// A checked policy.
 pub(crate) struct Reading {
     pub(crate) policy: QueuePolicy,
-    /// The keys that it is without, and their values.
+    /// The unsupported keys that were left out of `policy`, and their values.
     unsupported: Vec<(String, Value)>,
     pattern: Pattern,
 }
 
 /// The policies of a document, and a sentence for each part that will have no effect.
 ///
-/// The highest priority comes first, so that no policy applies to a queue only until the next one is stored.
+/// The highest priority comes first. Otherwise a lower policy would briefly apply to a queue, until the higher one is
+/// stored.
 pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEntry>, Vec<String>)> {
     let names = rows_of(top, "queues", vhost)?.into_iter().filter_map(|row| row.value["name"].as_str());
     let sessions: BTreeSet<&str> = names.filter(|name| name.starts_with(SESSION_QUEUE)).collect();
@@ -87,15 +89,14 @@ pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEn
     Ok((entries.collect(), notes))
 }
 
-/// `row` gives errors their place.
+/// Reads and checks the policy in `body`. Errors name the position of `row`.
 pub(crate) fn read_policy(id: &PolicyName, row: Fields<'_>, body: &Value) -> Input<Reading> {
     if !(1..=QUEUE_NAME_BYTES_MAX).contains(&id.name.len()) {
         return Err(row.error("name", format!("must have 1 to {QUEUE_NAME_BYTES_MAX} bytes")));
     }
     let fields: BTreeMap<&str, &Value> = entries(body).unwrap_or_default().into_iter().collect();
     let field = |key: &str| fields.get(key).copied().filter(|value| !value.is_null());
-    let regex: &str =
-        field("pattern").and_then(Value::as_str).ok_or_else(|| row.error("pattern", "must be a string"))?;
+    let regex = field("pattern").and_then(Value::as_str).ok_or_else(|| row.error("pattern", "must be a string"))?;
     let pattern = Pattern::new(regex).map_err(|problem| row.error("pattern", format!("invalid regex: {problem}")))?;
     let scope = SCOPES.into_iter().find(|(name, _)| field("apply-to").is_none_or(|given| given == name));
     let (_, scope) =
@@ -122,7 +123,7 @@ pub(crate) fn read_policy(id: &PolicyName, row: Fields<'_>, body: &Value) -> Inp
 
 /// A policy without its name and its virtual host.
 pub(crate) fn policy_body(policy: &QueuePolicy) -> Value {
-    let scope: Option<&str> = SCOPES.into_iter().find(|(_, scope)| *scope == policy.scope).map(|(name, _)| name);
+    let scope = SCOPES.into_iter().find(|(_, scope)| *scope == policy.scope).map(|(name, _)| name);
     json!({
         "pattern": policy.pattern,
         "apply-to": scope,
@@ -136,7 +137,8 @@ impl Reading {
         self.unsupported.iter().map(|(key, _)| excerpt(key)).collect()
     }
 
-    /// What it would do in RabbitMQ and does not do here. `sessions` are names of the queues of MQTT sessions.
+    /// Returns a note for each effect that the policy has in RabbitMQ but not here. `sessions` holds the names of
+    /// RabbitMQ's queues for MQTT sessions.
     pub(crate) fn notes(&self, name: &str, sessions: &BTreeSet<&str>) -> Vec<String> {
         let QueuePolicy { scope, definition, .. } = &self.policy;
         let mut notes: Vec<String> = Vec::new();
@@ -145,13 +147,13 @@ impl Reading {
             notes
                 .push(format!("Policy {name:?} does not apply to the MQTT exchange, which has no alternate exchange."));
         }
-        let any: String = format!("{SESSION_QUEUE}qos1");
+        let any = format!("{SESSION_QUEUE}qos1");
         let is_for_queues = !matches!(scope, PolicyScope::Exchanges | PolicyScope::Streams);
         if is_for_queues && sessions.iter().copied().chain([&*any]).any(|queue| self.pattern.is_match(queue)) {
-            let mut note: String = format!("Policy {name:?} does not apply to MQTT sessions.");
+            let mut note = format!("Policy {name:?} does not apply to MQTT sessions.");
             for (key, ours, unit) in SESSION_KEYS {
                 if let Some(PolicyValue::Number(value)) = definition.get(key) {
-                    let value: u64 = value.unsigned_abs().div_ceil(unit).max(1);
+                    let value = value.unsigned_abs().div_ceil(unit).max(1);
                     note += &format!(" Its {key} corresponds to mqtt.{ours} = {value}.");
                 }
             }

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::queues::argument;
 
-/// These say how RabbitMQ stores a queue or a stream. They are kept, and set nothing here.
+/// The keys that say how RabbitMQ stores a queue or a stream. The broker keeps them, but does not change its storage
+/// for them.
 const STORAGE_KEYS: [&str; 11] = [
     "initial-cluster-size",
     "max-age",
@@ -22,7 +23,7 @@ const STORAGE_KEYS: [&str; 11] = [
     "target-group-size",
 ];
 
-/// Why a key is not taken.
+/// Why a key is refused.
 pub(super) enum KeyError {
     Unsupported,
     /// What the value must be.
@@ -33,8 +34,8 @@ pub(super) fn read_value(key: &str, value: &Value, is_operator: bool) -> Result<
     use KeyError::{Expected, Unsupported};
     use QueueArgument::{Number, Text};
 
-    let is_routing: bool = key.starts_with("dead-letter-") || key == ALTERNATE_EXCHANGE;
-    let value: QueueArgument<'_> = match argument(value) {
+    let is_routing = key.starts_with("dead-letter-") || key == ALTERNATE_EXCHANGE;
+    let value = match argument(value) {
         Text(text) if text.len() > QUEUE_NAME_BYTES_MAX || text.contains('\0') => QueueArgument::Other,
         other => other,
     };

@@ -9,24 +9,25 @@ use crate::exchanges::{BindingEntry, ExchangeEntry, read_arguments, read_exchang
 use crate::fields::{Fields, Input};
 use crate::policies::{PolicyEntry, read_policies};
 
-/// Starts the names of the queues in which RabbitMQ keeps MQTT sessions.
+/// The prefix of the queues in which RabbitMQ keeps MQTT sessions.
 pub(crate) const SESSION_QUEUE: &str = "mqtt-subscription-";
 const WILL_QUEUE: &str = "mqtt-will-";
 
 /// The contents of one virtual host, without the built-in exchanges and the queues of MQTT sessions.
 #[derive(Default)]
 pub(crate) struct Layout {
-    /// By name.
+    /// The queues, by name.
     pub(crate) queues: BTreeMap<String, QueueEntry>,
-    /// By name.
+    /// The exchanges, by name.
     pub(crate) exchanges: BTreeMap<String, ExchangeEntry>,
-    /// Those that [`QueueEntry::bindings`] cannot hold.
+    /// The bindings that [`QueueEntry::bindings`] cannot hold: all but the plain ones from the MQTT exchange to a
+    /// queue.
     pub(crate) bindings: Vec<BindingEntry>,
-    /// The exchanges that are left out, because a plugin of RabbitMQ has their type.
+    /// The exchanges that are left out, because their type comes from a RabbitMQ plugin.
     pub(crate) plugin_exchanges: BTreeSet<String>,
-    /// Each with the name of its queue, or of the destination of its binding.
+    /// The parts that are left out, each with the name of its queue or of its binding's destination.
     pub(crate) gaps: BTreeSet<(String, Gap)>,
-    /// In the order in which they must be stored.
+    /// The policies, in the order in which they must be stored.
     pub(crate) policies: Vec<PolicyEntry>,
     /// The parts of the policies that have no effect.
     pub(crate) policy_notes: Vec<String>,
@@ -48,7 +49,7 @@ pub(crate) enum Gap {
 }
 
 impl Gap {
-    /// Continues a sentence that starts with the queue.
+    /// The reason, as the rest of a sentence that starts with the queue's name.
     pub(crate) fn reason(&self) -> String {
         match self {
             Self::Feature(feature) => format!("depends on {feature}, which are not supported"),
@@ -60,13 +61,14 @@ impl Gap {
     }
 }
 
-/// The prefix for which no queue may have this name.
+/// The reserved prefix that this name starts with, if it has one.
 pub(crate) fn reserved_name(name: &str) -> Option<&'static str> {
     ["amq.", SESSION_QUEUE, WILL_QUEUE].into_iter().find(|prefix| name.starts_with(prefix))
 }
 
 impl Layout {
-    /// The export of a single virtual host has rows without `vhost`, so such rows count too.
+    /// Reads the rows of `vhost`. Rows that name no virtual host count too, because the export of a single virtual host
+    /// omits that field.
     pub(crate) fn read(top: Fields<'_>, vhost: &str, is_superuser: bool) -> Input<Self> {
         let (policies, policy_notes) = read_policies(top, vhost)?;
         let mut layout = Self { policies, policy_notes, ..Self::default() };

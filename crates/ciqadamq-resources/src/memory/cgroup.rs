@@ -12,7 +12,7 @@ use super::SOCKET_BYTES;
 
 /// The inode and the directory entry of a socket. Version 2 lists them as reclaimable, also while the socket is open.
 const SOCKET_INODE_BYTES: u64 = 1000;
-/// Page tables and thread stacks take less than this part of the memory that they serve.
+/// Page tables and thread stacks are assumed to take at most the process's pages divided by this.
 const PAGE_TABLE_DIVISOR: u64 = 64;
 
 #[derive(Debug, Clone)]
@@ -66,7 +66,8 @@ impl Cgroup {
             Version::V1 => {
                 let pages = field("total_rss")? + field("total_shmem").unwrap_or(0);
                 let socket_buffers = self.number("memory.kmem.tcp.usage_in_bytes").unwrap_or(0);
-                // This version has one figure for all kernel objects, including caches of file names that can be huge.
+                // Version 1 has one figure for all kernel objects. It includes caches of file names, which can be huge
+                // and are reclaimable, so cap it at an estimate.
                 let objects_max = open_files * SOCKET_BYTES + pages / PAGE_TABLE_DIVISOR;
                 let objects = self.number("memory.kmem.usage_in_bytes").unwrap_or(0).min(objects_max);
                 Some(pages + socket_buffers + objects)
