@@ -59,7 +59,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for name in names {
         let compared = compare(&checker, name, &baseline, &current);
-        // Only a change since the last release tells which version a crate must have.
+        // Check the version only against the last release, because the changes since then decide which version a crate
+        // must have.
         let versioned = if args.baseline == RELEASE { check_version(name) } else { Ok(()) };
         for error in [compared, versioned].into_iter().filter_map(Result::err) {
             eprintln!("{name}: {error:#}");
@@ -136,9 +137,10 @@ fn mark(package: &Path, commit: &str) -> anyhow::Result<()> {
     fs::write(package.join("Cargo.toml"), marked.to_string()).with_context(|| package.display().to_string())
 }
 
-/// Gives a baseline our profiles. With its own, cargo would check every dependency again.
+/// Copies our cargo profiles into a baseline. With the baseline's own profiles, cargo would check every dependency
+/// again.
 fn copy_profiles(workspace: &Path) -> anyhow::Result<()> {
-    let mut changed: DocumentMut = manifest(workspace)?;
+    let mut changed = manifest(workspace)?;
     changed["profile"] = manifest(root())?["profile"].clone();
     fs::write(workspace.join("Cargo.toml"), changed.to_string()).with_context(|| workspace.display().to_string())
 }
@@ -146,9 +148,10 @@ fn copy_profiles(workspace: &Path) -> anyhow::Result<()> {
 /// Runs rustdoc on the libraries of a workspace, and returns the directory of the JSON files.
 fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Result<PathBuf> {
     let target = work.join("rustdoc");
-    // No file of the other side, or of an earlier run, may be left.
+    // Remove the JSON files of the other workspace, and those of earlier runs.
     recreate(&target)?;
-    // Without the launcher, the dependencies would have other features than in lint, and be checked again.
+    // Keep the launcher in the build. Without it, the dependencies would have other features than in lint, and be
+    // checked again.
     let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq-tests"])?;
     // Cargo checks the dependencies of every crate that it documents, and the internal crates have the most.
     for entry in fs::read_dir(workspace.join("crates"))? {

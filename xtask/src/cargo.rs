@@ -1,4 +1,4 @@
-//! Starting cargo and other tools in the root of the workspace, with the protobuf compiler at hand.
+//! Runs cargo and other tools in the root of the workspace, and provides the protobuf compiler to build scripts.
 
 use std::env;
 use std::ffi::OsStr;
@@ -52,8 +52,8 @@ pub fn toolchain_cargo(sysroot: &Path, args: &[&str]) -> anyhow::Result<Command>
 
 fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
     command.args(args).current_dir(root());
-    // `cargo run` says to us who we are. Some build scripts ask for these variables, and would run again, with all that
-    // depends on them, whenever cargo is started from here and not from a shell.
+    // `cargo run` sets these variables to describe xtask itself. Some build scripts watch them, so those scripts and
+    // all their dependants would be rebuilt whenever a build from here follows one from a shell.
     for (name, _) in env::vars_os() {
         let about_us =
             ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
@@ -67,10 +67,10 @@ fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// From how long on a command's time is worth a line.
+/// [`execute`] prints the duration of a command that takes at least this long.
 const LONG: Duration = Duration::from_secs(10);
 
-/// Runs a command to its end, after saying what it is; anything but success is an error.
+/// Prints a command and runs it. Any exit status but success is an error.
 pub fn execute(command: &mut Command) -> anyhow::Result<()> {
     let line = show(command);
     phases::say(&format!("$ {line}"));
@@ -107,7 +107,7 @@ pub fn write_script(path: &Path, command: &str) -> anyhow::Result<()> {
     output(Command::new("chmod").arg("+x").arg(path)).map(drop)
 }
 
-/// Whether a program can be started (it is asked for its version).
+/// Runs a command without output, and returns whether it started and succeeded.
 pub fn is_there(command: &mut Command) -> bool {
     let quiet = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     quiet.status().is_ok_and(|status| status.success())
@@ -121,7 +121,7 @@ pub fn locate(program: &str) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-/// What `cargo metadata` says; `args` are added to it.
+/// The output of `cargo metadata`, with `args` as further arguments.
 pub fn metadata(args: &[&str]) -> anyhow::Result<serde_json::Value> {
     let mut command = cargo(&["metadata", "--format-version", "1"])?;
     let output = command.args(args).stderr(Stdio::inherit()).output().context("cargo metadata cannot be started")?;
@@ -150,7 +150,7 @@ pub fn build_benchmark_broker() -> anyhow::Result<PathBuf> {
     Ok(target_directory()?.join(format!("benchmark/ciqadamq{}", env::consts::EXE_SUFFIX)))
 }
 
-/// Where builds go.
+/// Cargo's target directory.
 pub fn target_directory() -> anyhow::Result<PathBuf> {
     let metadata = metadata(&["--no-deps"])?;
     let target = metadata["target_directory"].as_str().context("cargo metadata names no target directory")?;
@@ -172,7 +172,8 @@ fn on_path(program: &OsStr) -> bool {
     env::split_paths(&path).any(|dir| dir.join(program).with_extension(env::consts::EXE_EXTENSION).is_file())
 }
 
-/// `program` itself if it may be executed, else a copy that may: registries on odd file systems lose that bit.
+/// Returns `program` if it is executable, and otherwise an executable copy. On some file systems, cargo's registry
+/// loses the execute bit.
 #[cfg(unix)]
 fn executable(program: &Path) -> anyhow::Result<PathBuf> {
     use std::fs::Permissions;

@@ -1,5 +1,6 @@
-//! `cargo xtask cluster-up` and its companions: a cluster on this machine, each node on a loopback address of its own with
-//! the same ports as in production. State is in `target/cluster`, or where `CIQADAMQ_CLUSTER_DIR` says.
+//! `cargo xtask cluster-up` and the other `cluster-*` tasks run a cluster on this machine. Each node has its own
+//! loopback address, and the same ports as in production. The state is in `target/cluster`, or in
+//! `CIQADAMQ_CLUSTER_DIR`.
 
 use std::env;
 use std::fmt::Write as _;
@@ -21,7 +22,7 @@ use crate::{haproxy, process};
 
 /// How long all nodes may take to be ready.
 const READY: Duration = Duration::from_secs(60);
-/// How long a node may take to end when asked.
+/// How long a node may take to exit after SIGTERM.
 const END: Duration = Duration::from_secs(20);
 
 /// `cluster-up`
@@ -41,7 +42,7 @@ pub struct Up {
     haproxy: bool,
 }
 
-/// Names the directory of another cluster than `cluster-up`'s own.
+/// The environment variable that selects another cluster directory than `target/cluster`.
 pub const DIR_VARIABLE: &str = "CIQADAMQ_CLUSTER_DIR";
 
 static DIR: OnceLock<PathBuf> = OnceLock::new();
@@ -53,7 +54,7 @@ pub struct One {
     node: u8,
 }
 
-/// Builds, starts what does not run, waits until all are ready, and says how to try it.
+/// Builds the broker, starts the nodes that are not running, waits until all are ready, and prints commands to try.
 pub fn up(args: &Up) -> anyhow::Result<()> {
     let profile: &[&str] = if args.release { &["--release"] } else { &[] };
     execute(cargo(&["build", "--package", "ciqadamq"])?.args(profile))?;
@@ -76,7 +77,7 @@ pub fn up(args: &Up) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts what does not run, with this binary, and waits until all are ready.
+/// Starts the nodes that are not running with this binary, and waits until all are ready.
 pub fn begin(binary: &Path, nodes: u8, haproxy: bool) -> anyhow::Result<()> {
     let dir = dir();
     fs::create_dir_all(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
@@ -114,7 +115,7 @@ fn begin_nodes(nodes: u8, begun: &[u8], haproxy: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends all nodes in order, all at once.
+/// Stops HAProxy, and then shuts all nodes down gracefully at the same time.
 pub fn down() -> anyhow::Result<()> {
     haproxy::stop(&haproxy_dir())?;
     let nodes = running();
@@ -123,7 +124,7 @@ pub fn down() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends those of these nodes that run.
+/// Sends SIGTERM to the given nodes that are running, and kills those that do not exit in time.
 fn end(nodes: &[u8]) -> anyhow::Result<()> {
     let left = || nodes.iter().copied().filter(|node| pid(*node).is_some()).collect::<Vec<u8>>();
     for node in left() {
@@ -142,11 +143,12 @@ fn end(nodes: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Which nodes run, and what they say of themselves to the first one that answers. Fails unless all are ready and agree.
+/// Prints which nodes are running, and the cluster's status from the first node that responds. Fails unless all nodes
+/// are ready and agree.
 pub fn status() -> anyhow::Result<()> {
     ensure!(token_file().is_file(), "no cluster; cargo xtask cluster-up starts one");
     let (mut answers, mut down) = (None, Vec::new());
-    // One that was set up when there were more is of no interest, unless it runs.
+    // Skip a node that is left over from a larger cluster, unless it is running.
     for node in nodes().into_iter().filter(|node| size().is_none_or(|size| *node <= size) || pid(*node).is_some()) {
         let Some(pid) = pid(node) else {
             println!("node {node}: does not run");
@@ -167,7 +169,7 @@ pub fn status() -> anyhow::Result<()> {
     let node = answers.context("no node answers")?;
     println!();
     let mut table = cluster_command(node, &["status"])?;
-    // Its exit code is about that one node.
+    // Ignore the exit code, because it describes only that one node.
     table.status().context("the broker's binary cannot be run")?;
     ensure!(down.is_empty(), "nodes {down:?} are down");
     let view = cluster_command(node, &["status", "--json"])?.output().context("the broker's binary cannot be run")?;
@@ -178,7 +180,8 @@ pub fn status() -> anyhow::Result<()> {
     }
 }
 
-/// Why a cluster, as a node shows it, is not as it should be.
+/// Describes the first problem in a node's view of the cluster: a node that is not ready, or nodes that disagree on a
+/// leader or on the voters.
 fn disagreement(view: &Value) -> Option<String> {
     let nodes = view["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let unwell = |node: &&Value| node["reachable"] != true || node["ready"] != true;
@@ -216,12 +219,12 @@ fn token_file() -> PathBuf {
     dir().join("token")
 }
 
-/// How many nodes the cluster was started with last.
+/// The number of nodes at the cluster's last start.
 fn size() -> Option<u8> {
     fs::read_to_string(dir().join("nodes")).ok()?.trim().parse().ok()
 }
 
-/// Ends a node as a power cut would.
+/// Kills a node with SIGKILL.
 pub fn kill(args: &One) -> anyhow::Result<()> {
     signal(args.node, "KILL")?;
     println!("node {} killed; cargo xtask cluster-start {} brings it back", args.node, args.node);
@@ -251,7 +254,8 @@ fn dir() -> PathBuf {
     DIR.get_or_init(|| env::var_os(DIR_VARIABLE).map_or_else(|| root().join("target/cluster"), PathBuf::from)).clone()
 }
 
-/// Has everything here be about a cluster in a directory of its own, which is emptied.
+/// Makes this module use `target/{name}` as the cluster's directory, and deletes that directory's old contents. Call it
+/// before any other function that uses the directory.
 pub fn apart(name: &str) -> anyhow::Result<PathBuf> {
     let dir = DIR.get_or_init(|| root().join("target").join(name));
     ensure!(running().is_empty(), "a cluster runs in {}; end it first", dir.display());
@@ -283,7 +287,7 @@ fn nodes() -> Vec<u8> {
     (1..=9).filter(|node| node_config(*node).is_file()).collect()
 }
 
-/// Whether nobody listens where the first node would.
+/// Whether no API responds at the first node's address.
 pub fn is_free() -> bool {
     get(1, "/health").is_err()
 }
@@ -313,7 +317,7 @@ pub fn token() -> anyhow::Result<String> {
     Ok(token)
 }
 
-/// 32 hexadecimal digits that nobody guesses.
+/// 32 random hexadecimal digits.
 pub fn random() -> String {
     // Each `RandomState` has keys of its own.
     format!("{:016x}{:016x}", RandomState::new().hash_one(1), RandomState::new().hash_one(2))
@@ -395,7 +399,7 @@ fn wait_ready(nodes: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has a node that came later taken in by the first one.
+/// Adds a new node to the cluster through node 1.
 fn take_in(node: u8) -> anyhow::Result<()> {
     let output = cluster_command(1, &["add", &node.to_string(), &api(node)])?.output()?;
     let said =
@@ -405,7 +409,7 @@ fn take_in(node: u8) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Status and body.
+/// Sends a GET request to a node's API, and returns the status and the body.
 fn get(node: u8, path: &str) -> anyhow::Result<(u16, String)> {
     let addr = SocketAddr::from((ip(node), 8090));
     let mut socket = TcpStream::connect_timeout(&addr, Duration::from_secs(1))?;

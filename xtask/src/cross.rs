@@ -14,7 +14,7 @@ use crate::tools;
 
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
-/// The toolchain needs the standard library of each.
+/// The targets. The toolchain needs the standard library of each.
 pub const TARGETS: [&str; 3] = [arm::TARGET, MACOS, WINDOWS];
 
 /// The end-to-end test that runs the README's commands.
@@ -67,7 +67,7 @@ fn directory() -> anyhow::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    /// `cargo test` succeeds if no test has the name.
+    /// A wrong name would go unnoticed, because `cargo test` succeeds if no test matches.
     #[test]
     fn the_test_of_the_quick_start_exists() {
         let name = super::QUICK_START.strip_prefix("clients::").unwrap();

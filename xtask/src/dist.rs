@@ -60,7 +60,7 @@ impl Features {
 
 /// Builds the packages and prints their paths.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    // Without it, cargo-deb only warns and omits the package's library dependencies.
+    // Without `dpkg-shlibdeps`, cargo-deb only warns and omits the package's library dependencies.
     ensure!(args.no_deb || locate("dpkg-shlibdeps").is_some(), "the .deb needs dpkg-dev; install it or use --no-deb");
     // Only tracked files: `deploy/` may also hold the operator's `.env` and keys.
     let documents = output(Command::new("git").args(["ls-files", "-z"]).args(DOCUMENTATION).current_dir(root()))?;

@@ -1,5 +1,5 @@
-//! `cargo xtask e2e`: the stories of `tests/tests/cross_node` against three nodes and HAProxy, on this machine as `cluster-up`
-//! starts them, or in containers as `deploy/docker-compose.yml` does.
+//! `cargo xtask e2e`: runs the tests in `tests/tests/cross_node` against three nodes and HAProxy. The nodes run on this
+//! machine as `cluster-up` starts them, or in the containers of `deploy/docker-compose.yml`.
 
 use std::env;
 use std::process::Command;
@@ -9,43 +9,44 @@ use anyhow::{Context as _, ensure};
 use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute, is_there, root};
 use crate::{cluster, haproxy, requirements};
 
-/// What to try.
+/// The options of `cargo xtask e2e`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The nodes of deploy/docker-compose.yml, in containers, from an image that is built first
     #[arg(long)]
     compose: bool,
-    /// Take the image that is there, CIQADAMQ_IMAGE or `ciqadamq`
+    /// Use the existing image: CIQADAMQ_IMAGE, or else `ciqadamq`
     #[arg(long, requires = "compose")]
     no_build: bool,
     /// Build with optimisation; the image always is, unless PROFILE says otherwise
     #[arg(long, conflicts_with = "compose")]
     release: bool,
-    /// Only stories whose names contain one of these
+    /// Only tests whose names contain one of these
     filter: Vec<String>,
 }
 
-/// The directory of the local cluster, below `target`: that of `cluster-up` may have somebody's data.
+/// The directory of the local cluster, below `target`. It differs from that of `cluster-up`, which may hold a
+/// developer's data.
 const OWN: &str = "cluster-e2e";
 
-/// A cluster that runs, as the stories want to be told of it.
+/// A running cluster, with the details that the tests get as environment variables.
 struct Site {
-    /// each node's MQTT, WebSocket and API
+    /// Each node's addresses for MQTT, WebSocket and the API.
     nodes: [[String; 3]; 3],
-    /// HAProxy's MQTT and WebSocket, and where its connections come from
+    /// HAProxy's addresses for MQTT and WebSocket, and the source address of its connections to the nodes.
     front: Option<([String; 2], String)>,
     token: String,
-    /// shell commands with `{}` for the number of a node
+    /// This and `start` are shell commands, with `{}` in place of a node's number.
     kill: String,
     start: String,
 }
 
-/// Brings the cluster up, tells the stories, and takes it down, unless `KEEP_CLUSTER=1`.
+/// Starts the cluster, runs the tests, and stops the cluster unless `KEEP_CLUSTER=1`.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     run_on(args.compose.then(|| Compose::new(None)), args)
 }
 
-/// The same in containers from an image that has been built.
+/// Like [`run`], in containers from an image that has already been built.
 pub fn run_in_containers(image: &str) -> anyhow::Result<()> {
     let args = Args { compose: true, no_build: true, release: false, filter: Vec::new() };
     run_on(Some(Compose::new(Some(image))), &args)
@@ -59,7 +60,7 @@ fn run_on(compose: Option<Compose>, args: &Args) -> anyhow::Result<()> {
     };
     let told = up.and_then(|site| tell(&site, &args.filter));
     if let (Err(_), Some(compose)) = (&told, &compose) {
-        // What went wrong is more than what the logs could add.
+        // Ignore a failure to print the logs, so that it does not hide the original error.
         execute(compose.command().args(["logs", "--tail", "40"])).ok();
     }
     let down = match (&compose, keep) {
@@ -108,7 +109,8 @@ fn local(release: bool) -> anyhow::Result<Site> {
 }
 
 fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
-    // With the workspace's features: those of one package alone would compile what they share once more.
+    // Select the whole workspace. One package alone would give shared dependencies other features, and compile them
+    // again.
     let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "cross_node"])?;
     tests.args(SHIPPED_FEATURES).arg("--");
     tests.args(["--test-threads", "1", "--nocapture"]).args(filter);
@@ -123,10 +125,11 @@ fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
     execute(&mut tests)
 }
 
-/// The containers of `deploy/docker-compose.yml`, apart from those of somebody who uses it.
+/// The containers of `deploy/docker-compose.yml`, under their own project name so that a developer's containers stay
+/// untouched.
 struct Compose {
     program: &'static str,
-    /// In place of the Compose file's default.
+    /// The image to use in place of the Compose file's default.
     image: Option<String>,
     api_token: String,
     repl_token: String,
@@ -135,7 +138,7 @@ struct Compose {
 
 impl Compose {
     fn new(image: Option<&str>) -> Self {
-        // The plugin, or the program of its own that came before it.
+        // Prefer Docker's Compose plugin, and fall back to the older standalone program.
         let program = if is_there(Command::new("docker").args(["compose", "version"])) {
             "docker compose"
         } else {
@@ -162,7 +165,8 @@ impl Compose {
         command
     }
 
-    /// The same as a line for a shell. What it does needs no secrets, but to be told some.
+    /// A Compose command as a shell line. These commands need no secrets, but the Compose file requires the variables
+    /// to be set, so they are empty.
     fn shell(&self, what: &str) -> String {
         let Self { program, .. } = self;
         let dir = root().display();

@@ -4,13 +4,13 @@ use anyhow::Context as _;
 
 use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute};
 
-/// How long, and in which order.
+/// The options of `cargo xtask faults`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// How long nodes are killed and stopped
     #[arg(long, default_value_t = 5)]
     minutes: u64,
-    /// The order of faults; a run prints its own
+    /// The seed that decides the order of faults; each run prints its seed
     #[arg(long)]
     seed: Option<u64>,
     /// Build with optimisation

@@ -1,7 +1,8 @@
-//! Whether the broker is built without `compat`, and otherwise from the same dependencies as its tests.
+//! Checks that the broker is built without `compat`, and otherwise with the same dependency features as its tests.
 //!
-//! Cargo joins the features that all packages of a build ask of a dependency. If a test asks for one more, `cargo xtask run` and
-//! `cargo xtask test` compile that dependency, and all that stands on it, once each: ten minutes and more with the engine.
+//! Cargo unifies the features that all packages of a build request from a dependency. If a test requests one more,
+//! `cargo xtask run` and `cargo xtask test` each compile that dependency and all its dependants. That takes ten minutes
+//! or more if rmqtt is among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -13,7 +14,7 @@ use crate::cargo::{cargo, execute};
 /// The feature of our crates that holds the code which only released APIs need.
 const COMPAT: &str = "compat";
 
-/// Name and version, with all features that are on.
+/// The enabled features of each dependency, by its name and version.
 type Dependencies = BTreeMap<String, BTreeSet<String>>;
 
 /// Compares the dependencies of the broker alone with those of everything.
@@ -82,7 +83,7 @@ fn dependencies(of: &[&str]) -> anyhow::Result<Dependencies> {
 fn parse(text: &str) -> Dependencies {
     let mut found = Dependencies::new();
     for (package, features) in text.lines().filter_map(|line| line.split_once('|')) {
-        // What follows name and version says where it is from, or that it is a macro.
+        // Drop the text after the name and the version, which gives the source or marks a procedural macro.
         let package: Vec<_> = package.split(' ').take(2).collect();
         let features = features.trim_end_matches(" (*)").split(',').filter(|feature| !feature.is_empty());
         found.entry(package.join(" ")).or_default().extend(features.map(Into::into));

@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: builds the fuzz targets and runs them.
 //!
-//! With the stable compiler: libFuzzer needs coverage, which plain code generation flags give, and only the sanitizers
-//! need a nightly one.
+//! The stable compiler suffices: ordinary code generation flags give libFuzzer its coverage data. Only the sanitizers
+//! would need a nightly compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 
 use crate::cargo::{cargo, execute, root};
 
-/// What `cargo-fuzz` passes too, but for the sanitizer.
+/// The flags that `cargo-fuzz` passes, without the one for the sanitizer.
 const FLAGS: &[&str] = &[
     "--cfg",
     "fuzzing",
@@ -50,7 +50,7 @@ impl Args {
     }
 }
 
-/// Every target runs, whatever the others find.
+/// Builds and runs the selected targets. A finding in one target does not stop the others.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     if !cfg!(any(target_os = "linux", target_os = "macos")) {
         eprintln!("fuzz: SKIPPED, NOTHING IS FUZZED HERE: the fuzzer runs on Linux and macOS");
@@ -122,7 +122,7 @@ fn targets(fuzz: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// With a target named, build scripts and macros are built without the flags.
+/// The host's target triple. With an explicit `--target`, cargo builds build scripts and macros without [`FLAGS`].
 fn host() -> anyhow::Result<String> {
     let output = Command::new("rustc").arg("-vV").output().context("rustc cannot be run")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -10,17 +10,17 @@ use anyhow::Context as _;
 use crate::cargo::{locate, root};
 use crate::process;
 
-/// Where its connections to the nodes come from; what `mqtt.proxy_protocol_from` names.
+/// The source address of HAProxy's connections to the nodes, which `mqtt.proxy_protocol_from` names.
 pub const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 /// MQTT, and MQTT over WebSocket.
 pub const PORTS: [u16; 2] = [2883, 9083];
 
-/// Whether it can be started.
+/// Whether HAProxy is installed.
 pub fn is_installed() -> bool {
     locate("haproxy").is_some()
 }
 
-/// Starts it in front of these nodes, unless it runs.
+/// Starts HAProxy in front of these nodes, unless it is already running.
 pub fn start(dir: &Path, nodes: &[Ipv4Addr]) -> anyhow::Result<()> {
     if process::find(dir, &config(dir)).is_some() {
         return Ok(());
@@ -33,7 +33,7 @@ pub fn start(dir: &Path, nodes: &[Ipv4Addr]) -> anyhow::Result<()> {
     process::start(dir, Command::new(program).arg("-db").arg("-f").arg(config(dir)))
 }
 
-/// Ends it, if it runs.
+/// Stops HAProxy if it is running.
 pub fn stop(dir: &Path) -> anyhow::Result<()> {
     match process::find(dir, &config(dir)) {
         Some(pid) => process::signal(pid, "TERM"),
@@ -45,7 +45,8 @@ fn config(dir: &Path) -> PathBuf {
     dir.join("haproxy.cfg")
 }
 
-/// For this machine alone, with as many nodes as there are.
+/// Adapts the configuration of `deploy/`, so that it listens only on the loopback address and has one server line for
+/// each node.
 fn rendered(text: &str, dir: &Path, nodes: &[Ipv4Addr]) -> String {
     let mut out = Vec::new();
     for line in text.lines() {

@@ -81,7 +81,7 @@ fn build(engine: Engine, args: &Args) -> anyhow::Result<()> {
 
 impl Engine {
     fn find() -> anyhow::Result<Self> {
-        // The client alone is not enough.
+        // `docker info` also needs a running engine; the client alone is not enough.
         if is_there(Command::new("docker").arg("info")) {
             return Ok(Self::Docker);
         }
@@ -101,7 +101,7 @@ impl Engine {
         let (name, value) = match self {
             // Before Docker 23, the default builder has no cache mounts.
             Self::Docker => ("DOCKER_BUILDKIT", "1"),
-            // This needs no container runtime.
+            // Isolation by chroot needs no container runtime.
             Self::Buildah => ("BUILDAH_ISOLATION", "chroot"),
         };
         env::var_os(name).is_none().then_some((name, value))

@@ -1,6 +1,7 @@
-//! The part of `deny.toml` that needs no tool and no network: licences, and crates that must be there once.
+//! Checks the parts of `deny.toml` that need no tool and no network: licences, and crates that may have only one
+//! version.
 //!
-//! The lists stand in `deny.toml` alone, so that this and cargo-deny cannot disagree.
+//! The lists exist only in `deny.toml`, so that this check and cargo-deny cannot disagree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,7 +25,7 @@ pub fn check() -> anyhow::Result<()> {
     let packages = read(&["--locked", "--features=ciqadamq/bridge-kafka"])?;
     let mut problems: Vec<String> =
         policy.licences(&packages).into_iter().chain(policy.duplicates(&packages)).collect();
-    // A workspace of its own; nothing of it goes into the broker.
+    // `perf` is a separate workspace and no part of the broker, so only its licences are checked, not its duplicates.
     problems.extend(policy.licences(&read(&["--locked", "--manifest-path", "perf/Cargo.toml"])?));
     if problems.is_empty() {
         eprintln!("licences: {} packages checked", packages.len());
@@ -37,7 +38,7 @@ fn list(item: Option<&Item>) -> BTreeSet<String> {
     item.and_then(Item::as_array).into_iter().flatten().filter_map(|value| value.as_str().map(Into::into)).collect()
 }
 
-/// Tables, however they are written.
+/// The tables of a list, whether it is an array of tables or an array of inline tables.
 fn tables(item: Option<&Item>) -> Vec<&dyn TableLike> {
     match item {
         Some(Item::ArrayOfTables(tables)) => tables.iter().map(|table| table as &dyn TableLike).collect(),

@@ -24,7 +24,7 @@ pub const CHECKS: [(&str, Check); 10] = [
     ("cargo-deny", deny),
 ];
 
-/// Runs every check, whatever the others say, and reports at the end.
+/// Runs every check, even after one has failed, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
     let phases = Phases::start("lint")?;
     for (name, check) in CHECKS {
@@ -37,7 +37,7 @@ pub fn run() -> anyhow::Result<()> {
 
 fn formatting() -> anyhow::Result<()> {
     execute(&mut cargo(&["fmt", "--all", "--check"])?)?;
-    // Workspaces of their own.
+    // These are separate workspaces, which `--all` does not cover.
     for manifest in ["perf/Cargo.toml", "fuzz/Cargo.toml"] {
         execute(&mut cargo(&["fmt", "--manifest-path", manifest, "--check"])?)?;
     }
@@ -111,12 +111,12 @@ fn documentation() -> anyhow::Result<()> {
     execute(doc.env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// cargo-deny sees more than our own check (yanked crates, sources); it is not asked for on every machine.
+/// Runs cargo-deny if it is installed. It checks more than [`licences::check`] does, such as the sources of crates.
 fn deny() -> anyhow::Result<()> {
     if !is_there(Command::new("cargo-deny").arg("--version")) {
         eprintln!("cargo-deny: skipped: not installed (the licence check above needs no tool)");
         return Ok(());
     }
-    // Advisories need a database from the network, so they are not part of what gates a change.
+    // Leave out the advisories, because they need a database from the network.
     execute(&mut cargo(&["deny", "--offline", "check", "licenses", "bans", "sources"])?)
 }

@@ -1,7 +1,7 @@
 //! The tasks of this repository: `cargo xtask help`.
 //!
-//! A file per task. All of them go through [`cargo`], which brings the protobuf compiler along, so that a machine with
-//! a Rust toolchain, a C/C++ compiler and make can build everything.
+//! Each task has its own file. All tasks go through [`cargo`], which provides the protobuf compiler, so that a machine
+//! with a Rust toolchain, a C/C++ compiler and make can build everything.
 
 mod api;
 mod cargo;
@@ -72,19 +72,19 @@ enum Task {
     Api(api::Args),
     /// Start a cluster on this machine, and say how to try it
     ClusterUp(cluster::Up),
-    /// End it; its data stays
+    /// Stop the cluster and keep its data
     ClusterDown,
-    /// Say how each node is; fails unless all are ready and agree
+    /// Print each node's status; fails unless all are ready and agree
     ClusterStatus,
-    /// End one node as a power cut would
+    /// Kill one node with SIGKILL
     ClusterKill(cluster::One),
-    /// Start a node that was ended, or one more, which is taken in
+    /// Start a stopped node, and add it to the cluster if it is not a member
     ClusterStart(cluster::One),
     /// Print a node's log
     ClusterLogs(cluster::One),
     /// Start a cluster and HAProxy, here or with Docker, run the tests of several nodes against it, and end it
     E2e(e2e::Args),
-    /// Kill and stop nodes of a cluster under load, and check what became of what was acknowledged
+    /// Kill and pause nodes of a cluster under load, and check that nothing acknowledged is lost
     Faults(faults::Args),
     /// Compare verdicts and AMQP behaviour with a real RabbitMQ, and run its management tools against the broker
     Rabbitmq(rabbitmq::Compare),
@@ -108,7 +108,7 @@ enum Task {
     /// CPU and memory for growing numbers of clients, idle and with messages
     #[command(disable_help_flag = true)]
     PerfResources(perf::Args),
-    /// How long clients wait to get in and to subscribe, on a cluster, and what idle nodes cost
+    /// How long clients wait to connect and to subscribe on a cluster, and what idle nodes cost
     #[command(disable_help_flag = true)]
     PerfConnects(perf::Args),
     /// How long logins and messages take beside silent sockets, password guesses and a stalled subscriber
@@ -140,7 +140,8 @@ enum Task {
 fn main() -> ExitCode {
     match run(Cli::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
-        // One line, also where backtraces are asked for: it is for whoever gave the command.
+        // Print the error without a backtrace, even if `RUST_BACKTRACE` is set, because it is meant for the person who
+        // ran the task.
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE

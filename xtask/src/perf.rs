@@ -1,6 +1,6 @@
 //! `cargo xtask perf`, `perf-resources`, `perf-connects`, `perf-soak`, `flamegraph`: builds the broker optimised and hands over to `ciqadamq-perf`.
 //!
-//! That is a workspace of its own: what it draws charts with must not change what the broker is built from.
+//! `ciqadamq-perf` is a separate workspace, so that its chart libraries cannot change the broker's dependencies.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use crate::cargo::{broker_binary, build_benchmark_broker, cargo, execute, target_directory};
 use crate::tools;
 
-/// Everything is handed on; `--help` shows it.
+/// All arguments are passed to the measurement; `--help` lists them.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Arguments of the measurement
@@ -49,7 +49,8 @@ pub fn tests() -> anyhow::Result<Command> {
     Ok(tests)
 }
 
-/// What makes cargo work on that package. Its builds go below ours, so that one `target` is all there is.
+/// The cargo arguments that select `ciqadamq-perf`. It builds into `target/perf`, so that there is only one `target`
+/// directory.
 pub fn package() -> anyhow::Result<[OsString; 4]> {
     let target = target_directory()?.join("perf");
     Ok(["--manifest-path".into(), "perf/Cargo.toml".into(), "--target-dir".into(), target.into()])
@@ -63,14 +64,15 @@ fn needs_broker(args: &[OsString]) -> bool {
     (own_peer || !given("--only-peers")) && !["--binary", "--help", "-h"].into_iter().any(given)
 }
 
-/// The code of the optimised build, with the names that callgrind needs.
+/// Builds the optimised broker with the symbols that callgrind needs.
 fn build_with_symbols() -> anyhow::Result<PathBuf> {
     eprintln!("building ciqadamq with names, which takes many minutes the first time");
     execute(&mut cargo(&["build", "--profile", "profiling", "--package", "ciqadamq"])?)?;
     Ok(target_directory()?.join("profiling/ciqadamq"))
 }
 
-/// The optimised build; for a profile with names and frame pointers, in a directory of its own.
+/// Builds the optimised broker. With `for_profile`, it gets symbols and frame pointers, and a target directory of its
+/// own.
 fn build(for_profile: bool) -> anyhow::Result<PathBuf> {
     let name = format!("ciqadamq{}", std::env::consts::EXE_SUFFIX);
     let target = target_directory()?;

@@ -32,7 +32,7 @@ pub struct Phases {
 
 struct Phase {
     name: String,
-    /// From the start of the run.
+    /// When the phase began, measured from the start of the run.
     start: Duration,
     wall: Duration,
     cpu: Duration,
@@ -159,7 +159,7 @@ fn lower_priority(command: &mut Command) {
     // SAFETY: the closure makes one system call, and neither allocates nor locks.
     unsafe {
         command.pre_exec(|| {
-            // If this fails, the program still does its job.
+            // Ignore a failure, because the program also works at its normal priority.
             libc::setpriority(libc::PRIO_PROCESS, 0, 19);
             Ok(())
         });

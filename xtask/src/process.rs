@@ -1,4 +1,5 @@
-//! Processes that go on when a task ends: each has a directory with its configuration, its number and its log.
+//! Processes that keep running after a task ends. Each has a directory with its configuration, its process id and its
+//! log.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,11 +7,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 
-/// Starts one; its number goes to `pid` and what it says to `log` in that directory.
+/// Starts a process. Its id goes to the file `pid` in `dir`, and its output to the file `log`.
 pub fn start(dir: &Path, command: &mut Command) -> anyhow::Result<()> {
     let log = File::options().create(true).append(true).open(dir.join("log"))?;
     command.current_dir(dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    // It does not hear the terminal's Ctrl-C.
+    // Use a separate process group, so that the terminal's Ctrl-C does not reach the process.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(command, 0);
     let child = command.spawn().with_context(|| format!("{:?} cannot be started", command.get_program()))?;
@@ -18,8 +19,8 @@ pub fn start(dir: &Path, command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The process of a directory, if it runs: the number may have been given to somebody else since, who has another
-/// configuration.
+/// The id of a directory's process, if it is running. The system may have reused the id, so the process's arguments
+/// must also name `config`.
 pub fn find(dir: &Path, config: &Path) -> Option<u32> {
     let pid: u32 = fs::read_to_string(dir.join("pid")).ok()?.trim().parse().ok()?;
     let output = Command::new("ps").args(["-o", "stat=,args=", "-p", &pid.to_string()]).output().ok()?;

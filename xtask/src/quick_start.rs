@@ -1,4 +1,4 @@
-//! The lines a new operator types next. They stand in the README, which is where a test tries them out.
+//! The commands of the README's quick start. They are read from the README, where a test also runs them.
 
 /// The shell lines of the README between the markers, without the fence.
 pub fn lines() -> impl Iterator<Item = &'static str> {

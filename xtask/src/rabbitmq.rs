@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use crate::cargo::{SHIPPED_FEATURES, build_benchmark_broker, build_broker, cargo, execute, locate};
 use crate::{lint, tools};
 
-/// The script that Debian puts on `PATH` changes to a user who cannot read the test's directory. It then runs this one.
+/// Debian's real server script. The wrapper on `PATH` first switches to a user who cannot read the test's directory.
 const DEBIAN_SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
 /// The options of `cargo xtask rabbitmq`.
@@ -20,7 +20,7 @@ pub struct Compare {
     /// The rabbitmq-server script of RabbitMQ 3.13, for the cases of that version. Without it they are skipped
     #[arg(long, value_name = "FILE")]
     server_3: Option<PathBuf>,
-    /// Selects the generated users and topics; a run prints its own
+    /// The seed for the generated users and topics; each run prints its seed
     #[arg(long)]
     seed: Option<u64>,
 }

@@ -138,7 +138,7 @@ impl Setup {
         Self::prepare_where(long, |_| true)
     }
 
-    /// The same, but only for the tests with these names.
+    /// Like [`Self::prepare`], but only for the tests with these names.
     pub fn prepare_for(long: bool, names: &[&str]) -> anyhow::Result<Self> {
         Self::prepare_where(long, |pattern| names.iter().any(|name| name.contains(pattern)))
     }
@@ -220,7 +220,7 @@ fn bearssl() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Version 2 lets no cgroup with processes give its children a memory limit.
+/// Requires cgroup v1, because in v2 a cgroup that has processes cannot give its children a memory limit.
 fn memory_cgroup() -> anyhow::Result<()> {
     const NEEDS: &str = "cannot create a memory cgroup (needs root and cgroup v1)";
     let groups = fs::read_to_string("/proc/self/cgroup").context(NEEDS)?;

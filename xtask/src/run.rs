@@ -1,4 +1,4 @@
-//! `cargo xtask run`: the broker on its built-in configuration, and what to do with it.
+//! `cargo xtask run`: starts the broker with its built-in configuration, and prints the quick start's commands.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -27,14 +27,14 @@ pub struct Args {
 /// Where the built-in configuration puts the REST API.
 const API: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8090);
 
-/// Builds, starts, waits for readiness, hands Ctrl-C on, and ends as the broker ends.
+/// Builds and starts the broker, forwards Ctrl-C to it, and waits until it exits. Fails if the broker does.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let profile: &[&str] = if args.release { &["--release"] } else { &[] };
     let kind = if args.release { "the optimised build" } else { "the development build (production: --release)" };
     eprintln!("building ciqadamq, {kind}; the first time compiles the engine and takes a while");
     execute(cargo(&["build", "--package", "ciqadamq"])?.args(profile))?;
 
-    // Another broker would answer in place of ours.
+    // Print no hints if another broker already uses the API's port, because its readiness would be mistaken for ours.
     let hints = args.broker.is_empty() && !ready(API);
     let mut command = Command::new(broker_binary(args.release)?);
     command.args(&args.broker).current_dir(root()).stdin(Stdio::null());
@@ -52,8 +52,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the broker out of reach of the terminal's Ctrl-C, which is handed on as one SIGTERM: it would see two
-/// signals otherwise, and the second means "at once".
+/// Starts the broker in its own process group, and forwards Ctrl-C to it as one SIGTERM. The broker would otherwise get
+/// two signals, and a second signal makes it exit without a graceful shutdown.
 #[cfg(unix)]
 fn start(command: &mut Command) -> anyhow::Result<Child> {
     use nix::sys::signal::{Signal, kill};
@@ -64,7 +64,7 @@ fn start(command: &mut Command) -> anyhow::Result<Child> {
     let pid = Pid::from_raw(i32::try_from(broker.id()).context("process id out of range")?);
     let mut last: Option<Instant> = None;
     ctrlc::set_handler(move || {
-        // Whoever signals a process and its group means it once.
+        // Count signals in quick succession as one, because some programs signal both a process and its group.
         if last.is_some_and(|last| last.elapsed() < Duration::from_millis(500)) {
             return;
         }

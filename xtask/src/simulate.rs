@@ -23,7 +23,7 @@ pub struct Args {
     seeds: Option<u64>,
 }
 
-/// Builds and runs it.
+/// Builds and runs the simulations.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut tests = command("test")?;
     tests.arg("--no-fail-fast");

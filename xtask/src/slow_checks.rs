@@ -85,7 +85,7 @@ impl Check {
         }
     }
 
-    /// Its inputs outside the crates.
+    /// The check's inputs outside the crates.
     fn own_files(self) -> &'static [&'static str] {
         match self {
             Self::Api => &["xtask/src/api.rs", "xtask/src/tools.rs"],
@@ -94,7 +94,7 @@ impl Check {
         }
     }
 
-    /// The packages of this lock file that it builds. The fuzzers have a lock file of their own.
+    /// The packages of this lock file that the check builds. The fuzzers have a lock file of their own.
     fn builds(self, lock: &Lock) -> BTreeSet<&Locked> {
         lock.with_dependencies(|package| match self {
             Self::Api => package.is_ours() && package.name != BROKER && package.version != INTERNAL,

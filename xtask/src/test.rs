@@ -51,7 +51,7 @@ impl Args {
     }
 }
 
-/// Builds and runs them, and prints the time of each phase.
+/// Builds and runs the selected tests and checks, and prints the time of each phase.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let packages = workspace::packages()?;
     let phases = Phases::start("test")?;
@@ -76,7 +76,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 /// Runs everything but the long checks, and the slow checks that `plan` skips.
 ///
 /// The tests that wait on a real clock run on this thread, one phase after the other. All other work runs beside them
-/// in the background. It has two threads: cargo locks `target/debug`, so the first has all builds in that directory.
+/// in two background threads. Cargo locks `target/debug`, so the first thread has all builds that use that directory.
 fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan) {
     let (suite, setup) = thread::scope(|scope| {
         let setup = scope.spawn(|| phases.run("install tools", || Setup::prepare(false)));
@@ -99,7 +99,7 @@ fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan
                 }
             }
             if plan.runs(Check::Api) {
-                // After lint, whose dependencies it reuses.
+                // The API check runs after lint, because it reuses the dependencies that clippy has checked.
                 phases.run_in_background("API", || api::run(&api::Args::default()));
             }
         });
@@ -153,7 +153,7 @@ fn build_matching(packages: &[Package], args: &Args) -> anyhow::Result<Vec<Suite
     let packages: Vec<&Package> = packages.iter().filter(is_selected).collect();
     let mut suites = Vec::from_iter(build_shipped(&packages, &args.filter, args.long)?);
     let has_tests = |suites: &[Suite]| suites.iter().flat_map(Suite::names).next().is_some();
-    // The second build takes minutes, so a filter gets it only if the first has no such test.
+    // The build with `compat` takes minutes, so a filtered run makes it only if no test of the normal build matches.
     if args.filter.is_empty() || !has_tests(&suites) {
         let compat = build_compat(&packages, &args.filter, args.long)?.map(|compat| compat.without(&suites));
         suites.extend(compat);

@@ -212,7 +212,7 @@ pub const MOSQUITTO_PASSWD: Tool = Tool {
     variable: "CIQADAMQ_MOSQUITTO_PASSWD",
     program: Some("mosquitto_passwd"),
     path: "mosquitto/usr/bin/mosquitto_passwd",
-    // It has no option that succeeds without a file, so this looks for its usage text.
+    // `mosquitto_passwd` has no option that succeeds without a file, so this looks for its usage text.
     works: |program| Command::new(program).output().is_ok_and(|output| output.stdout.starts_with(b"mosquitto_passwd")),
     install: |dir| match locate("apt-get") {
         Some(_) => unpack_debian_package(&dir.join("mosquitto"), "mosquitto"),

@@ -1,4 +1,5 @@
-//! Checks in seconds what otherwise only a build of the image shows: that cargo can load the tree that it gets there.
+//! Checks that cargo can load the workspace from the image's build context. This takes seconds, unlike a build of the
+//! image.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;

@@ -66,7 +66,7 @@ fn three_nodes(image: &str, dir: &Path) -> anyhow::Result<()> {
     follow(hosts.among_clients("timeout"), &script, &token, dir)
 }
 
-/// Asks as the Compose file's health check does.
+/// Waits until the node is ready, using the same command as the Compose file's health check.
 fn wait_ready(hosts: &Hosts, node: u8, options: &[String]) -> anyhow::Result<()> {
     let deadline = Instant::now() + READY_WITHIN;
     while !is_there(hosts.binary(node, options).args(["health", "--ready"])) {
