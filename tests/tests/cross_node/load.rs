@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::{Answer, Event, Outcome, Packet, Publish, subscribe};
 use ciqadamq_tests::{Account, Client, Version};
 
-/// Between two messages of the backend.
+/// The pause between two messages of the backend.
 const PACE: Duration = Duration::from_millis(10);
 
 /// The results so far.
@@ -16,13 +16,13 @@ const PACE: Duration = Duration::from_millis(10);
 pub struct Counts {
     /// messages of the backend that were acknowledged
     pub published: AtomicU32,
-    /// messages that devices got, over all
+    /// messages that all devices together have received
     pub got: AtomicU32,
-    /// CONNECTs that were let in
+    /// CONNECTs that were accepted
     pub connects: AtomicU32,
     /// CONNECTs that were refused with a code
     pub refused: AtomicU32,
-    /// the longest that anybody was without a connection. Milliseconds.
+    /// the longest time that a client needed to connect, in milliseconds
     pub away_ms: AtomicU64,
     /// stops the load
     pub stop: AtomicBool,

@@ -66,7 +66,7 @@ fn messages_flow_between_a_backend_and_devices_on_every_node() {
     for (i, device) in devices.iter_mut().enumerate() {
         let said = format!("{} {i}", user.userid);
         device.publish_ok("chatsync", &said, 1);
-        // Others may write to this topic meanwhile.
+        // Skip other messages, because other clients of an external cluster may publish to this topic too.
         backend.until("chatsync", &said);
         assert!(!device.may_subscribe("chat/#"));
     }

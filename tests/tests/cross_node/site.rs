@@ -68,7 +68,7 @@ struct Local {
 #[derive(Debug, Clone, Copy)]
 pub struct Front {
     pub door: Door,
-    /// the address that nodes see it by
+    /// the source address of HAProxy's connections to the nodes
     pub ip: IpAddr,
 }
 
@@ -145,7 +145,7 @@ impl Site {
         account
     }
 
-    /// Ends a node, from 1, as a power cut would.
+    /// Kills a node with SIGKILL. Nodes are numbered from 1.
     #[track_caller]
     pub fn kill(&self, node: usize) {
         match &self.local {
@@ -154,7 +154,7 @@ impl Site {
         }
     }
 
-    /// Starts it again and does not wait.
+    /// Starts a node again, and does not wait until it is ready.
     #[track_caller]
     pub fn start(&self, node: usize) {
         match &self.local {
@@ -163,7 +163,7 @@ impl Site {
         }
     }
 
-    /// Waits until all nodes take clients.
+    /// Waits until all nodes are ready.
     #[track_caller]
     pub fn wait_ready(&self) {
         let since = Instant::now();
@@ -179,7 +179,7 @@ impl Site {
         }
     }
 
-    /// The node, from 1, that leads the routing cluster.
+    /// The number of the node that leads the routing cluster.
     #[track_caller]
     pub fn routes_leader(&self) -> usize {
         eventually("a leader", || {

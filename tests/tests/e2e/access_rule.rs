@@ -80,7 +80,7 @@ fn a_refused_subscription_gets_no_retained_message() {
     for (topic, text) in [("chat/ub/m", "secret"), ("chat/ua/m", "own")] {
         watcher.client().publish(&Publish::new(topic, text, 1).retained());
     }
-    // A retained message is stored after its acknowledgement: wait until somebody gets both.
+    // A retained message may be stored after its acknowledgement, so wait until a new subscriber gets both.
     ciqadamq_tests::eventually("both are retained", || {
         let root = broker.client(&broker_root(&broker), Version::V5, "look");
         retained(root, &["chat/#"]).filter(|topics| topics.len() == 2)
@@ -96,7 +96,7 @@ fn a_refused_subscription_gets_no_retained_message() {
     }
 }
 
-/// The superuser `root`, made at the first call.
+/// The superuser `root`. The first call creates it.
 fn broker_root(broker: &Broker) -> Account {
     let account = Account { username: "root".into(), userid: "root".into(), password: "root-password".into() };
     let body =
@@ -106,7 +106,7 @@ fn broker_root(broker: &Broker) -> Account {
     account
 }
 
-/// The topics of retained messages that a subscription gives at once.
+/// Subscribes, and returns the topics of the retained messages that arrive.
 fn retained(mut client: ciqadamq_tests::Client, filters: &[&str]) -> Option<Vec<String>> {
     client.subscribe(filters);
     client.subscribe(&["end"]);

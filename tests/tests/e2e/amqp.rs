@@ -19,7 +19,7 @@ macro_rules! shared_cases {
     };
 }
 
-/// The same with one test, and one broker, for all the functions.
+/// Like `shared_cases!`, but makes one test that runs all the functions against one broker.
 macro_rules! shared_story {
     ($test:ident: $($case:ident),+ $(,)?) => {
         pub const CASES: &[crate::amqp::Case] = &[$((stringify!($case), $case)),+];

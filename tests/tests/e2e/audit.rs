@@ -46,7 +46,7 @@ fn cause_all(broker: &Broker) {
     let root = broker.superuser("root");
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     broker.rest.change_user("ub-token", &json!({"admin": true}));
-    // Logins, sessions.
+    // Events about logins and sessions.
     broker.connect(&Connect::new(Version::V5, Link::Tcp, "guess").login("ua-token", "guess")).refused();
     broker.connect(&ua.connect(Version::V5, &"x".repeat(60_000))).refused();
     broker.connect(&ub.connect(Version::V5, "evicted").persistent(600)).accepted().0.disconnect();
@@ -57,7 +57,7 @@ fn cause_all(broker: &Broker) {
     drop(many);
     broker.rest.wait_gone("many0");
     let mut kept = broker.client(&ua, Version::V5, "kept");
-    // Access.
+    // Events about the ACL.
     kept.may_subscribe("#");
     kept.publish(&Publish::new("chat/ub/x", "forged", 1));
     // A message and a Will of users who are deleted.
@@ -83,7 +83,7 @@ fn cause_all(broker: &Broker) {
         backend.ping();
         (broker.rest.metric("ciqadamq_auth_laggards_closed_total", &[]) > 0.0).then_some(())
     });
-    // REST.
+    // Events about the REST API.
     let _ended = broker.client(&root, Version::V5, "ended");
     assert_eq!(broker.rest.get("/api/v1/sessions/ended/messages?payloads=true").status, 200);
     assert_eq!(broker.rest.delete("/api/v1/sessions/ended/messages").status, 200);
@@ -162,7 +162,7 @@ fn every_documented_event_occurs_with_its_fields_and_no_other_does() {
             }
         }
     }
-    // No secret in any line, of any level.
+    // No log line of any level may contain a secret.
     let log = broker.log();
     assert!(!log.contains(&broker.rest.token) && !log.contains("argon2id$"), "a secret is in the log");
 }

@@ -86,7 +86,7 @@ fn a_crash_in_the_middle_of_many_creations_loses_none_that_was_acknowledged() {
                     match ciqadamq_tests::request(addr, "POST", path, &headers, Some(body.as_bytes())) {
                         Ok(response) if response.status == 201 => created.lock().unwrap().push(name),
                         Ok(response) => panic!("{} {}", response.status, response.text()),
-                        // The crash.
+                        // The broker has been killed.
                         Err(_) => return,
                     }
                 }

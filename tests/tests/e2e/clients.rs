@@ -10,7 +10,7 @@ use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, programs};
 
 use crate::chat::retention::sample_options;
 
-/// A program whose lines are awaited; killed when dropped.
+/// A child process whose output a test waits for. Dropping the value kills the process.
 struct Running {
     child: Child,
     lines: mpsc::Receiver<String>,
@@ -21,7 +21,7 @@ impl Running {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let (sender, lines) = mpsc::channel();
         let stdout = BufReader::new(child.stdout.take().unwrap());
-        // Ends with the program's output.
+        // The thread ends when the program's output does.
         thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Self { child, lines }
     }
@@ -37,7 +37,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         self.child.kill().ok();
         self.child.wait().ok();
     }
@@ -86,7 +86,8 @@ fn mosquitto_clients_do_the_main_job() {
     assert!(!refused.status.success());
 }
 
-/// A script that takes addresses and accounts from its environment, does the main job and says `done`.
+/// Runs a script that reads addresses and accounts from its environment, exchanges messages between a backend and a
+/// device, and prints `done`.
 #[track_caller]
 fn script_does_the_main_job(mut program: Command, script: &str) {
     let broker = Broker::start_default();

@@ -67,7 +67,8 @@ fn a_user_made_on_one_node_logs_in_on_another_in_the_next_call(cluster: &Cluster
         let answer = cluster[to].connect(&account.connect(Version::V5, &account.userid));
         assert!(answer.is_accepted(), "{account:?} made on node {from} is refused on node {to}: {answer:?}");
     };
-    // From 1 to 3, and every other way, side by side: 150 in all.
+    // Each pair is the node that creates a user and the node that accepts its login. The pairs run concurrently, with
+    // 30 users each.
     let ways = [(1, 3), (3, 1), (2, 3), (1, 2), (3, 2)];
     thread::scope(|scope| {
         for (from, to) in ways {
@@ -387,7 +388,7 @@ fn two_users_who_want_one_client_id_at_the_same_moment_on_two_nodes_never_share_
 fn of_many_logins_with_one_client_id_at_one_moment_one_connection_stays(cluster: &Cluster) {
     let ua = cluster[1].user("ua");
     for round in 0..9 {
-        // All at one node, or some at each.
+        // In two of three rounds, all logins go to one node. In the third, they are spread over all nodes.
         let node = |n: u8| if round % 3 < 2 { 1 + (round / 3) % 3 } else { 1 + n % 3 };
         let client_id = format!("dev{round}");
         let barrier = Barrier::new(6);

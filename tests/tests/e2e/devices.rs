@@ -12,7 +12,7 @@ fn like_mosquitto() -> BrokerOptions {
     BrokerOptions::new().set_all(include_str!("../../../configs/mosquitto.toml"))
 }
 
-/// The same with its lines for `allow_anonymous`. The user `anonymous` must be created.
+/// Like [`like_mosquitto`], with the sample's lines for `allow_anonymous`. The test must create the user `anonymous`.
 fn accepting_everybody() -> BrokerOptions {
     like_mosquitto().set("auth.anonymous_user", "anonymous").set("auth.accept_unknown_names", true)
 }

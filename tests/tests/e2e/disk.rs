@@ -9,7 +9,7 @@ use ciqadamq_tests::{
     Account, Broker, BrokerOptions, Cluster, Connect, Outcome, Version, WAIT, eventually, eventually_within,
 };
 
-/// The broker keeps 64 MiB free, and its log wants some 48.
+/// The size of the small disk. The broker keeps 64 MiB free, and its log needs about 48 MiB.
 const SIZE: &str = "size=160m";
 /// Until a checkpoint, the messages of the purge tests are both in the log and in payload files.
 pub(crate) const SIZE_FOR_PURGE: &str = "size=256m";
@@ -72,7 +72,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: the broker may still run.
+        // Unmount lazily, because the broker may still be running.
         Command::new("umount").arg("-l").arg(&self.0).status().ok();
     }
 }
@@ -143,7 +143,7 @@ fn a_full_disk_refuses_only_messages_that_need_storing_until_space_is_freed() {
     reader.subscribe(&["other"]);
     publisher.publish_ok("other", "goes on", 1);
     reader.expect("other", "goes on");
-    // A persistent client comes and goes, and gives up a subscription.
+    // A persistent client can still connect, unsubscribe and disconnect.
     let other = ua.connect(Version::V311, "other").persistent(600);
     let (mut client, _) = broker.connect(&other).accepted();
     client.subscribe(&["chat/ua/y"]);
@@ -195,7 +195,7 @@ fn removals_are_not_acknowledged_while_the_log_cannot_be_written() {
     eventually("the log is full", || {
         match publisher.publish(&Publish::new("chat/ua/x", &large, 1)) {
             Outcome::Acked(code) => (code == 0x80).then_some(()),
-            // The one whose commit failed is not acknowledged.
+            // The message whose commit failed gets no acknowledgement, so reconnect and publish again.
             _ => {
                 publisher = broker.client(&root, Version::V5, "publisher");
                 None

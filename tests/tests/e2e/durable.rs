@@ -53,7 +53,7 @@ fn an_offline_client_gets_its_queue_once_and_in_order_after_a_restart() {
             publisher.publish_ok("chat/ua/x", &n.to_string(), 1 + n % 2);
             n += 1;
         }
-        // Without subscribing again.
+        // The client gets its messages without subscribing again.
         let (mut phone, connack) = broker.connect(&connect).accepted();
         assert!(connack.session_present);
         for i in 0..n {
@@ -80,7 +80,7 @@ fn unacknowledged_messages_are_resent_with_their_packet_identifiers() {
                 publisher.publish_ok("chat/ua/x", &n.to_string(), 1);
             }
             let sent: Vec<_> = (0..20).map(|_| phone.message()).collect();
-            // The first five, and one out of turn.
+            // Acknowledge the first five messages, and one more out of order.
             for message in sent[..5].iter().chain(&sent[10..11]) {
                 phone.ack(kind::PUBACK, message.packet_id.unwrap());
             }
@@ -142,7 +142,7 @@ pub(crate) fn publish_and_hold(client: &mut Client, version: Version, message: &
     answered(client, kind::PUBREC, id);
 }
 
-/// Ends the exchange.
+/// Sends PUBREL, and waits for PUBCOMP.
 pub(crate) fn release(client: &mut Client, id: u16) {
     client.ack(kind::PUBREL, id);
     answered(client, kind::PUBCOMP, id);
@@ -202,7 +202,7 @@ fn a_pubrel_that_is_sent_again_releases_no_other_message() {
         let (mut phone, _) = broker.connect(&connect).accepted();
         (1..=4).for_each(|id| send(&mut phone, version, id, false));
         release(&mut phone, 1);
-        // Its PUBCOMP, and the last two PUBRECs, are lost on the way, twice.
+        // Twice, act as if the first message's PUBCOMP and the last two PUBRECs had been lost: reconnect, and resend.
         for _ in 0..2 {
             phone.cut();
             broker.rest.wait_offline("phone");
@@ -420,7 +420,7 @@ fn a_will_is_published_once_or_not_at_all() {
     let late = connect(Version::V5, "late", will("after the crash", Some(2)));
     broker.connect(&late).accepted().0.cut();
     broker.rest.wait_offline("late");
-    // Cut by the crash.
+    // The crash ends this connection, which makes its Will due.
     let _online = broker.connect(&connect(Version::V311, "online", will("because of the crash", None))).accepted();
     come_back(&mut broker, End::Killed);
     broker.connect(&back).accepted().0.disconnect();
@@ -507,7 +507,7 @@ fn the_last_acknowledged_retained_message_is_the_one_kept() {
         let message = Publish { retain: true, ..Publish::new(topic, payload, 1) };
         assert!(matches!(publisher.publish(&message), Outcome::Acked(0 | 0x10)));
     };
-    // Bursts of set and clear, many on their way at once.
+    // Set and clear retained messages in bursts, with many in flight at once.
     let mut ids = Vec::new();
     for round in 0..3 {
         for n in 0..100 {
@@ -533,7 +533,7 @@ fn the_last_acknowledged_retained_message_is_the_one_kept() {
         publisher.publish_ok("r/end", "end", 1);
         assert_eq!(reader.until("r/end", "end"), []);
     }
-    // Readable right after its acknowledgement, every time.
+    // A new subscriber always gets a retained message right after its acknowledgement.
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     for n in 0..30 {
         set(&mut publisher, "now", &n.to_string());
@@ -672,7 +672,7 @@ fn qos_2_messages_sent_just_before_a_crash_come_again_with_dup() {
     }
 }
 
-/// MQTT-4.3.3-10
+/// MQTT-4.3.3-10: until PUBREL, a PUBLISH with the same Packet Identifier must not be delivered again.
 #[test]
 fn a_qos_2_message_sent_again_without_dup_is_delivered_once() {
     let broker = Broker::start_default();

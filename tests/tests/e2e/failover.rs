@@ -1,4 +1,4 @@
-//! Nodes die, stop and come back.
+//! Nodes are killed, paused or partitioned, and then return.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -13,7 +13,7 @@ fn follower(cluster: &Cluster, but: u8) -> u8 {
     cluster.ids().find(|n| *n != leader && *n != but).unwrap()
 }
 
-/// Takes one node away while clients connect to the others all the time; none may be refused.
+/// Makes the leader fail while clients keep connecting to the other nodes. No login may be refused.
 fn connects_go_on_without(take_away: fn(&mut Cluster, u8)) {
     let mut cluster = Cluster::start_default();
     let ua = cluster[1].user("ua");
@@ -105,7 +105,7 @@ fn user_changes_missed_by_a_down_node_apply_from_its_first_login() {
         let verdict = |account: &Account| {
             eventually("a verdict", || match cluster[away].connect(&account.connect(Version::V5, &account.userid)) {
                 Answer::Accepted(..) => Some(true),
-                // The node was paused for a moment, or believes so.
+                // Retry on "server unavailable", which a node reports briefly after a real or suspected pause.
                 Answer::Refused(0x88) => None,
                 Answer::Refused(_) | Answer::Closed => Some(false),
             })

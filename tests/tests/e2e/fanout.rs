@@ -63,7 +63,8 @@ fn auto_subscription_survives_in_a_persistent_session_and_is_not_doubled() {
     assert_eq!(phone.until("chat/ua/x", "end"), []);
 }
 
-/// Otherwise it would lose its options at each reconnect, and a 3.1.1 client get all Retained Messages again.
+/// Replacing the subscription would reset its options at each reconnect, and send a 3.1.1 client all Retained Messages
+/// again.
 #[test]
 fn auto_subscription_keeps_the_options_of_the_clients_own_subscription() {
     const NO_LOCAL: u8 = 4;

@@ -206,7 +206,7 @@ fn only_a_client_that_stops_reading_its_socket_is_disconnected() {
     let ua = broker.user("ua");
     let mut idle = broker.client(&ua, Version::V5, "idle");
     let connect = ua.connect(Version::V5, "stalled").persistent(600);
-    // A worker that takes one job at a time may take long for it.
+    // A worker with Receive Maximum 1 may take a long time to acknowledge a job, and must stay connected.
     let mut worker = subscribed(&broker, &ua.connect(Version::V5, "worker").receive_maximum(1));
     let _stalled = subscribed(&broker, &connect);
     backend(&broker).publish_burst(numbered(0..600, 20_000));

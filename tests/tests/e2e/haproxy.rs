@@ -16,12 +16,12 @@ use ciqadamq_tests::{
 };
 use tempfile::TempDir;
 
-/// What `deploy/cluster.toml` has, with the address that a test's HAProxy connects from.
+/// The PROXY settings of `deploy/cluster.toml`, with the address that a test's HAProxy connects from.
 fn behind_haproxy() -> BrokerOptions {
     BrokerOptions::new().set("mqtt.proxy_protocol", true).set("mqtt.proxy_protocol_from", [HAPROXY_SOURCE])
 }
 
-/// Three nodes, on which every client is subscribed from the beginning.
+/// Three nodes with automatic subscriptions, so that every client is subscribed as soon as it connects.
 fn cluster() -> Cluster {
     Cluster::start(3, |_| behind_haproxy().set("fanout.auto_subscribe", true))
 }
@@ -34,7 +34,7 @@ fn front(cluster: &Cluster) -> Front {
     front
 }
 
-/// Waits until HAProxy sees a node so, for both backends.
+/// Waits until HAProxy reports this state for a node, in both the MQTT and the WebSocket backend.
 fn wait_state(front: &Front, node: u8, state: &str) {
     eventually(&format!("node {node} is {state}"), || {
         let stat = front.admin("show stat");
@@ -63,7 +63,7 @@ fn clients_behind_haproxy_are_known_by_their_own_addresses_and_so_are_those_that
         }
     }
     assert!(TcpStream::connect(front.amqp).is_err(), "AMQP is off by default");
-    // Who is not HAProxy cannot claim an address.
+    // Only HAProxy may send a PROXY header, so another client cannot claim an address.
     let connect = ua.connect(Version::V5, "forger");
     let mut forger = Client::open(&connect, broker.tcp).unwrap();
     forger.send(b"PROXY TCP4 203.0.113.9 127.0.0.1 1 1883\r\n");
@@ -71,7 +71,8 @@ fn clients_behind_haproxy_are_known_by_their_own_addresses_and_so_are_those_that
     assert_eq!(forger.expect_closed(), None);
 }
 
-/// A certificate for `localhost` that vouches for itself: as HAProxy wants it, and for who verifies it.
+/// Writes a self-signed certificate for `localhost`. Returns the file with the certificate and its key for HAProxy, and
+/// the file with the certificate alone for clients.
 fn certificate(dir: &TempDir) -> (PathBuf, PathBuf) {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let (pem, ca) = (dir.path().join("server.pem"), dir.path().join("ca.pem"));
@@ -86,7 +87,7 @@ fn haproxy_ends_tls_for_mqtt_and_for_websocket() {
     let (pem, ca) = certificate(&dir);
     let broker = Broker::start(behind_haproxy());
     let front = Front::start([&broker], Some(&pem));
-    // Clients with TLS: another HAProxy makes them of ours.
+    // The test's clients have no TLS, so a second HAProxy adds it for them.
     let [tcp, ws] = free_addresses();
     let verify = format!("ssl verify required verifyhost localhost sni str(localhost) ca-file {}", ca.display());
     let client_side = format!(
@@ -109,19 +110,19 @@ fn haproxy_ends_tls_for_mqtt_and_for_websocket() {
     }
 }
 
-/// A device that is always there: who is cut off comes back at once.
+/// A device that reconnects at once whenever it loses its connection.
 struct Device {
     connects: AtomicU32,
-    /// messages that came
+    /// the number of messages received
     got: AtomicU32,
 }
 
 impl Device {
-    /// Stays until `stop`. From the first message of a connection to its last none may be missing.
+    /// Receives messages until `stop` is set. Within one connection, their numbers must have no gap.
     fn run(&self, account: &Account, client_id: &str, front: SocketAddr, stop: &AtomicBool) {
         while !stop.load(Ordering::Relaxed) {
             let answer = Client::connect(&account.connect(Version::V5, client_id), front);
-            // A node may end between HAProxy's choice and the CONNACK.
+            // A node may stop after HAProxy has chosen it and before it sends CONNACK.
             if !answer.is_accepted() {
                 continue;
             }
@@ -157,7 +158,8 @@ fn a_node_is_taken_out_and_put_back_under_load() {
     let mut cluster = cluster();
     let front = front(&cluster);
     let (ua, root) = (cluster[1].user("ua"), cluster[1].superuser("root"));
-    // Its leader may be away for a moment, which is another story.
+    // Choose a node that does not lead the routing cluster. Stopping the leader would cause an election, which other
+    // tests cover.
     let out = cluster.ids().find(|n| *n != 1 && Some(*n) != cluster.routes_leader(1)).unwrap();
     let devices: Vec<Device> = (0..6).map(|_| Device { connects: 0.into(), got: 0.into() }).collect();
     let (stop, refused, came_in) = (AtomicBool::new(false), AtomicU32::new(0), AtomicU32::new(0));
@@ -177,7 +179,7 @@ fn a_node_is_taken_out_and_put_back_under_load() {
                 thread::sleep(Duration::from_millis(10));
             }
         });
-        // Somebody comes and goes all the time, by TCP and WebSocket.
+        // Guests connect and disconnect all the time, over TCP and WebSocket.
         scope.spawn(|| {
             for i in 0_u32.. {
                 if stop.load(Ordering::Relaxed) {
@@ -214,13 +216,13 @@ fn a_node_is_taken_out_and_put_back_under_load() {
         }
         all_get();
 
-        // Drain: who is there stays, nobody comes.
+        // Drain: the node keeps its clients, and gets no new ones.
         let connects = |cluster: &Cluster| cluster[out].rest.metric("ciqadamq_auth_logins_total", &["ok"]);
         assert_eq!(front.admin(&format!("set server mqtt/node{out} state drain")), "");
         wait_state(&front, out, "DRAIN");
         let stayed = devices_on(&cluster, out);
         assert!(!stayed.is_empty());
-        // What HAProxy had chosen before is through.
+        // After two more guests, any login that HAProxy sent to the node before the drain has finished.
         guests(2);
         let before = connects(&cluster);
         guests(20);
@@ -228,7 +230,7 @@ fn a_node_is_taken_out_and_put_back_under_load() {
         assert_eq!(devices_on(&cluster, out), stayed, "somebody left");
         all_get();
 
-        // Maintenance: the rest is sent away and finds another node.
+        // Maintenance: HAProxy closes the remaining connections, and their devices reconnect to other nodes.
         assert_eq!(front.admin(&format!("set server mqtt/node{out} state maint")), "");
         assert_eq!(front.admin(&format!("shutdown sessions server mqtt/node{out}")), "");
         eventually("nobody is left", || devices_on(&cluster, out).is_empty().then_some(()));
@@ -265,7 +267,7 @@ fn a_node_that_is_killed_costs_its_clients_a_reconnect_and_nobody_is_refused() {
     let there = online_on(&cluster, out);
     assert!(!there.is_empty());
     cluster.kill(out);
-    // HAProxy has not noticed yet: the connection is refused, and another node takes it.
+    // HAProxy may still choose the dead node. That connection is refused, and HAProxy retries on another node.
     for (i, client) in clients.iter_mut().enumerate() {
         if there.contains(&format!("c{i}")) {
             assert_eq!(client.expect_closed(), None);
@@ -282,7 +284,7 @@ fn a_node_that_is_killed_costs_its_clients_a_reconnect_and_nobody_is_refused() {
     });
 }
 
-/// Ends the other threads of a test, whatever becomes of this one.
+/// Stops the other threads of a test on drop, even if the test panics.
 struct StopAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for StopAtEnd<'_> {

@@ -85,7 +85,7 @@ fn a_client_that_is_taken_over_again_and_again_misses_nothing() {
         });
         broker.client(&root, Version::V5, "last").publish_ok("chat/ua/x", "end", 1);
         got.extend(phone.until("chat/ua/x", "end").iter().map(|m| m.text()));
-        // What was not acknowledged comes again; what matters is that nothing is missing.
+        // Unacknowledged messages are redelivered, so duplicates are allowed. No message may be missing.
         let got: HashSet<String> = got.into_iter().collect();
         let missing: Vec<_> = sent.iter().filter(|text| !got.contains(*text)).collect();
         assert!(missing.is_empty(), "{version:?}: of {} sent are missing: {missing:?}", sent.len());
@@ -209,7 +209,7 @@ fn a_connection_left_open_after_disconnect_is_closed() {
     let ua = broker.user("ua");
     for version in Version::COMMON {
         let mut phone = broker.client(&ua, version, "phone");
-        // DISCONNECT, and the socket stays open on this side.
+        // Send DISCONNECT, and leave the client's socket open.
         phone.send(&[0xE0, 0]);
         phone.expect_closed();
     }
@@ -226,7 +226,7 @@ fn what_a_client_sends_behind_its_disconnect_has_no_effect() {
         bytes.extend(subscribe(version, 7, &[("chat/ua/#", 1)]));
         bytes.extend(publish(version, &Publish::new("chatsync", "too late", 1), 8));
         phone.send(&bytes);
-        // Whatever it is told, the connection is closed.
+        // Ignore any responses, and wait until the broker closes the connection.
         while phone.next(WAIT) != Event::Closed {}
         let seen = watcher.seen();
         assert!(!seen.iter().any(|(_, text)| text == "too late"), "{version:?}: {seen:?}");
@@ -304,7 +304,7 @@ fn a_session_whose_connack_could_not_be_written_goes_offline() {
         for connect in [&own, &ua.connect(Version::V311, "clean")] {
             let mut client = Client::open(connect, broker.tcp).unwrap();
             client.send(&connect.encode());
-            // Closed with a reset, while the password is being hashed.
+            // Reset the connection while the broker hashes the password.
             client.stream.reset();
         }
         // Wait for two periodic checks to find these sessions. A login in the meantime would take them over.
@@ -320,7 +320,7 @@ fn a_session_whose_connack_could_not_be_written_goes_offline() {
     assert!(connack.session_present);
     phone.expect("chat/ua/x", "while it is away");
     phone.disconnect();
-    // Nobody inherits anything.
+    // The next user of the client id inherits no subscription.
     broker.rest.delete_user(&ua.username);
     broker.rest.wait_gone("dev1");
     let ub = broker.user("ub");

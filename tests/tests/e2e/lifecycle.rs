@@ -53,7 +53,7 @@ fn a_drain_does_not_wait_for_clients_that_do_not_listen() {
     for _ in 0..50 {
         watcher.client().publish(&Publish::new("chat/ua/x", &large, 0));
     }
-    // It reads nothing, and another connection never says anything at all.
+    // That client reads nothing, and a second connection never sends anything.
     let silent = std::net::TcpStream::connect(broker.tcp).unwrap();
     let exit = broker.sigterm();
     assert_eq!(exit.code, Some(0), "{exit:?}");

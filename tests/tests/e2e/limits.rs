@@ -146,7 +146,7 @@ fn filter_bytes_per_session_are_limited() {
     }
 }
 
-/// The engine walks filters recursively: tens of thousands of levels ended the process.
+/// The engine walks filters recursively, so tens of thousands of levels would overflow its stack.
 #[test]
 fn deep_topics_and_filters_are_refused() {
     let broker = Broker::start_default();
@@ -168,7 +168,7 @@ fn deep_topics_and_filters_are_refused() {
         }
         assert!(other.ping(), "{levels} levels ended the broker");
     }
-    // What is allowed works.
+    // A topic with exactly the allowed number of levels works.
     let deep = format!("chat/ua/{}", vec!["x"; 126].join("/"));
     let mut client = broker.client(&ua, Version::V5, "deep");
     client.subscribe(&[&deep]);
@@ -221,7 +221,7 @@ fn a_fast_publisher_is_throttled_and_loses_nothing() {
         }
         let took = begun.elapsed();
         assert_eq!(got, (1..=COUNT).map(|n| n.to_string()).collect::<Vec<_>>());
-        // Two seconds' worth may come at once.
+        // The limit allows a burst of two seconds' worth of messages.
         let least = Duration::from_secs(((COUNT - 2 * RATE) / RATE).into()).mul_f64(0.9);
         assert!(took >= least, "{COUNT} messages in {took:?}");
         assert!(calm_has_overtaken, "the other client waited for the throttled one");
@@ -244,7 +244,8 @@ fn bytes_count_as_well_as_messages() {
     for _ in 0..8 {
         flooder.publish_ok("chatsync", &"x".repeat(10_000), 1);
     }
-    // 80 KB: two seconds' worth at once, two more in two seconds; the last pause is not waited for.
+    // Of the 80 KB, 40 KB pass as a burst, and the rest takes two seconds. The test does not wait for the half-second
+    // pause after the last message.
     assert!(begun.elapsed() >= Duration::from_millis(1400), "{:?}", begun.elapsed());
 }
 
@@ -261,7 +262,7 @@ fn a_slow_reader_loses_its_own_messages_and_nobody_elses() {
     let begun = Instant::now();
     let payload = "x".repeat(20_000);
     let mut sent = 0;
-    // The slow one never reads.
+    // The slow client never reads.
     while broker.rest.metric("ciqadamq_auth_laggards_closed_total", &[]) == 0.0 {
         assert!(begun.elapsed() < WAIT * 2, "the slow reader is still there, after {sent} messages");
         for _ in 0..100 {
@@ -291,7 +292,7 @@ fn exceeding_receive_maximum_closes_the_connection() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_inflight", 5));
     let ua = broker.user("ua");
     let mut client = broker.client(&ua, Version::V5, "sender");
-    // QoS 2 without PUBREL: none of them ends.
+    // The client sends no PUBREL, so all these QoS 2 exchanges stay open.
     for _ in 0..6 {
         client.send_publish(&Publish::new("chatsync", "x", 2));
     }

@@ -1,8 +1,8 @@
-//! End-to-end tests: the real binary on free ports, one story each.
+//! End-to-end tests. Each runs one scenario against the real binary on free ports.
 //!
 //! | module | |
 //! | --- | --- |
-//! | `main_job`, `clients` | what the broker is for, with our client and with other people's |
+//! | `main_job`, `clients` | messages between a backend and devices, with our client and with third-party ones |
 //! | `access_rule`, `filters`, `names`, `wills`, `refusals` | who may subscribe and publish what |
 //! | `credentials`, `throttling`, `ownership`, `withdrawal`, `changes` | who may connect, and for how long |
 //! | `expiry`, `queue`, `qos`, `fanout`, `websocket` | how messages travel |
@@ -21,22 +21,22 @@
 //! | `official_plugins` | rmqtt's plugins with real clients |
 //! | `compatibility` | the interface and the data directories of the released version |
 //! | `secrets`, `openbao`, `hashicorp_vault` | where tokens and pepper come from |
-//! | `config`, `cli`, `errors`, `lifecycle` | the program |
+//! | `config`, `cli`, `errors`, `lifecycle` | the configuration, the command line, error messages, starts and stops |
 //! | `limits`, `malformed`, `storms`, `retained` | what a client with a valid login may not do to others |
 //! | `audit` | who did what, in the log |
-//! | `manual` | the size of the documentation, and the Mosquitto guide's configuration |
+//! | `manual` | the Mosquitto guide's configuration |
 //! | `cluster`, `failover`, `restarts` | several nodes as one broker, and what happens when some die |
 //! | `replication` | the session log: node loss, quorum, snapshots and migration |
 //! | `faulty_node` | one node with a bad disk, clock or link does no harm; rolling upgrades |
 //! | `moved`, `publisher_moves` | open exchanges and queues of clients that change nodes |
-//! | `nodes` | what they say of each other, and how they are taken out and in |
-//! | `membership` | who has a vote on the routes, and gaps of a minute |
+//! | `nodes` | the status that nodes report about each other, and adding and removing nodes |
+//! | `membership` | the voters of the routing cluster, and outages of a minute |
 //! | `data_directory` | where the stored data is after a change of the configuration |
 //! | `file_permissions` | files and directories of another owner |
 //! | `pipes` | backups and imports through standard input and output |
-//! | `haproxy` | HAProxy in front of them |
+//! | `haproxy` | HAProxy in front of the nodes |
 //! | `kubernetes` | the manifests and the rollout script, with a real control plane |
-//! | `hostile` | what attacks found |
+//! | `hostile` | regression tests for faults that hostile or broken clients exposed |
 #![allow(clippy::unwrap_used)]
 
 mod access_rule;

@@ -1,4 +1,4 @@
-//! What the broker is for: the backend talks to every device of every user, and the devices answer.
+//! The broker's main job: the backend sends to every device of every user, and the devices send to the backend.
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, Client, Connect, Link, Outcome, Version};

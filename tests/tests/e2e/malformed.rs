@@ -1,9 +1,9 @@
-//! Bytes that the standard forbids, over every transport: refused before anybody else sees them.
+//! The broker refuses bytes that the standard forbids, over every transport, and forwards none of them.
 
 use ciqadamq_tests::mqtt::{Answer, Outcome, Properties, Publish, Value, id, packet, publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version};
 
-/// A property that a test gives a text.
+/// The identifier of the Response Topic property.
 const RESPONSE_TOPIC: u8 = 0x08;
 
 fn open(broker: &Broker, account: &ciqadamq_tests::Account, version: Version, link: &Link) -> Client {
@@ -18,17 +18,18 @@ fn u0000_is_refused_wherever_a_string_may_stand() {
     let (ua, root) = (broker.user("ua"), broker.superuser("root"));
     for version in Version::COMMON {
         for link in Link::both() {
-            // Topic Name: malformed, so the connection ends whatever `on_deny` says.
+            // In a Topic Name, U+0000 makes the packet malformed, so the connection ends whatever `on_deny` says.
             for account in [&ua, &root] {
                 let mut client = open(&broker, account, version, &link);
                 client.send_publish(&Publish::new("chatsync\0", "nul", 1));
                 assert_eq!(client.expect_closed(), version.pick(Some(0x81), None), "{link:?}");
             }
-            // Topic Filter: the same (MQTT-1.5.4-2).
+            // In a Topic Filter, U+0000 also ends the connection (MQTT-1.5.4-2).
             let mut client = open(&broker, &ua, version, &link);
             client.send(&ciqadamq_tests::mqtt::subscribe(version, 1, &[("chat/ua/\0", 1), ("chat/ua/x", 1)]));
             assert_eq!(client.expect_closed(), version.pick(Some(0x81), None), "{link:?}");
-            // Client Identifier, also the one that the broker uses itself; User Name; Will Topic.
+            // The login is refused for U+0000 in the Client Identifier (including the broker's own), the User Name or
+            // the Will Topic.
             for client_id in ["dev\0ice", "\0", "\0guard"] {
                 let connect = Connect::new(version, link.clone(), client_id).login(&ua.username, &ua.password);
                 match broker.connect(&connect) {
@@ -83,7 +84,7 @@ fn properties_that_would_cost_a_strict_subscriber_its_connection_are_not_passed_
     let mut client = open(&broker, &ua, Version::V5, &Link::Tcp);
     assert_eq!(client.publish(&bad), Outcome::Acked(0x99));
     assert_eq!(watcher.seen(), []);
-    // Good ones arrive.
+    // Valid properties are forwarded.
     let properties = Properties::new()
         .with(id::USER_PROPERTY, pair("name", "välue"))
         .with(RESPONSE_TOPIC, text("reply/here"))
@@ -97,7 +98,7 @@ fn ill_formed_utf8_ends_the_connection() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
-    // A lone continuation byte, an overlong form, a surrogate, beyond the last character.
+    // A lone continuation byte, an overlong form, a surrogate, and a code point beyond U+10FFFF.
     for bad in [&b"chatsync\x80"[..], b"\xc0\xafchatsync", b"chatsync\xed\xa0\x80", b"chatsync\xf4\x90\x80\x80"] {
         for version in Version::COMMON {
             for link in Link::both() {
@@ -148,7 +149,8 @@ fn a_packet_length_is_checked_before_memory_is_taken() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 2));
     let before = broker.resident_kb();
     for link in Link::both() {
-        // CONNECTs that claim to be a little under 256 MB, and some that claim what is allowed, none of which come.
+        // The fixed headers announce almost 256 MB, an allowed size, and an invalid length. The announced bytes never
+        // arrive.
         let claims =
             [&[0x10, 0xff, 0xff, 0xff, 0x7f][..], &[0x10, 0xff, 0xff, 0x3f], &[0x10, 0xff, 0xff, 0xff, 0xff, 0x7f]];
         let mut clients: Vec<Client> = (0..60)
@@ -196,7 +198,7 @@ fn packets_out_of_place_end_only_their_own_connection() {
     }
 }
 
-/// Only a server may put them in a PUBLISH, and subscribers dispatch messages by them.
+/// Only a server may put Subscription Identifiers in a PUBLISH, and subscribers dispatch messages by them.
 #[test]
 fn a_publisher_cannot_choose_the_subscription_identifiers_of_others() {
     let broker = Broker::start_default();

@@ -118,7 +118,7 @@ fn a_node_that_is_no_member_yet_has_no_vote_on_the_routes() {
         cluster.wait_why(node, "this node is not a member yet; to add it");
         cluster.wait_why(node, "routes: this node will join once it is a member");
     }
-    // The only member goes on alone.
+    // The only member serves alone.
     cluster[1].wait_ready().unwrap();
     wait_voters(&cluster, &[1], &[1]);
     serves(&cluster, 1);

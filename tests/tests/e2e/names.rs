@@ -1,4 +1,4 @@
-//! Names that look like patterns stay names.
+//! Usernames, userids and client ids that look like wildcards or placeholders are taken literally.
 
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, subscribe};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, WAIT};
@@ -56,7 +56,7 @@ fn no_client_id_gives_a_wider_right() {
     let ub = broker.user("ub");
     for client_id in ["#", "+", "chat/ua", "%c", "{userid}", "{clientid}", "../x", "a\u{7f}b"] {
         for version in Version::COMMON {
-            // Refusing such an id altogether would do as well.
+            // The broker may also refuse such a client id, which is equally safe.
             let ciqadamq_tests::mqtt::Answer::Accepted(mut client, _) = broker.connect(&ub.connect(version, client_id))
             else {
                 continue;

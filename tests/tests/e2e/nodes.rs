@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::audit;
 
-/// The nodes as node `n` shows them.
+/// The nodes, as the API of node `n` reports them.
 #[track_caller]
 fn shown(cluster: &Cluster, n: u8) -> Vec<Value> {
     let response = cluster[n].rest.get("/api/v1/cluster");
@@ -20,7 +20,7 @@ fn every_node_shows_all_nodes_and_says_which_one_is_gone() {
     let mut cluster = Cluster::start_default();
     cluster[1].user("ua");
     for n in cluster.ids() {
-        // What is committed reaches the others with the next heartbeat.
+        // Followers learn of a commit only with the next heartbeat.
         let nodes = eventually("all have applied the same", || {
             let nodes = shown(&cluster, n);
             nodes.iter().all(|node| node["users"]["count"] == 1 && node["ready"] == true).then_some(nodes)
@@ -47,7 +47,7 @@ fn every_node_shows_all_nodes_and_says_which_one_is_gone() {
         let nodes = shown(&cluster, n);
         let gone = &nodes[2];
         assert_eq!((&gone["id"], &gone["reachable"], &gone["ready"]), (&json!(3), &json!(false), &Value::Null));
-        // A connection that was open breaks, another one is refused.
+        // The error depends on whether an open connection broke or a new one was refused.
         let error = gone["error"].as_str().unwrap_or_default();
         assert!(error.starts_with("not reachable: ") || error.starts_with("no answer: "), "{gone}");
         assert!(nodes[..2].iter().all(|node| node["reachable"] == true), "{nodes:?}");
@@ -84,7 +84,7 @@ fn removing_and_adding_a_node_is_audited() {
         (response.status != 503).then_some(response)
     });
     assert_eq!(response.status, 204, "{}", response.text());
-    // A node whose disk was lost.
+    // Node 3 returns with an empty disk.
     std::fs::remove_dir_all(cluster[3].dir().join("data")).unwrap();
     cluster[3].spawn();
     let add = json!({"id": 3, "url": format!("http://{}", cluster[3].rest.addr)});
@@ -117,7 +117,7 @@ fn a_node_that_waits_for_its_cluster_shows_the_metrics_of_users_and_nodes() {
     }
 }
 
-/// A packet filter between the nodes, say: the API's port is open, the one for messages is not.
+/// Simulates a firewall that leaves a node's API port open, and blocks its port for forwarded messages.
 #[test]
 fn a_node_that_gets_no_messages_says_so_and_holds_no_publisher_up() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
@@ -145,7 +145,7 @@ fn a_node_that_gets_no_messages_says_so_and_holds_no_publisher_up() {
     for n in 0..20 {
         backend.publish_ok("chat/ua/x", &n.to_string(), 1);
     }
-    // The session log uses the API port.
+    // The persistent session still gets its messages, because the session log uses the API port.
     for n in 0..20 {
         phone.expect("chat/ua/x", &n.to_string());
     }

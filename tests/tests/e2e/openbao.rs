@@ -84,7 +84,7 @@ fn both_kv_engines_namespaces_and_templates_are_read() {
     bao.put("api-token", &token);
     good("", &env);
 
-    // All three in one secret, below a mount of two levels.
+    // All three values are fields of one secret, below a mount path with two levels.
     bao.call("POST", "sys/mounts/team/kv", &json!({"type": "kv", "options": {"version": "2"}}));
     eventually("the engine is ready", || bao.accepts("team/kv/data/x", &json!({"data": {}})).then_some(()));
     let fields = json!({"api-token": token, "pepper": random_token(), "repl-token": random_token()});
@@ -129,7 +129,7 @@ fn only_the_configured_ca_is_trusted() {
     let mut with_ca = env.to_vec();
     with_ca.push(("VAULT_CACERT", &ca));
     let (_, said) = check(dir.path(), "", &with_ca);
-    // It was reached; there is nothing in it yet.
+    // The vault was reached, and has no secret yet.
     assert!(said.lines().next().unwrap().contains("none"), "{said}");
     with_ca[3].1 = "/dev/null";
     let (code, said) = check(dir.path(), "", &with_ca);
@@ -169,7 +169,7 @@ fn a_node_with_an_approle_outlives_its_tokens() {
         .set("secrets.refresh_secs", 3600);
     let broker = Broker::start(options);
     let logins = || broker.log().matches("logged in to the vault").count();
-    // Twice, each with a limit of its own: a token lives for some seconds.
+    // Wait for two more logins. Each wait has its own timeout, because a token lives for several seconds.
     for count in [2, 3] {
         eventually("it logged in again when renewal came to its end", || (logins() >= count).then_some(()));
     }

@@ -70,7 +70,7 @@ fn mosquitto_passwd_files_move_in_with_every_scheme() {
     let usage = programs::mosquitto_passwd().output().unwrap();
     let usage = String::from_utf8_lossy(&[usage.stdout, usage.stderr].concat()).into_owned();
     let mut names = vec!["sha512", "sha512-pbkdf2"];
-    // Mosquitto 2.1 adds it.
+    // Only Mosquitto 2.1 and later have `argon2id`.
     names.extend(usage.contains("argon2id").then_some("argon2id"));
     for scheme in &names {
         execute(&broker, programs::mosquitto_passwd(), &["-H", scheme, "-b", "passwd", scheme, PASSWORD]);

@@ -81,7 +81,7 @@ fn the_same_person_may_take_over_with_another_token() {
     let (mut second, connack) = broker.connect(&new.connect(Version::V5, "dev1").persistent(600)).accepted();
     assert!(connack.session_present);
     second.expect("chat/ua/x", "waiting");
-    // The session is the new token's now: deleting the old one does not end it.
+    // The session now belongs to the new user, so deleting the old user does not end it.
     broker.rest.delete_user("old-token");
     assert!(second.ping());
     broker.rest.delete_user("new-token");
@@ -123,7 +123,7 @@ fn of_two_connections_of_a_client_the_later_one_stays_whichever_is_let_in_last()
             assert!(later.ping(), "{version:?}: kicked by an earlier connection");
             later.disconnect();
             broker.rest.delete_user("slow");
-            // As long as there is a session, it can be taken over as ever.
+            // After the refused login, the client can connect as usual.
             broker.connect(&connect(&quick)).accepted().0.disconnect();
             if persistent {
                 assert_eq!(broker.rest.delete("/api/v1/sessions/phone").status, 204);

@@ -7,7 +7,7 @@ use crate::durable::{publish_and_hold, release};
 
 const TOPIC: &str = "chatsync";
 
-/// Devices on all nodes that keep their sessions, and that all nodes know of.
+/// Connects one persistent subscriber to each node.
 fn readers(cluster: &Cluster, root: &Account) -> Vec<Client> {
     cluster
         .ids()
@@ -20,7 +20,7 @@ fn readers(cluster: &Cluster, root: &Account) -> Vec<Client> {
         .collect()
 }
 
-/// What the readers get of the `phone`'s messages, up to a last one.
+/// Publishes an end marker, and checks that each reader gets exactly the `expected` messages before it.
 #[track_caller]
 fn all_get(cluster: &Cluster, root: &Account, readers: &mut [Client], version: Version, expected: &[&str]) {
     let mut publisher = cluster[1].client(root, Version::V5, "ends");
@@ -53,7 +53,8 @@ pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(clust
         let connect = ua.connect(version, "phone").persistent(600);
         let (mut phone, _) = cluster[1].connect(&connect).accepted();
         (1..4).for_each(|id| publish_and_hold(&mut phone, version, &message(id), id));
-        // To another node while it is online, on to a third one after it has left, and back.
+        // The client moves to node 2 while it is still connected, to node 3 after it has gone offline, and back to node
+        // 1.
         let moved = again(version, &connect, cluster, 2, 1..4);
         drop(phone);
         moved.cut();

@@ -92,7 +92,7 @@ fn a_client_that_is_away_gets_everything_in_order_when_it_is_back() {
     }
 }
 
-/// One publisher, as fast as it can, to readers of each kind.
+/// One client publishes as fast as it can to readers of each kind.
 fn burst(qos: u8, count: u32) {
     let broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -115,7 +115,7 @@ fn burst(qos: u8, count: u32) {
                 }
             });
         }
-        // At most so many are on their way at once, as with any client.
+        // Keep at most 200 messages in flight, because real clients have such a limit too.
         for chunk in (0..count).collect::<Vec<_>>().chunks(200) {
             let ids: Vec<u16> =
                 chunk.iter().map(|i| publisher.send_publish(&Publish::new("chat/ua/x", i.to_string(), qos))).collect();

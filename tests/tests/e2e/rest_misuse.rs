@@ -1,4 +1,4 @@
-//! REST as clients misuse it: never a 500, never a hang, always JSON.
+//! Invalid requests to the REST API. The API must respond promptly, in JSON, and never with 500.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -83,14 +83,14 @@ fn a_body_that_is_too_large_is_not_read() {
     let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
     let response = request(broker.rest.addr, "POST", "/api/v1/users", &headers, Some(&large)).unwrap();
     is_refused(&response, &[413]);
-    // 1 GB announced, hardly anything sent: answered without waiting for it.
+    // The request announces 1 GB and sends one byte. The API must respond without waiting for the rest.
     let head = format!(
         "POST /api/v1/users HTTP/1.1\r\nHost: x\r\nAuthorization: {bearer}\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\n\r\n{{",
         1 << 30
     );
     is_refused(&exchange(broker.rest.addr, &[head.as_bytes()]).unwrap(), &[413]);
-    // Without a length: chunk after chunk.
+    // A chunked body has no announced length, and is refused too.
     let head = format!(
         "POST /api/v1/users HTTP/1.1\r\nHost: x\r\nAuthorization: {bearer}\r\nContent-Type: application/json\r\n\
          Transfer-Encoding: chunked\r\n\r\n"
@@ -158,7 +158,8 @@ fn many_large_bodies_without_a_token_cost_no_memory() {
                 for _ in 0..4 {
                     let Ok(mut socket) = TcpStream::connect(broker.rest.addr) else { continue };
                     let sent = socket.write_all(head.as_bytes());
-                    // It closes as soon as it sees that there is no token.
+                    // Ignore write errors, because the API closes the connection as soon as it sees that there is no
+                    // token.
                     sent.and_then(|()| (0..40).try_for_each(|_| socket.write_all(&chunk))).ok();
                 }
             });

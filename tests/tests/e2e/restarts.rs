@@ -4,9 +4,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ciqadamq_tests::{BrokerOptions, Cluster, WAIT, eventually_within};
 
-/// One of two nodes is removed and dies while the routes still need its vote, so the other restarts. It is asked to end when it has logged `line`.
+/// Forces a node to restart itself, and sends it SIGTERM once it has logged `line`. The restart is due because the
+/// other of the two nodes is removed and dies while the routing cluster still needs its vote.
 fn a_node_that_starts_anew_is_asked_to_end(line: &str) {
-    // As if it had been restarted often: the pause before the next one is ten seconds.
+    // Pretend that the node has just restarted many times, so that it pauses ten seconds before the next restart.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let before = vec![now.to_string(); 8].join(",");
     let mut cluster = Cluster::start(2, |_| BrokerOptions::new().env("CIQADAMQ_RESTARTS", &before));

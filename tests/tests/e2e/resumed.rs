@@ -65,7 +65,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
     break_before_connack(&broker, &connect);
     publisher.publish(5);
     between(&broker, &connect, &mut publisher);
-    // Some come while it logs in.
+    // More messages arrive while the client logs in.
     let phone = begin_login(&broker, &connect);
     publisher.publish(20);
     let (mut phone, connack) = phone.connack().accepted();
@@ -85,7 +85,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
 fn queued_messages_survive_connections_that_break_before_connack() {
     for version in Version::COMMON {
         lost_before_connack(version, |broker, connect, publisher| {
-            // Each takes the session over from the one before.
+            // Each connection takes the session over from the previous one.
             for _ in 0..3 {
                 let client = begin_login(broker, connect);
                 publisher.publish(2);

@@ -12,7 +12,7 @@ fn retain(client: &mut Client, topic: &str, text: &str) -> Outcome {
     client.publish(&Publish::new(topic, text, 1).retained())
 }
 
-/// What a new subscriber to everything gets at once, sorted.
+/// The retained messages that a new subscriber of `#` receives, sorted.
 fn retained(broker: &Broker, root: &Account) -> Vec<(String, String)> {
     let mut late = broker.client(root, Version::V5, "late");
     late.subscribe(&["#"]);
@@ -60,10 +60,10 @@ fn a_deleted_users_retained_messages_go_and_nobody_elses() {
     retain(&mut a, "updates", "a's");
     retain(&mut backend, "news", "root's");
     wait_for(&broker, &root, &[("chatsync", "a's"), ("news", "root's"), ("updates", "a's")]);
-    // The last one to write owns it.
+    // A retained message belongs to the user who published it last.
     retain(&mut b, "updates", "b's");
     wait_for(&broker, &root, &[("chatsync", "a's"), ("news", "root's"), ("updates", "b's")]);
-    // It is known after a restart, too.
+    // The messages and their owners survive a restart.
     drop((a, b, backend));
     broker.restart();
     wait_for(&broker, &root, &[("chatsync", "a's"), ("news", "root's"), ("updates", "b's")]);
@@ -76,7 +76,7 @@ fn a_deleted_users_retained_messages_go_and_nobody_elses() {
     let mut a = broker.client(&broker.user("ua"), Version::V5, "a");
     retain(&mut a, "chatsync", "new");
     wait_for(&broker, &root, &[("chatsync", "new"), ("news", "root's"), ("updates", "b's")]);
-    // What a backend account retained belongs to the application.
+    // A superuser's retained messages belong to the application, so they survive that user's deletion.
     let second = broker.superuser("second");
     broker.rest.delete_user("root");
     let mut backend = broker.client(&second, Version::V5, "root");
@@ -116,7 +116,7 @@ fn the_retain_flag_may_be_for_superusers_only() {
         }
         client.publish_ok("chatsync", "passing", 1);
         watcher.expect("chatsync", "passing");
-        // A Will is a message, too.
+        // The same rule applies to a Will.
         let will = Publish::new("updates", "kept", 1).retained();
         assert_eq!(broker.connect(&ua.connect(version, "will").will(will)).refused(), version.pick(0x87, 5));
         let will = Publish::new("updates", "passing", 1);
@@ -144,7 +144,7 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
     for name in ["x", "y"] {
         retain(&mut backend, &format!("chat/ua/{name}"), "kept");
     }
-    // From a publisher without properties, too.
+    // One message comes from an MQTT 3.1.1 client, which sends no properties.
     let mut old = broker.client(&root, Version::V311, "old");
     retain(&mut old, "chat/ua/z", "kept");
     for version in Version::COMMON {
@@ -174,7 +174,7 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
                         assert_eq!(told, Some(number), "{filter}: {message:?}");
                         names.push(message.topic.replace("chat/ua/", ""));
                     }
-                    // The SUBACK comes before or after them.
+                    // The SUBACK may arrive before or after the retained messages.
                     Err(Event::Packet(_)) => {}
                     Err(other) => panic!("{filter}: {other:?}"),
                 }
@@ -187,7 +187,7 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
             let message = loop {
                 match phone.message_within(WAIT) {
                     Ok(message) => break message,
-                    // The last SUBACK.
+                    // Skip the last SUBACK, which may arrive only now.
                     Err(Event::Packet(_)) => {}
                     Err(other) => panic!("{other:?}"),
                 }
@@ -231,7 +231,7 @@ fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one(
     for (topic, text) in before {
         retain(&mut publisher, topic, text);
     }
-    // And one of a user who is deleted meanwhile.
+    // Add a retained message of a user who is deleted while node 3 is down.
     let gone = cluster[3].user("gone");
     retain(&mut cluster[3].client(&gone, Version::V5, "phone"), "chatsync", "private");
     let with_it =
@@ -285,7 +285,8 @@ pub(crate) fn concurrent_retained_messages_of_two_nodes_converge(cluster: &Clust
             let mut client = cluster[node].client(&root, Version::V5, &format!("backend{node}"));
             thread::spawn(move || {
                 for n in 0..90 {
-                    // Like a Will and the return of its client; the last of each topic is cleared here and there.
+                    // Both nodes write the same topics, as when a Will races with its client's return. Every seventh
+                    // message clears its topic.
                     let text = if n % 7 == u32::from(node) { String::new() } else { format!("{n} of node {node}") };
                     client.publish(&Publish::new(format!("t/{}", n % 30), &text, 1).retained());
                 }
@@ -315,7 +316,7 @@ fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) 
     };
     change_all(&mut publisher, "0");
     for round in 1..=6 {
-        // The third time all are cleared.
+        // Every third round clears all topics.
         let text = if round % 3 == 0 { String::new() } else { round.to_string() };
         let changing = text.clone();
         let changing = thread::spawn(move || {
@@ -324,7 +325,8 @@ fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) 
         });
         late.subscribe(&["presence/#"]);
         let mut last = HashMap::new();
-        // The publisher needs longer than the retained messages do, and what it publishes last comes last.
+        // The publisher changes `presence/0` last, and takes longer than the replay of the retained messages, so that
+        // topic marks the end.
         while last.get("presence/0") != Some(&text) {
             let message = late.message();
             last.insert(message.topic.clone(), message.text());

@@ -1,4 +1,4 @@
-//! Secrets from a vault: rotation, and a vault that does not do what it should.
+//! Secrets from a vault: their rotation, and failures of the vault.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ fn status_at(node: SocketAddr, path: &str, token: &str) -> u16 {
     request(node, "GET", path, &[("Authorization", &format!("Bearer {token}"))], None).unwrap().status
 }
 
-/// What `/ready` says is degraded; empty if nothing is.
+/// The problem with the secrets that `/ready` reports. Empty if there is none.
 pub fn degraded(node: SocketAddr) -> String {
     let response = request(node, "GET", "/ready", &[], None).unwrap();
     assert_eq!(response.status, 200, "clients notice nothing: {}", response.text());
@@ -71,7 +71,7 @@ pub fn rotation_under_load(addrs: &[SocketAddr], old: &str, put: impl Fn(&str)) 
     let new = random_token();
     let rotated = Instant::now();
     put(&new);
-    // Any request with it may be a node's first.
+    // Switch at once, so that any request may be the first with the new token that a node sees.
     load.set_token(&new);
     let mut learned = Vec::new();
     for node in addrs {
@@ -85,7 +85,7 @@ pub fn rotation_under_load(addrs: &[SocketAddr], old: &str, put: impl Fn(&str)) 
         }
     }
     for (node, learned) in addrs.iter().zip(&learned) {
-        // From here on it must not work any more.
+        // The previous token must stop working once the overlap has passed on this node.
         thread::sleep((*learned + OVERLAP).saturating_duration_since(Instant::now()));
         assert_eq!(status(*node, old), 401, "the previous token after the overlap");
     }
@@ -145,7 +145,7 @@ fn rotating(options: &BrokerOptions) -> BrokerOptions {
     options.clone().set("api.token_overlap_secs", OVERLAP.as_secs() as i64).set("secrets.refresh_secs", 1)
 }
 
-/// Three nodes that have nothing but the address of a vault.
+/// Starts three independent brokers whose only source of secrets is the vault.
 pub fn three_nodes(options: &BrokerOptions) -> Vec<Broker> {
     let options = rotating(options);
     let starting: Vec<_> =
@@ -244,7 +244,7 @@ fn moods() -> Vec<(Mood, &'static str)> {
     ]
 }
 
-/// Values that must open nothing, whatever the vault says.
+/// Tokens that the API must refuse, although the failing vault's responses contain them.
 const INTRUDERS: [&str; 4] = ["hunter2hunter2hunter2", "null", "5", "{}"];
 
 #[test]
@@ -409,7 +409,7 @@ fn a_token_rotates_while_a_node_waits_for_its_cluster() {
 fn secrets_in_files_rotate_when_the_file_changes() {
     let dir = tempfile::TempDir::new().unwrap();
     let (old, new) = (random_token(), random_token());
-    // As Kubernetes mounts them: the name leads through a link that is replaced as a whole.
+    // Mount the files as Kubernetes does: each name leads through a symbolic link that is replaced atomically.
     let publish = |version: &str, token: &str| {
         let data = dir.path().join(version);
         fs::create_dir(&data).unwrap();

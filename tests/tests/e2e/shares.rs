@@ -7,7 +7,7 @@ use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Version, W
 
 const JOBS: u32 = 10;
 
-/// A member that takes two messages at a time, and acknowledges none.
+/// Connects a member of the group that acknowledges no message.
 fn idle(broker: &Broker, connect: &Connect) -> Client {
     let (mut worker, _) = broker.connect(connect).accepted();
     worker.auto_ack = false;
@@ -27,7 +27,7 @@ fn publish(device: &mut Client, qos: u8) {
     }
 }
 
-/// Jobs in the order in which they arrive, until there are so many, or none comes any more.
+/// Receives up to `count` jobs, and returns them in their order of arrival. It returns fewer if no more arrive.
 fn in_order(worker: &mut Client, count: usize) -> Vec<u32> {
     let mut jobs = Vec::new();
     while jobs.len() < count
@@ -38,7 +38,7 @@ fn in_order(worker: &mut Client, count: usize) -> Vec<u32> {
     jobs
 }
 
-/// The same, sorted.
+/// Like [`in_order`], but sorted.
 fn jobs(worker: &mut Client, count: usize) -> Vec<u32> {
     let mut jobs = in_order(worker, count);
     jobs.sort_unstable();
@@ -48,7 +48,8 @@ fn jobs(worker: &mut Client, count: usize) -> Vec<u32> {
 #[test]
 fn messages_of_an_ended_member_go_to_another() {
     type End = fn(&Broker, &Connect, Client);
-    // Its connection breaks; its session expires; an operator ends it; its client begins anew, while it is connected and after.
+    // The ways in which a member ends: its connection breaks, its session expires, an operator deletes it, or its
+    // client makes a clean start while connected or while offline.
     let ends: [(&str, u32, End); 5] = [
         ("broke", 0, |_, _, worker| worker.cut()),
         ("expired", 1, |_, _, worker| worker.cut()),
@@ -135,7 +136,7 @@ fn only_the_groups_undelivered_messages_are_redistributed_in_order() {
     }
 }
 
-/// The one that comes back is a member like any other.
+/// A member that reconnects gets redistributed messages like any other.
 #[test]
 fn members_that_die_one_after_the_other_lose_nothing() {
     let broker = Broker::start_default();
@@ -185,7 +186,7 @@ fn nothing_is_lost_while_members_come_and_go() {
     let mut busy = busy(&broker, &root);
     let mut device = broker.client(&ua, Version::V5, "device");
     let connect = root.connect(Version::V5, "idle").receive_maximum(20);
-    // Fewer than a queue takes.
+    // The 750 jobs fit into one queue, so none is dropped.
     let rounds = 0..15;
     for round in rounds.clone() {
         let worker = idle(&broker, &connect);

@@ -18,7 +18,7 @@ use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version, WAIT};
 const LATER_SECS: u32 = 7_200;
 /// Connections that fill a broker side by side.
 const AT_ONCE: usize = 32;
-/// Messages of one connection on their way at once.
+/// The messages that one connection has in flight at once.
 const ON_THE_WAY: usize = 200;
 
 fn share(of: usize) -> usize {
@@ -168,7 +168,7 @@ fn expired_messages_free_memory_and_disk_without_a_reconnect() {
     thread::sleep(limit);
     let expired = Instant::now();
     let (mut memory, mut disk) = (memory_full, disk_full);
-    // The log is kept as long as it is.
+    // The log does not shrink, so the disk usage does not return to its starting value.
     let disk_floor = (disk_before + (disk_full - disk_before) / 3).max(150);
     // The engine's queues keep their allocated capacity, so not all memory is returned.
     while memory > memory_before + (memory_full - memory_before) / 2 || disk > disk_floor {

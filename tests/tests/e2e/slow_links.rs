@@ -13,7 +13,8 @@ const COUNT: usize = 900;
 const PAYLOAD_BYTES: usize = 500;
 /// 128 kbit/s.
 const BYTES_PER_SEC: u32 = 16_000;
-/// The messages that the link carries in five seconds. Unlike the time itself, their number does not grow with the load.
+/// The number of messages that the link carries in five seconds. The tests count messages instead of time, because the
+/// count does not grow on a busy machine.
 const WAIT_MAX: usize = 5 * BYTES_PER_SEC as usize / PAYLOAD_BYTES;
 
 /// Leaves a session offline with a backlog.

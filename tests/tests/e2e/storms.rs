@@ -1,4 +1,4 @@
-//! Many at once: silent sockets, guesses, all clients after a restart, and two users who want one client id.
+//! Floods of clients: silent sockets, password guesses, reconnects after a restart, and races for one client id.
 //!
 //! `cargo xtask test --long storms::` runs the tests that take minutes. `cargo xtask perf-storms` measures the delays.
 
@@ -25,7 +25,7 @@ fn hashing_time(broker: &Broker) -> Duration {
     times.sum()
 }
 
-/// Whether a connection has ended from the broker's side.
+/// Whether the broker has closed the connection.
 fn is_closed(mut socket: &TcpStream) -> bool {
     socket.set_nonblocking(true).unwrap();
     loop {
@@ -72,7 +72,7 @@ fn silent_and_dripping_sockets_are_closed() {
         eventually("all sockets are closed", || {
             let byte = *bytes.next().unwrap();
             for mut socket in &dripping {
-                // It may be closed by now.
+                // The broker may have closed the connection already.
                 let _ = socket.write_all(&[byte]);
             }
             silent.iter().chain(&dripping).all(is_closed).then_some(())
@@ -140,7 +140,7 @@ fn guesses(guessers: usize, guesses_each: usize) {
             let broker = &broker;
             scope.spawn(move || {
                 for n in 0..guesses_each {
-                    // Names that exist and names that do not.
+                    // Alternate between unknown usernames and an existing one.
                     let name = if n % 2 == 0 { format!("nobody{guesser}-{n}") } else { "ua-token".into() };
                     let connect = Connect::new(Version::COMMON[n % 2], Link::Tcp, format!("g{guesser}-{n}"));
                     assert!(!broker.connect(&connect.login(&name, format!("guess{n}"))).is_accepted());
@@ -160,7 +160,7 @@ fn guesses(guessers: usize, guesses_each: usize) {
         }
     });
     if let (Some(before), Some(peak)) = (before, peak) {
-        // One hash of 9 MiB a core, what the queue holds, and sockets.
+        // The margin covers one hash of 9 MiB for each core, the waiting logins, and the sockets.
         assert!(peak < before + 96 * 1024, "{before} KB grew to {peak} KB");
     }
     assert!(broker.rest.metric("ciqadamq_auth_logins_total", &["braked"]) > 0.0);
@@ -168,7 +168,7 @@ fn guesses(guessers: usize, guesses_each: usize) {
 
 /// A client of the storm. It retries with pauses until it is connected.
 enum Coming {
-    /// tries again then
+    /// The client tries again at this time.
     Away(Instant),
     Asked(Box<Client>, Instant),
     In(Box<Client>),
@@ -199,8 +199,8 @@ impl Coming {
     }
 }
 
-/// All clients of a broker that was restarted come back in the same moment, and again and again until they are in: with their
-/// verifiers on the disk, and with every password to be hashed.
+/// After a restart, all clients reconnect at once, and retry until they are accepted. The test runs with a pepper, so
+/// that the verifiers are on disk, and without one, so that every password must be hashed.
 #[test]
 #[ignore = "takes minutes, and wants the machine for itself and 11,000 open files"]
 fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
@@ -208,7 +208,7 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
     const CLIENTS: usize = 10_000;
     const THREADS: usize = 16;
     for pepper in [Some("0123456789abcdef0123456789abcdef"), None] {
-        // They all come from one address here.
+        // Remove the limit per address, because all clients have the same address here.
         let mut options = BrokerOptions::new().minimal().set("limits.unauthenticated_per_address", 0);
         if let Some(pepper) = pepper {
             options = options.set("auth.pepper", pepper);
@@ -225,7 +225,7 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
                 .collect();
             parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
         });
-        // Everybody was here before.
+        // Every user logs in once before the restart.
         thread::scope(|scope| {
             for part in accounts.chunks(USERS.div_ceil(THREADS)) {
                 let broker = &broker;
@@ -248,7 +248,7 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
                             .step_by(THREADS)
                             .map(|n| {
                                 let connect = accounts[n % USERS].connect(Version::COMMON[n % 2], &format!("c{n}"));
-                                // A second, more or less.
+                                // Each client waits between 0.5 and 1.5 s before a retry.
                                 let pause = Duration::from_millis(500 + (n as u64 * 7919) % 1_000);
                                 (connect, pause, Some(Coming::Away(begun)))
                             })
@@ -278,7 +278,7 @@ fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
             pepper.is_some()
         );
         assert_eq!(clients.len(), CLIENTS);
-        // And they stay.
+        // All clients are still connected.
         let left: Vec<_> = clients
             .into_iter()
             .filter_map(|(connect, _, coming)| match coming {

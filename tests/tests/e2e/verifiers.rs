@@ -22,7 +22,7 @@ fn create(node: &Broker, count: usize) -> Vec<Account> {
     (0..count).map(|n| node.user(&format!("u{n}"))).collect()
 }
 
-/// They share one password, so that they can be imported at once.
+/// Creates many users. They share one password, so that they can be imported at once.
 fn create_many(node: &Broker, count: usize) -> Vec<Account> {
     let first = node.user("first");
     let hash = node.rest.get("/internal/users-full").json()["users"][0]["password_hash"].take();

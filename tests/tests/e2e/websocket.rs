@@ -148,7 +148,7 @@ fn traffic_other_than_mqtt_over_websocket_is_refused() {
     let mut answer = Vec::new();
     while plain.stream.fill(&mut answer, end).unwrap() == ciqadamq_tests::mqtt::Fill::Data {}
     assert!(answer.first() != Some(&0x20), "CONNACK to a client that did not upgrade");
-    // Everybody else is fine.
+    // Other clients are unaffected.
     works(&mut broker.connect(&connect).accepted().0);
 }
 

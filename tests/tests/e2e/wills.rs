@@ -34,7 +34,8 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
                                 let expected = version.pick(reason::NOT_AUTHORIZED, reason::V3_NOT_AUTHORIZED);
                                 assert_eq!(code, expected, "{topic} {version:?}");
                             }
-                            // A topic name with a wildcard is a malformed packet before it is anything else.
+                            // A Topic Name with a wildcard makes the packet malformed, so the broker may close without
+                            // asking the ACL.
                             Answer::Closed => assert!(topic.contains(['#', '+']), "{topic} {version:?}"),
                             Answer::Accepted(..) => panic!("{topic} {version:?} {link:?} was let in"),
                         }

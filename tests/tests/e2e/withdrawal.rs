@@ -8,7 +8,7 @@ use ciqadamq_tests::mqtt::{Publish, reason};
 use ciqadamq_tests::{Account, Broker, Client, Connect, Link, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-/// One connection of each kind.
+/// Opens one persistent connection for each protocol version and transport.
 fn everywhere(broker: &Broker, account: &Account) -> Vec<Client> {
     let mut clients = Vec::new();
     for version in Version::COMMON {
@@ -74,7 +74,7 @@ fn an_offline_session_goes_with_its_queue_and_a_new_user_inherits_nothing() {
         watcher.publish("chat/ua/x", "for the old one");
         broker.rest.delete_user(&ua.username);
 
-        // At once, with the same names and the same password.
+        // Create the user again at once, with the same names and the same password.
         let body = json!({"username": ua.username, "userid": "ua", "password": ua.password});
         assert_eq!(broker.rest.post("/api/v1/users", &body).status, 201);
         let (mut phone, connack) = broker.connect(&connect).accepted();
@@ -119,7 +119,7 @@ fn a_disabled_user_is_told_so_and_comes_back_when_enabled() {
     for version in Version::COMMON {
         let code = broker.connect(&ua.connect(version, "phone")).refused();
         assert_eq!(code, version.pick(reason::NOT_AUTHORIZED, reason::V3_NOT_AUTHORIZED));
-        // Whoever does not know the password learns nothing about the account.
+        // A wrong password gets the usual refusal, which does not reveal that the user is disabled.
         let guess = Connect::new(version, Link::Tcp, "phone").login(&ua.username, "guess");
         assert_eq!(broker.connect(&guess).refused(), version.pick(reason::BAD_CREDENTIALS, reason::V3_BAD_CREDENTIALS));
     }

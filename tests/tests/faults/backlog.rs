@@ -10,7 +10,7 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind};
 use ciqadamq_tests::{Client, Cluster, Connect, Random, Version, eventually_within};
 
-/// The messages of half a second then leave the memory.
+/// The backlog publishes this many bytes in about two seconds, so checkpoints soon move its messages to files.
 pub const CHECKPOINT_BYTES: i64 = 512 << 10;
 const MESSAGE_BYTES: usize = 16 << 10;
 const PACE: Duration = Duration::from_millis(60);
@@ -104,7 +104,7 @@ fn connect(connect: &Connect, node: SocketAddr) -> Option<Client> {
     matches!(client.next(RESPONSE_WITHIN), Event::Packet(Packet::Connack { code: 0, .. })).then_some(client)
 }
 
-/// The number, and bytes that follow from it.
+/// A payload: the number, followed by pseudo-random bytes with that number as their seed.
 fn content(number: u64) -> Vec<u8> {
     let mut random = Random::new(number);
     let rest = std::iter::repeat_with(|| random.below(u64::MAX));

@@ -7,7 +7,8 @@ use ciqadamq_tests::{Cluster, DiskError, Host, Random, eventually_within};
 
 use crate::ledger::Ledger;
 
-/// A node reads its files only when the backlog's device comes to it, or when it compacts them.
+/// How long an injected disk error may take to hit a call. A node reads its files only when the backlog's device
+/// connects to it, or when it compacts them.
 const FIRST_ERROR_WITHIN: Duration = Duration::from_secs(90);
 
 /// Injects one random fault, and waits until the cluster has recovered.

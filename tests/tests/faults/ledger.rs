@@ -13,7 +13,7 @@ const UNSURE_BEFORE: Duration = Duration::from_millis(1500);
 const UNSURE_AFTER: Duration = Duration::from_secs(12);
 /// How long after its SUBACK a subscription may be unknown to other nodes; see the known limits.
 const KNOWN: Duration = Duration::from_secs(1);
-/// How long a message may take to a device, an election included.
+/// How long a message may take to reach a device, including an election.
 const DELIVERY: Duration = Duration::from_secs(8);
 
 /// The possible passwords of a user. There are several if a change got no response.
@@ -29,7 +29,7 @@ pub struct Acked {
     pub node: u8,
 }
 
-/// A subscription that was acknowledged, until its connection ended.
+/// The period from a subscription's SUBACK to the end of its connection, and the messages received in it.
 #[derive(Debug, Clone)]
 pub struct Epoch {
     pub device: String,
@@ -41,14 +41,14 @@ pub struct Epoch {
 }
 
 pub struct Ledger {
-    /// By username: the passwords it may have; `None` = it does not exist.
+    /// The possible passwords of each username. `None` stands for a user that does not exist.
     users: Mutex<BTreeMap<String, Possible>>,
     acked: Mutex<Vec<Acked>>,
     epochs: Mutex<Vec<Epoch>>,
     /// The times of each node's faults.
     disturbed: Mutex<Vec<(u8, Instant)>>,
     violations: Mutex<Vec<String>>,
-    /// What was asked for each user, and how it was answered.
+    /// The requests for each user, and their responses.
     history: Mutex<BTreeMap<String, Vec<String>>>,
     began: Instant,
     began_at: SystemTime,
@@ -77,7 +77,7 @@ impl Ledger {
         possible.insert(after.map(str::to_owned));
     }
 
-    /// The change was acknowledged.
+    /// Records an acknowledged change. Only the new state is possible afterwards.
     pub fn became(&self, username: &str, after: Option<&str>) {
         self.users.lock().unwrap().insert(username.into(), BTreeSet::from([after.map(str::to_owned)]));
     }

@@ -1,4 +1,4 @@
-//! A cluster under load while its nodes die, stop, meet disk errors and come back.
+//! A cluster under load while its nodes are killed, paused or given disk errors, and then recover.
 //!
 //! The parts are independent. The [`workload`] records what was acknowledged, the [`faults`] know nothing of it, and
 //! the [`ledger`] checks for violations afterwards. [`Traffic`] checks persistent sessions, with no allowance for faults,
@@ -22,7 +22,7 @@ use backlog::Backlog;
 use ledger::Ledger;
 use workload::Workload;
 
-/// Long enough for a few faults; every test run does it.
+/// The default duration, which every test run uses. It is long enough for a few faults.
 const SHORT_SECS: u64 = 25;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Users that are created, changed and deleted, messages across nodes, devices that come and go.
+//! The load of the fault run. It changes users, sends messages across nodes, and reconnects devices.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 
 use crate::ledger::{Acked, Epoch, Ledger};
 
-/// How long a client waits for an answer before it takes the connection for dead.
+/// How long a client waits for a response before it gives up the connection.
 const ANSWER: Duration = Duration::from_secs(12);
-/// Users that each worker owns.
+/// The number of users that each worker changes.
 const USERS: u64 = 8;
-/// People with devices.
+/// The userids that have devices.
 const PEOPLE: [&str; 2] = ["ua", "ub"];
-/// Client ids that all of them want.
+/// The number of client ids for which those userids compete.
 const CONTESTED: usize = 5;
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Shared {
     }
 }
 
-/// Runs until it is stopped.
+/// The threads that generate the load, until [`Workload::stop`].
 pub struct Workload {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -160,7 +160,7 @@ fn change_users(shared: &Shared, mut random: Random, worker: u64) {
     }
 }
 
-/// The same name from all nodes at once: one winner at most.
+/// Creates the same username on all nodes at once. At most one of the requests may succeed.
 fn contest_names(shared: &Shared, mut random: Random) {
     for round in 0.. {
         if shared.stopped() {
@@ -240,7 +240,7 @@ fn publish(shared: &Shared, mut random: Random, backend: &Account, node: u8) {
     }
 }
 
-/// A device that stays on its node, and connects again when it has to.
+/// Runs a device that stays on one node, and reconnects when it loses its connection.
 fn receive(shared: &Shared, mut random: Random, person: &Account, node: u8) {
     let device = format!("{}-stays-{node}", person.userid);
     while !shared.stopped() {
@@ -283,12 +283,12 @@ fn receive(shared: &Shared, mut random: Random, person: &Account, node: u8) {
     }
 }
 
-/// A device with a session that goes from node to node; and somebody else who wants its client id.
+/// Runs a device whose persistent session moves between nodes, while another user's device competes for its client id.
 fn roam(shared: &Shared, mut random: Random, person: &Account, device: &str) {
     let own = format!("chat/{}/seq", person.userid);
     while !shared.stopped() {
         let node = 1 + random.below(3) as u8;
-        // Both people use the same client id: whoever has it keeps it until its session ends.
+        // Both users have the same client id. The one that gets it first keeps it until its session ends.
         let session = person.connect(Version::V5, device).persistent(1);
         let Some((mut client, _)) = connect(shared, &session, node) else {
             thread::sleep(random.millis(100, 400));

@@ -46,7 +46,7 @@ fn a_user_publishes_only_to_its_topics_through_any_chain() {
     assert_eq!(user.publish(&Message::to("own", "chat.eve.m", "allowed")), Ok(Confirm::Routed));
     victim.expect("chat/eve/m", "allowed");
 
-    // The chain stays, and the right to use it does not.
+    // The exchanges and bindings stay, but the user loses the right to publish through them.
     site.api.set_topics("eve", "", r"^chat\.eve\.");
     closes_channel(user, 403, |user| user.publish(&Message::to("own", "chat.eve.m", "revoked")));
     site.api.ok("DELETE", "users/eve", &Value::Null);

@@ -16,7 +16,7 @@ shared_story![
     a_higher_global_prefetch_reaches_an_existing_consumer,
 ];
 
-/// Returns when the queue knows the consumer's room.
+/// Starts a consumer with this priority. The passive declaration then waits until the queue can deliver to it.
 fn consume(client: &mut Client, queue: &str, tag: &str, priority: i64) {
     let arguments = table([("x-priority", priority.into())]);
     let consume = Fields::new().short(0).short_text(queue).short_text(tag).bits(&[false]).table(&arguments);
@@ -70,7 +70,7 @@ fn a_quorum_queue_counts_deliveries(site: &Site) {
 
 fn strings_need_not_be_utf8(site: &Site) {
     const KEY: &[u8] = b"\x08binary.\xff";
-    /// A header's name, `correlation_id` and `message_id`.
+    /// Encoded properties with invalid UTF-8 in a header's name, in `correlation_id` and in `message_id`.
     const PROPERTIES: &[u8] = b"\x24\x80\0\0\0\x04\x01\xfdt\x01\x02\xff\x01\x01\xfe";
     let mut backend = site.backend();
     let queue = backend.declare_bound(&Queue::exclusive(""), &["binary.*"]);
@@ -110,7 +110,7 @@ fn a_cancel_does_not_overtake_the_channels_messages(site: &Site) {
     }
 }
 
-/// Celery raises it by one for each task that it holds for later.
+/// Celery raises the global prefetch by one for each task that it holds for later.
 fn a_higher_global_prefetch_reaches_an_existing_consumer(site: &Site) {
     let mut worker = site.backend();
     let queue = worker.declare_bound(&Queue::exclusive(""), &[]);

@@ -66,7 +66,7 @@ fn kill_during_dead_lettering_and_a_request(role: Role) {
     let root = cluster[1].superuser("root");
     let nodes = cluster.by_role(role);
     let [mut doomed, mut caller, _] = nodes.map(|node| connect_when_available(addr(node), &root));
-    // A job that is not rejected in time dies of its node's loss.
+    // With a delivery limit of 0, a job that is still unacknowledged when its node dies becomes a dead letter too.
     declare(&mut doomed, Queue::quorum("work").with("x-delivery-limit", 0));
     doomed.declare(&Queue::durable("requests")).unwrap();
 

@@ -91,7 +91,7 @@ impl Backend {
 
 impl Drop for Backend {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         self.0.kill().and_then(|()| self.0.wait()).ok();
     }
 }

@@ -38,7 +38,8 @@ fn heartbeats_keep_a_connection_and_silence_ends_it(site: &Site) {
     let mut without_heartbeats = connect(0);
     let mut silent = connect(1);
     let mut alive = connect(1);
-    // Eight half intervals are more than the three intervals that a connection may be silent.
+    // The broker sends two heartbeats per interval. Eight of them outlast the three intervals for which a connection
+    // may be silent.
     for _ in 0..8 {
         alive.heartbeat().unwrap();
         alive.send(&frame(kind::HEARTBEAT, 0, &[]));

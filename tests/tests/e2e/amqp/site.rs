@@ -45,7 +45,7 @@ impl Site {
         self.connect(&login(ADMIN, client_id))
     }
 
-    /// The same with a persistent session.
+    /// Like [`Self::device`], with a persistent session.
     #[track_caller]
     pub fn persistent_device(&self, client_id: &str) -> Client {
         self.connect(&login(ADMIN, client_id).persistent(600))

@@ -10,7 +10,7 @@ use ciqadamq_tests::{BrokerOptions, Client};
 use super::service::Service;
 use super::{Site, compatible, login, persistent};
 
-/// One check after another would take 15 s.
+/// Resumes a session with 150 subscriptions. Checking them one after another would take 15 s.
 pub fn check_resumption(service: &Service, addr: SocketAddr) {
     let connect = persistent("ann", "phone");
     let filters: Vec<_> = (0..150).map(|number| format!("ann/{number}")).collect();

@@ -50,7 +50,7 @@ pub fn check_login_cache(service: &Service, addr: SocketAddr) {
 fn a_service_may_deny_with_a_status_and_redirect_on_its_own_server() {
     let site = Site::start(BrokerOptions::new().set("auth_http.http_method", "post"));
     check_unusual_responses(&site.service, site.broker.tcp);
-    // The next request would have no fields.
+    // The broker must not follow a 302, because the redirected request would lose the form's fields.
     site.service.respond(|request| (request.path == "user").then(|| Response::With(302, String::new())));
     assert_eq!(site.refusal(&login("ann", "tablet")), 0x88);
     site.service.respond(|_| Some(Response::With(307, String::new())));

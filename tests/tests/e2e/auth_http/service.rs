@@ -17,7 +17,7 @@ pub const PASSWORD: &str = "hunter2 &=é";
 #[derive(Debug, Clone)]
 pub struct Request {
     pub method: String,
-    /// Without the slash.
+    /// The path without its leading slash.
     pub path: String,
     pub fields: BTreeMap<String, String>,
     pub authorization: Option<String>,

@@ -59,7 +59,7 @@ fn every_acknowledged_message_ends_in_a_receipt_or_a_push_event_across_a_lost_no
     cluster.wait_session_voters(&[1, 2, 3]);
     let [leader, second, third] = cluster.by_role(Role::Leader);
     let root = cluster[second].superuser("root");
-    // It is away until the end, so QoS 1 has no reason to repeat an event.
+    // The worker is offline until the end, so QoS 1 never redelivers an event to it.
     let filters = ["$share/push/$events/offline/+", "$share/push/$events/delivered/+"];
     leave_session(&cluster[second], &root, "worker", &filters);
     let mut random = Random::from_env();

@@ -28,7 +28,8 @@ pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
     device.expect("chat/notified/4", "new");
     let mut receipts = Login::from(&account("root")).connect(amqp).unwrap();
     receipts.consume("receipts").unwrap();
-    // The first one was queued, and the second one was awaited.
+    // When the fixture was written, the first receipt was already queued, and the broker still waited for the second
+    // message's acknowledgement.
     for number in [1, 2, 4] {
         let message = receipts.delivery().message;
         assert_eq!(message.key, "$events.delivered.notified");

@@ -9,7 +9,7 @@ use crate::replication::devices::Devices;
 const HOUR_SECS: i32 = 3600;
 const DAY_SECS: i32 = 24 * HOUR_SECS;
 const EXPIRY_SECS: u32 = 600;
-/// More than a test takes, and far less than a step.
+/// This is longer than a test takes, and far shorter than a step of the clock.
 const TOLERANCE_SECS: u32 = 300;
 
 #[test]

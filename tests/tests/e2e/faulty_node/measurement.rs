@@ -19,7 +19,7 @@ use super::site::Site;
 use super::store::{self, Queue};
 
 const WARM_UP: Duration = Duration::from_millis(500);
-/// The rates are those of this period before the fault, and of this period at the end.
+/// The rates are measured over this long before the fault, and over this long at the end of the round.
 const SAMPLE: Duration = Duration::from_secs(2);
 const FAULT: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(50);

@@ -21,7 +21,7 @@ const CHAT_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy)]
 struct Size {
     receivers: usize,
-    /// For each receiver. Twice as many are retained.
+    /// The number of messages for each receiver. The test of retained messages uses twice as many.
     messages: usize,
 }
 

@@ -100,7 +100,7 @@ fn a_paused_node_does_not_report_the_end_of_a_client_that_has_moved_on() {
     cluster.resume(1);
     old.expect_closed();
     eventually("the paused node is back", || cluster[1].is_ready().then_some(()));
-    // Events that wait for the node's lease look again once a second.
+    // An event that waits for the node's lease is retried once a second, so a false one would appear within this time.
     std::thread::sleep(std::time::Duration::from_secs(2));
     let _last = cluster[1].connect_when_available(&ua.connect(Version::V5, "last"));
     assert_all_connected(&collect(&mut backend, 1, 1));

@@ -14,7 +14,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it in an empty directory and waits until it listens. `args` receives a free loopback address.
+    /// Starts a server in an empty directory, and waits until it listens. `args` receives a free loopback address.
     pub fn start(mut command: Command, args: fn(SocketAddr) -> String) -> Self {
         let ([addr], dir) = (free_addresses(), TempDir::new().unwrap());
         let child = command.args(args(addr).split(' ')).current_dir(&dir).stdout(Stdio::null()).spawn().unwrap();

@@ -108,7 +108,8 @@ struct Side {
 }
 
 impl Side {
-    /// Restarts the broker and measures the second half of the connections, because the first reuse freed memory.
+    /// Restarts the broker and measures only the second half of the connections, because the first half reuses freed
+    /// memory.
     fn connect(mut broker: Broker, count: usize) -> Self {
         broker.restart();
         let client = |name: &str, filter: &str| {

@@ -26,7 +26,7 @@ impl Management {
         let basic =
             login.map(|(name, password)| format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))));
         let mut headers: Vec<_> = basic.iter().map(|value| ("Authorization", value.as_str())).collect();
-        // RabbitMQ needs it only here, and some clients send none.
+        // Send a Content-Type only on the paths where RabbitMQ requires one, because some clients omit it.
         let needs_type = ["user-limits", "operator-policies", "definitions"].iter().any(|part| path.contains(part));
         headers.extend(needs_type.then_some(("Content-Type", "application/json")));
         request(self.0, method, path, &headers, Some(body.as_bytes())).unwrap()

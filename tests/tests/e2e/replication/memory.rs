@@ -8,7 +8,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, Version};
 use super::devices::{Devices, PAYLOAD};
 use super::files;
 
-/// Without persistence, rmqtt-retainer keeps these on its own disk.
+/// The payload of the retained messages. Without persistence, rmqtt-retainer keeps them in its own files.
 const RETAINED: &str = "on";
 
 #[test]

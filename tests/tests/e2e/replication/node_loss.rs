@@ -37,7 +37,8 @@ fn sessions_survive_a_paused_node() {
     survives(|cluster, [victim, ..]| cluster.stop(victim), |cluster, [victim, ..]| cluster.resume(victim));
 }
 
-/// The devices return 3 s after `/ready`, when the node's old copy of their sessions would have settled in.
+/// The devices return 3 s after `/ready`. That gives an outdated copy of their sessions on the node time to take
+/// effect.
 #[test]
 fn sessions_survive_a_stopped_node_and_return_to_it() {
     survives(

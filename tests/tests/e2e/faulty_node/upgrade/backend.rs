@@ -74,7 +74,7 @@ impl Backend {
         node.rest.wait_offline("recipient");
     }
 
-    /// Checks that every round has left each of them once, in order.
+    /// Checks that each round has left one push event, one receipt and one dead letter, in order.
     pub fn check(&self, node: &Broker) {
         let numbers: Vec<_> = (0..self.rounds).map(|number| number.to_string()).collect();
         let topics: Vec<_> = numbers.iter().map(|number| json!(format!("chat/recipient/{number}"))).collect();

@@ -10,7 +10,7 @@ use ciqadamq_tests::{Account, BrokerOptions, Client, Cluster, Connect, Version, 
 use super::service::{Record, Script};
 use super::{EGRESS, INGRESS, Kafka, WAIT, queue_session, repeats_in, sample, start_cluster, wait_for_log};
 
-/// Publishers, and partitions.
+/// The number of publishers, and also of partitions.
 const STREAMS: usize = 4;
 const EACH: usize = 25_000;
 /// Each stream sends this many messages at a time, evenly over [`DURATION`].
@@ -79,7 +79,7 @@ fn three_nodes_lose_nothing_and_keep_the_order() {
     assert!(last < warm + GROWTH_MAX_MB, "a node grew from {warm} to {last} MB");
 }
 
-/// The most that a node has, in megabytes.
+/// Prints each node's resident memory, and returns the largest in megabytes.
 fn memory(cluster: &Cluster, when: &str) -> u64 {
     let all: Vec<_> = cluster.nodes().iter().map(|node| node.resident_kb().unwrap_or(0) / 1000).collect();
     println!("memory {when}: {all:?} MB");
@@ -111,7 +111,8 @@ fn steps(began: Instant) -> impl Iterator<Item = usize> {
 fn publish(nodes: &[SocketAddr], root: &Account, id: usize, began: Instant) -> usize {
     let mut nodes = nodes.to_vec();
     nodes.rotate_left(id % 3);
-    // In MQTT 5 a node without a lease can refuse one message and take the next, so the repeat would be out of order.
+    // Use MQTT 3.1.1. In MQTT 5, a node without a lease can refuse one message and accept the next, so the resent one
+    // would be out of order.
     let login = root.connect(Version::V311, &format!("publisher-{id}")).keep_alive(0);
     let (mut client, mut resent) = (connect(&nodes, &login), 0);
     for first in steps(began) {

@@ -74,7 +74,7 @@ impl Kafka {
         self.reader(count)()
     }
 
-    /// The same for another thread.
+    /// Like [`Self::read`], for use on another thread.
     pub fn reader(&self, count: usize) -> impl FnOnce() -> Vec<Record> + Send + use<> {
         let mut client = self.client(&["read", &count.to_string()]);
         let parse = |line: &str| {
@@ -95,7 +95,7 @@ impl Kafka {
         let expected = format!("{partitions} {sum}");
         eventually_within(WAIT, &format!("the offsets are {expected}"), || {
             let is_reached = self.offsets() == expected;
-            // Each question starts a program.
+            // Poll slowly, because each query starts a program.
             std::thread::sleep(std::time::Duration::from_millis(if is_reached { 0 } else { 1000 }));
             is_reached.then_some(())
         });
@@ -147,7 +147,7 @@ impl Script {
 impl Drop for Script {
     fn drop(&mut self) {
         self.input = None;
-        // It may have been waited for already.
+        // The process may have been reaped already.
         self.child.wait().ok();
     }
 }

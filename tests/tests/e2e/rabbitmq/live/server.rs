@@ -132,7 +132,7 @@ impl RabbitMq {
 impl Drop for RabbitMq {
     fn drop(&mut self) {
         for process in self.processes.iter_mut().rev() {
-            // It may have ended already.
+            // The process may have exited already.
             process.kill().and_then(|()| process.wait()).ok();
         }
     }

@@ -125,7 +125,7 @@ fn both_brokers_give_the_same_verdicts_and_deliveries() {
     compare_deliveries(&rabbit, &broker, &mut random);
 
     let questions = (0..USERS * QUESTIONS_PER_USER).map(|serial| Question::new(&users, serial, &mut random));
-    // Apart, so that no message reaches the subscription of another question.
+    // Run the publishes separately, so that no message reaches the subscription of another question.
     let (publishes, others): (Vec<_>, Vec<_>) = questions.partition(|question| question.action == "publish");
     let (mut counts, mut differences) = (BTreeMap::<_, usize>::new(), Vec::new());
     for batch in publishes.chunks(CONCURRENT_QUESTIONS).chain(others.chunks(CONCURRENT_QUESTIONS)) {
