@@ -73,7 +73,7 @@ fn messages_flow_between_a_backend_and_devices_on_every_node() {
 }
 
 #[test]
-fn a_session_moves_with_its_queue_and_stays_its_owners() {
+fn a_session_moves_with_its_queue_and_keeps_its_owner() {
     let site = Site::enter();
     let (user, other, root) = (site.user("ua", false), site.user("ub", false), site.user("backend", true));
     let topic = format!("chat/{}/x", user.userid);
@@ -105,7 +105,7 @@ fn a_session_moves_with_its_queue_and_stays_its_owners() {
 }
 
 #[test]
-fn behind_haproxy_clients_are_known_by_another_address_than_its_own() {
+fn behind_haproxy_clients_keep_their_own_addresses() {
     let site = Site::enter();
     let front = site.front.expect("this test needs HAProxy");
     let user = site.user("ua", false);

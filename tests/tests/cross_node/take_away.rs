@@ -10,7 +10,7 @@ use super::site::Site;
 const DEVICES: usize = 9;
 
 #[test]
-fn a_node_killed_and_back_under_load_costs_its_clients_a_reconnect() {
+fn killing_and_restarting_a_node_under_load_costs_its_clients_only_a_reconnect() {
     let site = Site::enter();
     let leader = site.routes_leader();
     let victim = (2..=site.nodes.len()).find(|node| *node != leader).unwrap();
@@ -18,7 +18,7 @@ fn a_node_killed_and_back_under_load_costs_its_clients_a_reconnect() {
 }
 
 #[test]
-fn the_leader_killed_and_back_under_load_costs_its_clients_a_reconnect() {
+fn killing_and_restarting_the_leader_under_load_costs_its_clients_only_a_reconnect() {
     let site = Site::enter();
     killed_and_back(&site, site.routes_leader());
 }

@@ -107,7 +107,7 @@ fn an_unreachable_node_gives_exit_code_3() {
 }
 
 #[test]
-fn whether_a_node_is_alive_and_ready_can_be_asked_without_a_token_or_an_http_client() {
+fn the_health_command_checks_a_node_without_a_token() {
     let mut broker = Broker::start_default();
     let config = broker.config().display().to_string();
     let ask = |broker: &Broker, args: &[&str]| {

@@ -17,7 +17,7 @@ use crate::replication::devices::Devices;
 #[test]
 fn users_are_the_same_on_every_node() {
     Cluster::start_default().run_cases(&[
-        of_fifty_creations_of_one_name_on_three_nodes_one_wins_and_its_password_works_everywhere,
+        one_of_fifty_concurrent_creations_of_a_username_succeeds_and_its_password_works_on_all_nodes,
         a_deleted_user_is_gone_from_every_node,
         a_user_made_on_one_node_logs_in_on_another_in_the_next_call,
     ]);
@@ -30,7 +30,7 @@ fn messages_reach_every_node() {
         a_message_published_on_another_node_right_after_a_suback_arrives,
         a_shared_subscription_with_members_on_two_nodes_gets_each_message_once,
         a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order,
-        nothing_is_lost_while_an_online_session_moves_to_and_fro,
+        nothing_is_lost_while_an_online_session_moves_between_nodes,
         retained_messages_are_on_every_node,
         plain_grpc_is_refused_on_every_node,
     ]);
@@ -41,7 +41,7 @@ fn stored_messages_are_the_same_on_every_node() {
     Cluster::start_default().run_cases(&[
         crate::moved::a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another,
         crate::publisher_moves::a_qos_2_message_sent_again_on_another_node_is_delivered_once,
-        crate::shares::a_member_on_another_node_inherits_as_well,
+        crate::shares::messages_of_an_ended_member_go_to_a_member_on_another_node,
         crate::retained::concurrent_retained_messages_of_two_nodes_converge,
     ]);
 }
@@ -52,7 +52,7 @@ fn a_client_id_has_one_session_in_the_cluster() {
         sessions_of_all_nodes_are_listed_and_ended_from_any,
         a_client_id_in_use_on_another_node_is_refused_to_other_users,
         two_users_who_want_one_client_id_at_the_same_moment_on_two_nodes_never_share_a_session,
-        of_many_logins_with_one_client_id_at_one_moment_one_connection_stays,
+        concurrent_logins_with_one_client_id_leave_one_connection,
     ]);
 }
 
@@ -77,7 +77,7 @@ fn a_user_made_on_one_node_logs_in_on_another_in_the_next_call(cluster: &Cluster
     });
 }
 
-fn of_fifty_creations_of_one_name_on_three_nodes_one_wins_and_its_password_works_everywhere(cluster: &Cluster) {
+fn one_of_fifty_concurrent_creations_of_a_username_succeeds_and_its_password_works_on_all_nodes(cluster: &Cluster) {
     let barrier = Barrier::new(50);
     let create = |number: usize| {
         let password = format!("password-{number}");
@@ -270,7 +270,7 @@ fn a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order
     }
 }
 
-fn nothing_is_lost_while_an_online_session_moves_to_and_fro(cluster: &Cluster) {
+fn nothing_is_lost_while_an_online_session_moves_between_nodes(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[3].client(&root, Version::V5, "backend");
     let own = ua.connect(Version::V5, "phone").persistent(600);
@@ -385,7 +385,7 @@ fn two_users_who_want_one_client_id_at_the_same_moment_on_two_nodes_never_share_
     assert_eq!(both_in, 0, "one client id had two sessions");
 }
 
-fn of_many_logins_with_one_client_id_at_one_moment_one_connection_stays(cluster: &Cluster) {
+fn concurrent_logins_with_one_client_id_leave_one_connection(cluster: &Cluster) {
     let ua = cluster[1].user("ua");
     for round in 0..9 {
         // In two of three rounds, all logins go to one node. In the third, they are spread over all nodes.

@@ -33,7 +33,7 @@ fn expiry_starts_when_the_delay_ends() {
 }
 
 #[test]
-fn they_keep_their_order_and_arrive_once_when_their_node_and_leader_dies() {
+fn delayed_messages_keep_their_order_and_arrive_once_when_their_node_dies_as_leader() {
     let mut cluster = Cluster::start(3, |_| with_plugin(Traffic::options()));
     let [leader, second, third] = cluster.by_role(Role::Leader);
     let (root, ua) = (cluster[leader].superuser("root"), cluster[leader].user("ua"));
@@ -52,7 +52,7 @@ fn they_keep_their_order_and_arrive_once_when_their_node_and_leader_dies() {
 }
 
 #[test]
-fn they_survive_a_crash_and_a_restore_and_count_against_the_quota() {
+fn delayed_messages_survive_a_crash_and_a_restore_and_count_against_the_quota() {
     let options = || with_plugin(BrokerOptions::new()).set("mqtt.msg_max_msgs", 2);
     let mut broker = Broker::start(options());
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));

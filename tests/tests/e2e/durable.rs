@@ -616,7 +616,7 @@ fn a_full_store_refuses_only_messages_that_need_storing() {
 }
 
 #[test]
-fn without_persistence_nothing_is_written_and_a_restart_begins_anew() {
+fn without_persistence_nothing_is_written_and_a_restart_loses_all_sessions() {
     for (key, value) in [("mqtt.persist_messages", "false"), ("mqtt.durability", "memory")] {
         let options = match value {
             "false" => BrokerOptions::new().set(key, false),

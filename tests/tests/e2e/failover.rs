@@ -67,7 +67,7 @@ fn no_connect_is_refused_when_the_leader_is_killed() {
 }
 
 #[test]
-fn no_connect_is_refused_when_the_leader_is_stopped() {
+fn no_connect_is_refused_when_the_leader_is_paused() {
     connects_go_on_without(|cluster, leader| cluster.stop(leader));
 }
 
@@ -163,7 +163,7 @@ fn two_of_three_killed_and_started_again_serve_without_an_operator() {
 }
 
 #[test]
-fn a_node_that_was_stopped_for_a_while_closes_its_clients_and_serves_them_again() {
+fn a_node_that_was_paused_for_a_while_disconnects_its_clients_and_accepts_them_again() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let victim = follower(&cluster, 0);
@@ -185,7 +185,7 @@ fn a_node_that_was_stopped_for_a_while_closes_its_clients_and_serves_them_again(
 }
 
 #[test]
-fn a_node_that_is_cut_off_lets_nobody_in_and_follows_when_it_is_back() {
+fn a_node_that_is_cut_off_refuses_logins_and_rejoins_after_the_partition() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let cut = cluster.routes_leader(1).unwrap();

@@ -49,7 +49,7 @@ fn known_address(broker: &Broker, client_id: &str) -> String {
 }
 
 #[test]
-fn clients_behind_haproxy_are_known_by_their_own_addresses_and_so_are_those_that_come_directly() {
+fn clients_keep_their_own_addresses_through_haproxy_and_on_direct_connections() {
     let broker = Broker::start(behind_haproxy());
     let front = Front::start([&broker], None);
     let ua = broker.user("ua");
@@ -82,7 +82,7 @@ fn certificate(dir: &TempDir) -> (PathBuf, PathBuf) {
 }
 
 #[test]
-fn haproxy_ends_tls_for_mqtt_and_for_websocket() {
+fn haproxy_terminates_tls_for_mqtt_and_for_websocket() {
     let dir = TempDir::new().unwrap();
     let (pem, ca) = certificate(&dir);
     let broker = Broker::start(behind_haproxy());
@@ -154,7 +154,7 @@ fn online_on(cluster: &Cluster, node: u8) -> Vec<String> {
 }
 
 #[test]
-fn a_node_is_taken_out_and_put_back_under_load() {
+fn a_node_is_drained_restarted_and_enabled_again_under_load() {
     let mut cluster = cluster();
     let front = front(&cluster);
     let (ua, root) = (cluster[1].user("ua"), cluster[1].superuser("root"));

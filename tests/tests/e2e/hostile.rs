@@ -114,7 +114,7 @@ fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
 
 /// Simulates a phone that lost its network: its connection stalls in the middle of a message.
 #[test]
-fn a_client_that_does_not_read_finds_everything_when_it_comes_back() {
+fn a_stalled_client_gets_all_its_messages_after_a_reconnect() {
     const MESSAGES: usize = 400;
     for version in Version::COMMON {
         let broker = keeps_stalled_clients();

@@ -123,7 +123,7 @@ fn the_command_line_keeps_a_queue_and_a_backup_restores_it() {
 }
 
 #[test]
-fn the_option_is_refused_where_it_cannot_keep_its_promise() {
+fn keep_sessions_is_refused_unless_the_sessions_can_be_kept() {
     let broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 1));
     let ann = broker.admin("ann");
     for (mut change, status) in [

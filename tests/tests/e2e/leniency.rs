@@ -31,7 +31,7 @@ fn mqtt_31_may_set_unused_flags() {
 }
 
 #[test]
-fn mqtt_311_may_set_them_only_in_rabbitmq_mode() {
+fn mqtt_311_may_set_unused_flags_only_in_rabbitmq_mode() {
     for is_compatible in [false, true] {
         let broker = Broker::start(BrokerOptions::new().set("rabbitmq.compatible", is_compatible));
         let ua = broker.user("ua");

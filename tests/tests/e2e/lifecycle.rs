@@ -6,7 +6,7 @@ use ciqadamq_tests::mqtt::{Publish, reason};
 use ciqadamq_tests::{Broker, Link, Signal, Version, request};
 
 #[test]
-fn a_drain_tells_clients_closes_and_ends_in_order() {
+fn a_drain_sends_disconnect_closes_the_listener_and_exits_with_0() {
     let mut broker = Broker::start_default();
     let ua = broker.user("ua");
     let mut clients = Vec::new();
@@ -43,7 +43,7 @@ fn sigint_drains_as_well() {
 }
 
 #[test]
-fn a_drain_does_not_wait_for_clients_that_do_not_listen() {
+fn a_drain_does_not_wait_for_clients_that_do_not_read() {
     let mut broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
@@ -86,7 +86,7 @@ fn a_killed_broker_starts_again_on_the_same_ports_while_old_connections_linger()
 }
 
 #[test]
-fn garbage_on_the_ports_bothers_nobody() {
+fn garbage_on_the_ports_does_not_affect_other_clients() {
     use std::io::Write as _;
     let broker = Broker::start_default();
     let ua = broker.user("ua");

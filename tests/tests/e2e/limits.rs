@@ -236,7 +236,7 @@ fn a_fast_publisher_is_throttled_and_loses_nothing() {
 }
 
 #[test]
-fn bytes_count_as_well_as_messages() {
+fn published_bytes_per_second_are_limited() {
     let broker = limited("publish_bytes_per_sec", 20_000);
     let ua = broker.user("ua");
     let mut flooder = broker.client(&ua, Version::V5, "flooder");
@@ -300,7 +300,7 @@ fn exceeding_receive_maximum_closes_the_connection() {
 }
 
 #[test]
-fn a_connection_that_ends_is_told_why() {
+fn the_brokers_disconnect_gives_the_reason_for_closing() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     for link in ciqadamq_tests::Link::both() {
@@ -391,7 +391,7 @@ fn logins_refused_by_the_session_limit_do_not_affect_other_clients() {
 }
 
 #[test]
-fn a_message_larger_than_its_client_takes_is_left_out_and_does_not_come_back() {
+fn a_message_over_the_clients_maximum_packet_size_is_skipped_and_not_resent() {
     let mut broker = Broker::start_default();
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
     let mut connect = ua.connect(Version::V5, "phone").persistent(600);

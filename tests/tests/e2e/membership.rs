@@ -132,7 +132,7 @@ fn a_node_that_is_no_member_yet_has_no_vote_on_the_routes() {
 }
 
 #[test]
-fn a_port_of_a_cluster_that_is_used_already_is_named_and_the_node_ends() {
+fn a_node_exits_and_names_the_cluster_port_that_is_already_in_use() {
     for key in ["grpc_laddr", "raft_laddr"] {
         let mut cluster = Cluster::prepare(2, |_| BrokerOptions::new());
         let config = fs::read_to_string(cluster[1].config()).unwrap();

@@ -10,7 +10,7 @@ fn is_pubrel(event: &Event, id: u16) -> bool {
 }
 
 #[test]
-fn a_session_that_moved_survives_a_crash_of_the_node_it_came_to() {
+fn a_session_that_moved_survives_a_crash_of_its_new_node() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     for version in Version::COMMON {
@@ -122,7 +122,7 @@ pub(crate) fn a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_ano
 }
 
 #[test]
-fn after_a_start_of_all_nodes_a_session_is_found_wherever_its_client_comes_first() {
+fn after_a_restart_of_all_nodes_a_client_resumes_its_session_on_any_of_them() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let names: Vec<_> = (0..20).map(|n| format!("phone{n}")).collect();

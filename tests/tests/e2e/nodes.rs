@@ -119,7 +119,7 @@ fn a_node_that_waits_for_its_cluster_shows_the_metrics_of_users_and_nodes() {
 
 /// Simulates a firewall that leaves a node's API port open, and blocks its port for forwarded messages.
 #[test]
-fn a_node_that_gets_no_messages_says_so_and_holds_no_publisher_up() {
+fn a_node_that_gets_no_forwarded_messages_reports_it_and_blocks_no_publisher() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
     let detour = cluster.detour(3);
     cluster.ids().for_each(|n| cluster[n].spawn());

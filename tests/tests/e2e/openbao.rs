@@ -20,7 +20,7 @@ fn options(bao: &OpenBao) -> BrokerOptions {
 }
 
 #[test]
-fn a_token_from_openbao_rotates_under_load_and_sealing_is_noticed_by_nobody() {
+fn a_token_from_openbao_rotates_under_load_and_sealing_affects_no_client() {
     let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);
@@ -51,7 +51,7 @@ fn a_token_from_openbao_rotates_under_load_and_sealing_is_noticed_by_nobody() {
 }
 
 #[test]
-fn tokens_of_a_cluster_rotate_in_openbao_without_one_wrong_answer() {
+fn tokens_of_a_cluster_rotate_in_openbao_without_a_failed_request() {
     let bao = OpenBao::start();
     let old = random_token();
     bao.put("api-token", &old);

@@ -62,7 +62,7 @@ fn sha256(text: &str) -> String {
 }
 
 #[test]
-fn mosquitto_passwd_files_move_in_with_every_scheme() {
+fn mosquitto_passwd_files_are_imported_with_every_scheme() {
     let broker = start();
     let file = broker.dir().join("passwd");
     fs::write(&file, "converted:päss\n").unwrap();
@@ -95,7 +95,7 @@ fn mosquitto_passwd_files_move_in_with_every_scheme() {
 }
 
 #[test]
-fn mosquitto_ctrl_files_move_in_and_report_what_is_left_out() {
+fn mosquitto_ctrl_files_are_imported_with_a_report_of_what_is_left_out() {
     let broker = start();
     execute(&broker, programs::find("mosquitto_ctrl"), &["dynsec", "init", "dynsec.json", "admin", PASSWORD]);
     let mut file: Value = serde_json::from_slice(&fs::read(broker.dir().join("dynsec.json")).unwrap()).unwrap();
@@ -137,7 +137,7 @@ fn plain_mosquitto_passwords_need_the_option() {
 }
 
 #[test]
-fn every_emqx_scheme_moves_in_from_csv_and_json() {
+fn every_emqx_scheme_is_imported_from_csv_and_json() {
     let broker = start();
     for (number, line) in EMQX_HASHES.lines().enumerate() {
         let [hash, salt, flags] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
@@ -161,7 +161,7 @@ fn every_emqx_scheme_moves_in_from_csv_and_json() {
 }
 
 #[test]
-fn an_export_of_emqx_4_moves_in_without_its_dashboard_users() {
+fn an_export_of_emqx_4_is_imported_without_its_dashboard_users() {
     let broker = start();
     let salted = BASE64_STANDARD.encode(format!("salt{}", sha256(&format!("salt{PASSWORD}"))));
     let file = json!({

@@ -170,7 +170,7 @@ fn connections_are_bounded() {
 }
 
 /// A phone passes to another user, and keeps its client id.
-fn nothing_is_left_for_the_next_one(
+fn assert_the_next_user_inherits_no_messages(
     broker: &Broker,
     watcher: &mut Watcher,
     before: &Connect,
@@ -204,7 +204,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
     }
     for round in 0..20 {
         let version = if round % 2 == 0 { Version::V311 } else { Version::V5 };
-        nothing_is_left_for_the_next_one(
+        assert_the_next_user_inherits_no_messages(
             &broker,
             &mut watcher,
             &ua.connect(version, &format!("retained{round}")),
@@ -224,7 +224,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
         });
         for round in 0..20 {
             let version = if round % 2 == 0 { Version::V311 } else { Version::V5 };
-            nothing_is_left_for_the_next_one(
+            assert_the_next_user_inherits_no_messages(
                 &broker,
                 &mut watcher,
                 &ua.connect(version, &format!("live{round}")),
@@ -237,7 +237,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
 }
 
 #[test]
-fn a_session_that_ends_with_its_connection_is_not_taken_over() {
+fn a_new_connection_does_not_resume_a_clean_session() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

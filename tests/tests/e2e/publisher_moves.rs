@@ -73,7 +73,7 @@ pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(clust
 }
 
 #[test]
-fn a_qos_2_message_sent_again_on_another_node_after_a_crash_reaches_those_whom_it_had_not_reached() {
+fn a_qos_2_message_resent_on_another_node_after_a_crash_reaches_every_subscriber_once() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     for version in Version::COMMON {

@@ -69,7 +69,7 @@ fn unacknowledged_messages_are_sent_again() {
 }
 
 #[test]
-fn a_client_that_is_away_gets_everything_in_order_when_it_is_back() {
+fn an_offline_client_gets_all_messages_in_order_when_it_reconnects() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

@@ -95,7 +95,7 @@ fn in_order(got: &[u32]) {
 }
 
 #[test]
-fn a_client_that_is_back_and_does_not_read_keeps_the_order() {
+fn messages_stay_in_order_for_a_reconnected_client_that_does_not_acknowledge() {
     in_order(&come_back(true, Duration::ZERO));
 }
 
@@ -106,7 +106,7 @@ fn messages_published_during_a_reconnect_follow_the_queued_ones() {
 
 #[test]
 #[ignore = "takes ten seconds: so long the client reads nothing"]
-fn a_client_that_is_back_and_reads_nothing_for_ten_seconds_keeps_the_order() {
+fn messages_stay_in_order_for_a_reconnected_client_that_is_silent_for_ten_seconds() {
     let got = come_back(false, Duration::from_secs(10));
     in_order(&got);
     // The queue of an online session is limited by bytes, not by its length.

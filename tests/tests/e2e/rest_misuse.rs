@@ -102,7 +102,7 @@ fn a_body_that_is_too_large_is_not_read() {
 }
 
 #[test]
-fn without_the_token_nothing_is_read_and_nothing_told() {
+fn requests_without_the_token_are_refused_and_reveal_nothing() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     let bearer = format!("Bearer {}", broker.rest.token);
@@ -173,7 +173,7 @@ fn many_large_bodies_without_a_token_cost_no_memory() {
 }
 
 #[test]
-fn of_many_creations_of_one_name_one_wins_and_its_password_works() {
+fn one_of_many_concurrent_creations_of_a_username_succeeds_and_its_password_works() {
     let broker = Broker::start_default();
     let results: Vec<(u16, String)> = thread::scope(|scope| {
         let handles: Vec<_> = (0..50)

@@ -6,7 +6,7 @@ use ciqadamq_tests::{BrokerOptions, Cluster, WAIT, eventually_within};
 
 /// Forces a node to restart itself, and sends it SIGTERM once it has logged `line`. The restart is due because the
 /// other of the two nodes is removed and dies while the routing cluster still needs its vote.
-fn a_node_that_starts_anew_is_asked_to_end(line: &str) {
+fn assert_sigterm_cancels_the_restart(line: &str) {
     // Pretend that the node has just restarted many times, so that it pauses ten seconds before the next restart.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let before = vec![now.to_string(); 8].join(",");
@@ -23,12 +23,12 @@ fn a_node_that_starts_anew_is_asked_to_end(line: &str) {
 
 #[test]
 fn sigterm_stops_a_node_that_drains_for_a_restart() {
-    a_node_that_starts_anew_is_asked_to_end("the routing cluster requires a restart of this process");
+    assert_sigterm_cancels_the_restart("the routing cluster requires a restart of this process");
 }
 
 #[test]
 fn sigterm_stops_a_node_that_pauses_before_a_restart() {
-    a_node_that_starts_anew_is_asked_to_end("restarting");
+    assert_sigterm_cancels_the_restart("restarting");
 }
 
 #[test]

@@ -295,7 +295,7 @@ fn subscription_changes_right_after_a_reconnect_are_not_undone() {
 }
 
 #[test]
-fn no_local_holds_for_what_a_client_publishes_right_after_it_is_back() {
+fn no_local_applies_to_a_publish_right_after_a_reconnect() {
     const NO_LOCAL: u8 = 0b100;
     let broker = Broker::start_default();
     let connect = broker.superuser("root").connect(Version::V5, "phone").persistent(600);

@@ -49,7 +49,7 @@ fn a_new_subscriber_gets_the_remaining_expiry_of_a_retained_message() {
 }
 
 #[test]
-fn a_deleted_users_retained_messages_go_and_nobody_elses() {
+fn deleting_a_user_removes_only_its_own_retained_messages() {
     let mut broker = Broker::start_default();
     let root = broker.superuser("root");
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
@@ -85,7 +85,7 @@ fn a_deleted_users_retained_messages_go_and_nobody_elses() {
 }
 
 #[test]
-fn a_deleted_users_retained_messages_are_gone_after_a_crash_right_then() {
+fn a_deleted_users_retained_messages_are_removed_despite_an_immediate_crash() {
     let topics: Vec<String> = (0..60).map(|n| format!("notes/{n}")).collect();
     let mut broker = Broker::start(BrokerOptions::new().set("acl.publish_topics", Toml(json!(topics).to_string())));
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -303,7 +303,7 @@ pub(crate) fn concurrent_retained_messages_of_two_nodes_converge(cluster: &Clust
 
 /// A client subscribes to presence topics while they are all set or cleared. Its last message on each must be the
 /// current one.
-fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) {
+fn assert_the_last_message_of_each_topic_is_current(connect: impl Fn(&Account) -> Connect) {
     const TOPICS: usize = 300;
     let broker = Broker::start_default();
     let root = broker.superuser("root");
@@ -342,10 +342,10 @@ fn nothing_old_is_the_last_that_is_heard(connect: impl Fn(&Account) -> Connect) 
 
 #[test]
 fn a_new_subscriber_ends_with_the_current_retained_message() {
-    nothing_old_is_the_last_that_is_heard(|user| user.connect(Version::V5, "late"));
+    assert_the_last_message_of_each_topic_is_current(|user| user.connect(Version::V5, "late"));
 }
 
 #[test]
 fn a_new_persistent_subscriber_ends_with_the_current_retained_message() {
-    nothing_old_is_the_last_that_is_heard(|user| user.connect(Version::V311, "late").persistent(600));
+    assert_the_last_message_of_each_topic_is_current(|user| user.connect(Version::V311, "late").persistent(600));
 }

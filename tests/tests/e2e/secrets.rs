@@ -154,7 +154,7 @@ pub fn three_nodes(options: &BrokerOptions) -> Vec<Broker> {
 }
 
 #[test]
-fn a_token_from_hyperion_vault_rotates_under_load_without_one_wrong_answer() {
+fn a_token_from_hyperion_vault_rotates_under_load_without_a_failed_request() {
     let old = random_token();
     let vault = Hyperion::start(&[(API, &old)]);
     let mut nodes = three_nodes(&options(&vault, &old));
@@ -168,14 +168,14 @@ fn a_token_from_hyperion_vault_rotates_under_load_without_one_wrong_answer() {
 }
 
 #[test]
-fn tokens_of_a_cluster_rotate_in_hyperion_vault_without_one_wrong_answer() {
+fn tokens_of_a_cluster_rotate_in_hyperion_vault_without_a_failed_request() {
     let old = random_token();
     let vault = Hyperion::start(&[(API, &old)]);
     rotation_in_a_cluster(&options(&vault, &old), &old, |name, value| vault.put(name, value));
 }
 
 #[test]
-fn the_replication_token_opens_internal_and_rotates_too() {
+fn the_replication_token_authorizes_the_internal_api_and_rotates_too() {
     let (api, old, new) = (random_token(), random_token(), random_token());
     let vault = Hyperion::start(&[(API, &api), (REPL, &old)]);
     let broker = Broker::start(options(&vault, &api).set("api.token_overlap_secs", 600));
@@ -188,7 +188,7 @@ fn the_replication_token_opens_internal_and_rotates_too() {
 }
 
 #[test]
-fn a_vault_without_a_replication_token_leaves_internal_to_the_management_token() {
+fn the_internal_api_accepts_the_management_token_if_the_vault_has_no_replication_token() {
     let api = random_token();
     let vault = Hyperion::start(&[(API, &api)]);
     let broker = Broker::start(options(&vault, &api));
@@ -248,7 +248,7 @@ fn moods() -> Vec<(Mood, &'static str)> {
 const INTRUDERS: [&str; 4] = ["hunter2hunter2hunter2", "null", "5", "{}"];
 
 #[test]
-fn whatever_a_vault_does_at_run_time_the_last_good_token_stays_and_nothing_else_opens() {
+fn only_the_last_valid_token_is_accepted_while_the_vault_fails() {
     let all = moods();
     let (some, others) = all.split_at(all.len() / 2);
     thread::scope(|scope| {
@@ -310,7 +310,7 @@ fn run_to_end(dir: &Path, vault: &Hyperion, extra: &str, env: &[(&str, &str)]) -
 }
 
 #[test]
-fn without_an_answer_and_without_a_token_the_broker_does_not_start_and_says_why() {
+fn with_a_failing_vault_and_no_configured_token_the_broker_does_not_start_and_says_why() {
     let stories: Vec<_> = moods()
         .into_iter()
         .map(|(mood, _)| {
@@ -348,7 +348,7 @@ fn no_token_is_generated_when_the_vault_has_none() {
 }
 
 #[test]
-fn without_an_answer_the_configured_token_is_used_and_internal_stays_closed_until_the_vault_is_back() {
+fn the_configured_token_is_used_and_the_internal_api_is_closed_until_the_vault_recovers() {
     let (configured, in_vault, repl) = (random_token(), random_token(), random_token());
     let vault = Hyperion::start(&[(API, &in_vault), (REPL, &repl)]);
     vault.set_mood(Mood::says(503, "{}"));

@@ -154,7 +154,7 @@ fn members_that_die_one_after_the_other_lose_nothing() {
     assert_eq!(jobs(&mut busy, JOBS as usize), (0..JOBS).collect::<Vec<_>>());
 }
 
-pub(crate) fn a_member_on_another_node_inherits_as_well(cluster: &Cluster) {
+pub(crate) fn messages_of_an_ended_member_go_to_a_member_on_another_node(cluster: &Cluster) {
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let worker = idle(&cluster[1], &root.connect(Version::V5, "idle").receive_maximum(2));
     publish(&mut cluster[3].client(&ua, Version::V5, "device"), 1);

@@ -18,7 +18,7 @@ fn works(client: &mut Client) {
 }
 
 #[test]
-fn any_path_will_do() {
+fn the_upgrade_is_accepted_on_any_path() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     for path in ["/", "/mqtt", "/any/thing", "/mqtt?token=x&y=1", "/%20/ä"] {

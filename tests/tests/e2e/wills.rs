@@ -123,7 +123,7 @@ fn an_allowed_will_fires_when_the_same_user_takes_the_session_over() {
 
 /// MQTT-3.1.2-8: the previous connection was closed without a DISCONNECT that would discard its Will.
 #[test]
-fn a_will_fires_when_another_connection_goes_on_with_the_session_unless_it_has_a_delay() {
+fn a_will_fires_when_another_connection_resumes_the_session_unless_it_has_a_delay() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

@@ -88,7 +88,7 @@ fn an_offline_session_goes_with_its_queue_and_a_new_user_inherits_nothing() {
 }
 
 #[test]
-fn a_new_password_another_userid_a_lost_flag_and_a_lock_end_all_sessions() {
+fn a_new_password_a_new_userid_a_lost_flag_and_disabling_each_end_all_sessions() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let changes: [(Value, bool); 5] = [
@@ -139,7 +139,7 @@ fn a_changed_password_works_at_once_and_the_old_one_does_not() {
 }
 
 #[test]
-fn a_user_deleted_while_she_publishes_is_stopped() {
+fn a_user_deleted_while_publishing_gets_no_further_message_accepted() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     for version in Version::COMMON {
@@ -168,7 +168,7 @@ fn a_user_deleted_while_she_publishes_is_stopped() {
 }
 
 #[test]
-fn a_user_deleted_while_she_reconnects_gets_in_no_more() {
+fn a_user_deleted_during_reconnects_cannot_log_in_again() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     let stop = AtomicBool::new(false);

@@ -6,7 +6,7 @@ use super::site::{Site, closes_channel};
 
 shared_story![
     consumers_behave_as_in_rabbitmq:
-    the_higher_priority_gets_all_that_it_has_room_for,
+    the_consumer_with_the_higher_priority_gets_messages_up_to_its_prefetch,
     consumers_take_turns_across_connections,
     a_quorum_queue_counts_deliveries,
     strings_need_not_be_utf8,
@@ -30,7 +30,7 @@ fn tags(client: &mut Client, count: usize) -> Vec<String> {
     tags
 }
 
-fn the_higher_priority_gets_all_that_it_has_room_for(site: &Site) {
+fn the_consumer_with_the_higher_priority_gets_messages_up_to_its_prefetch(site: &Site) {
     let [mut both, mut middle, mut publisher] = [(); 3].map(|()| site.backend());
     let queue = publisher.declare_bound(&Queue::durable("ranked"), &[]);
     consume(&mut both, &queue, "low", 0);

@@ -102,7 +102,7 @@ fn unfinished_messages_on_many_channels_have_a_common_limit() {
 }
 
 #[test]
-fn a_client_gets_nowhere_without_a_complete_handshake() {
+fn a_client_can_do_nothing_before_its_handshake_is_complete() {
     let node = Native::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 2));
     let mut silent = Client::open(node.amqp);
 

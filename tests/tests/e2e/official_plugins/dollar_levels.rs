@@ -82,7 +82,7 @@ fn the_rules_in_a_token_apply() {
 }
 
 #[test]
-fn rmqtt_retainer_keeps_them() {
+fn rmqtt_retainer_keeps_topics_with_dollar_levels() {
     let mut broker = start(BrokerOptions::new(), "rmqtt-retainer", "");
     let root = broker.superuser("root");
     broker.client(&root, Version::V5, "lamp").publish_burst([Publish::new("homie/lamp/$state", "ready", 1).retained()]);
@@ -95,7 +95,7 @@ fn rmqtt_retainer_keeps_them() {
 }
 
 #[test]
-fn rmqtt_message_storage_replays_them() {
+fn rmqtt_message_storage_replays_topics_with_dollar_levels() {
     let broker = start(BrokerOptions::new(), "rmqtt-message-storage", "");
     backend(&broker).publish_ok("homie/ua/$state", "ready", 1);
     let ua = broker.user("ua");

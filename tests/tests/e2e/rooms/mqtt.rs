@@ -7,7 +7,7 @@ use super::*;
 use crate::chat::{event, leave_session, resume};
 
 #[test]
-fn each_user_gets_it_once_and_in_order_and_never_sees_the_list() {
+fn each_user_gets_each_message_once_and_in_order_and_never_sees_the_list() {
     let mut broker = Broker::start_default();
     let [ann, bob, root] = [broker.user("ann"), broker.user("bob"), broker.superuser("root")];
     leave_session(&broker, &ann, "phone", &["chat/ann/#"]);
@@ -59,7 +59,7 @@ fn every_qos_reaches_persistent_and_clean_sessions() {
 }
 
 #[test]
-fn from_a_user_the_property_is_an_ordinary_one_and_without_a_list_so_is_the_level() {
+fn a_users_list_property_and_a_placeholder_level_without_a_list_have_no_special_meaning() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let mut device = broker.client(&broker.user("eve"), Version::V5, "eve");
