@@ -1,4 +1,4 @@
-//! Nodes die, stop and come back.
+//! Nodes are killed, paused or partitioned, and then return.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -13,7 +13,7 @@ fn follower(cluster: &Cluster, but: u8) -> u8 {
     cluster.ids().find(|n| *n != leader && *n != but).unwrap()
 }
 
-/// Takes one node away while clients connect to the others all the time; none may be refused.
+/// Makes the leader fail while clients keep connecting to the other nodes. No login may be refused.
 fn connects_go_on_without(take_away: fn(&mut Cluster, u8)) {
     let mut cluster = Cluster::start_default();
     let ua = cluster[1].user("ua");
@@ -67,7 +67,7 @@ fn no_connect_is_refused_when_the_leader_is_killed() {
 }
 
 #[test]
-fn no_connect_is_refused_when_the_leader_is_stopped() {
+fn no_connect_is_refused_when_the_leader_is_paused() {
     connects_go_on_without(|cluster, leader| cluster.stop(leader));
 }
 
@@ -105,7 +105,7 @@ fn user_changes_missed_by_a_down_node_apply_from_its_first_login() {
         let verdict = |account: &Account| {
             eventually("a verdict", || match cluster[away].connect(&account.connect(Version::V5, &account.userid)) {
                 Answer::Accepted(..) => Some(true),
-                // The node was paused for a moment, or believes so.
+                // Retry on "server unavailable", which a node reports briefly after a real or suspected pause.
                 Answer::Refused(0x88) => None,
                 Answer::Refused(_) | Answer::Closed => Some(false),
             })
@@ -163,7 +163,7 @@ fn two_of_three_killed_and_started_again_serve_without_an_operator() {
 }
 
 #[test]
-fn a_node_that_was_stopped_for_a_while_closes_its_clients_and_serves_them_again() {
+fn a_node_that_was_paused_for_a_while_disconnects_its_clients_and_accepts_them_again() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let victim = follower(&cluster, 0);
@@ -185,7 +185,7 @@ fn a_node_that_was_stopped_for_a_while_closes_its_clients_and_serves_them_again(
 }
 
 #[test]
-fn a_node_that_is_cut_off_lets_nobody_in_and_follows_when_it_is_back() {
+fn a_node_that_is_cut_off_refuses_logins_and_rejoins_after_the_partition() {
     let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let cut = cluster.routes_leader(1).unwrap();

@@ -118,7 +118,7 @@ fn a_node_that_is_no_member_yet_has_no_vote_on_the_routes() {
         cluster.wait_why(node, "this node is not a member yet; to add it");
         cluster.wait_why(node, "routes: this node will join once it is a member");
     }
-    // The only member goes on alone.
+    // The only member serves alone.
     cluster[1].wait_ready().unwrap();
     wait_voters(&cluster, &[1], &[1]);
     serves(&cluster, 1);
@@ -132,7 +132,7 @@ fn a_node_that_is_no_member_yet_has_no_vote_on_the_routes() {
 }
 
 #[test]
-fn a_port_of_a_cluster_that_is_used_already_is_named_and_the_node_ends() {
+fn a_node_exits_and_names_the_cluster_port_that_is_already_in_use() {
     for key in ["grpc_laddr", "raft_laddr"] {
         let mut cluster = Cluster::prepare(2, |_| BrokerOptions::new());
         let config = fs::read_to_string(cluster[1].config()).unwrap();

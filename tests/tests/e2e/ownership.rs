@@ -81,7 +81,7 @@ fn the_same_person_may_take_over_with_another_token() {
     let (mut second, connack) = broker.connect(&new.connect(Version::V5, "dev1").persistent(600)).accepted();
     assert!(connack.session_present);
     second.expect("chat/ua/x", "waiting");
-    // The session is the new token's now: deleting the old one does not end it.
+    // The session now belongs to the new user, so deleting the old user does not end it.
     broker.rest.delete_user("old-token");
     assert!(second.ping());
     broker.rest.delete_user("new-token");
@@ -123,7 +123,7 @@ fn of_two_connections_of_a_client_the_later_one_stays_whichever_is_let_in_last()
             assert!(later.ping(), "{version:?}: kicked by an earlier connection");
             later.disconnect();
             broker.rest.delete_user("slow");
-            // As long as there is a session, it can be taken over as ever.
+            // After the refused login, the client can connect as usual.
             broker.connect(&connect(&quick)).accepted().0.disconnect();
             if persistent {
                 assert_eq!(broker.rest.delete("/api/v1/sessions/phone").status, 204);
@@ -170,7 +170,7 @@ fn connections_are_bounded() {
 }
 
 /// A phone passes to another user, and keeps its client id.
-fn nothing_is_left_for_the_next_one(
+fn assert_the_next_user_inherits_no_messages(
     broker: &Broker,
     watcher: &mut Watcher,
     before: &Connect,
@@ -204,7 +204,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
     }
     for round in 0..20 {
         let version = if round % 2 == 0 { Version::V311 } else { Version::V5 };
-        nothing_is_left_for_the_next_one(
+        assert_the_next_user_inherits_no_messages(
             &broker,
             &mut watcher,
             &ua.connect(version, &format!("retained{round}")),
@@ -224,7 +224,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
         });
         for round in 0..20 {
             let version = if round % 2 == 0 { Version::V311 } else { Version::V5 };
-            nothing_is_left_for_the_next_one(
+            assert_the_next_user_inherits_no_messages(
                 &broker,
                 &mut watcher,
                 &ua.connect(version, &format!("live{round}")),
@@ -237,7 +237,7 @@ fn the_next_user_of_a_client_id_gets_no_messages_of_the_previous_one() {
 }
 
 #[test]
-fn a_session_that_ends_with_its_connection_is_not_taken_over() {
+fn a_new_connection_does_not_resume_a_clean_session() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

@@ -65,7 +65,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
     break_before_connack(&broker, &connect);
     publisher.publish(5);
     between(&broker, &connect, &mut publisher);
-    // Some come while it logs in.
+    // More messages arrive while the client logs in.
     let phone = begin_login(&broker, &connect);
     publisher.publish(20);
     let (mut phone, connack) = phone.connack().accepted();
@@ -85,7 +85,7 @@ fn lost_before_connack(version: Version, between: impl FnOnce(&Broker, &Connect,
 fn queued_messages_survive_connections_that_break_before_connack() {
     for version in Version::COMMON {
         lost_before_connack(version, |broker, connect, publisher| {
-            // Each takes the session over from the one before.
+            // Each connection takes the session over from the previous one.
             for _ in 0..3 {
                 let client = begin_login(broker, connect);
                 publisher.publish(2);
@@ -295,7 +295,7 @@ fn subscription_changes_right_after_a_reconnect_are_not_undone() {
 }
 
 #[test]
-fn no_local_holds_for_what_a_client_publishes_right_after_it_is_back() {
+fn no_local_applies_to_a_publish_right_after_a_reconnect() {
     const NO_LOCAL: u8 = 0b100;
     let broker = Broker::start_default();
     let connect = broker.superuser("root").connect(Version::V5, "phone").persistent(600);

@@ -18,7 +18,7 @@ fn works(client: &mut Client) {
 }
 
 #[test]
-fn any_path_will_do() {
+fn the_upgrade_is_accepted_on_any_path() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     for path in ["/", "/mqtt", "/any/thing", "/mqtt?token=x&y=1", "/%20/ä"] {
@@ -148,7 +148,7 @@ fn traffic_other_than_mqtt_over_websocket_is_refused() {
     let mut answer = Vec::new();
     while plain.stream.fill(&mut answer, end).unwrap() == ciqadamq_tests::mqtt::Fill::Data {}
     assert!(answer.first() != Some(&0x20), "CONNACK to a client that did not upgrade");
-    // Everybody else is fine.
+    // Other clients are unaffected.
     works(&mut broker.connect(&connect).accepted().0);
 }
 

@@ -34,7 +34,8 @@ fn a_will_on_a_topic_that_may_not_be_published_refuses_the_connect() {
                                 let expected = version.pick(reason::NOT_AUTHORIZED, reason::V3_NOT_AUTHORIZED);
                                 assert_eq!(code, expected, "{topic} {version:?}");
                             }
-                            // A topic name with a wildcard is a malformed packet before it is anything else.
+                            // A Topic Name with a wildcard makes the packet malformed, so the broker may close without
+                            // asking the ACL.
                             Answer::Closed => assert!(topic.contains(['#', '+']), "{topic} {version:?}"),
                             Answer::Accepted(..) => panic!("{topic} {version:?} {link:?} was let in"),
                         }
@@ -122,7 +123,7 @@ fn an_allowed_will_fires_when_the_same_user_takes_the_session_over() {
 
 /// MQTT-3.1.2-8: the previous connection was closed without a DISCONNECT that would discard its Will.
 #[test]
-fn a_will_fires_when_another_connection_goes_on_with_the_session_unless_it_has_a_delay() {
+fn a_will_fires_when_another_connection_resumes_the_session_unless_it_has_a_delay() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let ua = broker.user("ua");
