@@ -67,6 +67,8 @@ const REPEATED: &[(&str, &str)] = &[
     ("openraft::replication", "openraft::replication::ReplicationCore"),
     ("openraft::engine::handler::replication_handler", "update progress error"),
     ("openraft::engine::handler::replication_handler", "heartbeat error"),
+    // Clients that connect to an IP address cause this at every handshake, which succeeds.
+    ("rustls::msgs::handshake", "ignoring IP address presented as hostname"),
 ];
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();

@@ -1,5 +1,6 @@
 //! Certificate, key and client CA from PEM files, with errors that say what to do.
 
+mod causes;
 pub(crate) mod hello;
 #[cfg(feature = "openssl")]
 mod legacy_clients;
@@ -21,6 +22,8 @@ use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{self, InconsistentKeys, RootCertStore, ServerConfig};
+
+pub(crate) use self::causes::explain;
 
 /// PEM files are a few kilobytes; a CA bundle a few hundred. More is a wrong path.
 const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -123,23 +126,6 @@ pub fn tls_config(cert: &Path, key: &Path, client_ca: Option<&Path>) -> Result<A
         other => invalid("key", key, other),
     })?;
     Ok(Arc::new(config))
-}
-
-/// Describes a TLS error, with the remedy for an X.509 v1 certificate.
-pub(crate) fn explain(error: &dyn std::error::Error) -> String {
-    let text = error.to_string();
-    // rustls has no variant for this case and does not export the type that it wraps.
-    if text.contains("UnsupportedCertVersion") {
-        return "X.509 v1 certificates are not supported; reissue it as v3 with a subjectAltName extension \
-                (`openssl x509 -req` needs `-extfile` for that)"
-            .into();
-    }
-    if text.contains("CaUsedAsEndEntity") {
-        return "the peer's certificate is a CA certificate; list it in the CA file, or reissue it with \
-                `-addext basicConstraints=CA:FALSE`"
-            .into();
-    }
-    text
 }
 
 fn unsupported_key(key: &PrivateKeyDer<'_>) -> String {

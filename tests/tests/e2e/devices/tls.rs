@@ -242,6 +242,24 @@ fn a_v1_or_a_listed_client_certificate_is_accepted_and_a_refusal_is_explained() 
 }
 
 #[test]
+fn the_log_says_what_an_outdated_or_a_plain_client_needs() {
+    let dir = issue(P256);
+    let (broker, site, _) = start_ours(dir.path(), BrokerOptions::new());
+    logged(&broker, "it needs ECDHE", || drop(site.exchange(site.tls, "-tls1_2 -cipher AES128-SHA", &[], 1)));
+    let old_version = "-tls1_1 -cipher DEFAULT@SECLEVEL=0";
+    logged(&broker, "it needs TLS 1.2", || drop(site.exchange(site.tls, old_version, &[], 1)));
+    logged(&broker, "does not speak TLS", || {
+        let mut plain = TcpStream::connect(site.tls).unwrap();
+        plain.write_all(&site.login.encode()).unwrap();
+        plain.read_to_end(&mut Vec::new()).ok();
+    });
+
+    // Many clients send an IP address as the server name, which the standard forbids and which does no harm.
+    site.exchange(site.tls, "-servername 127.0.0.1", &site.login.encode(), 1);
+    assert!(!broker.log().contains("Illegal SNI"));
+}
+
+#[test]
 fn mosquitto_accepts_a_v1_or_a_listed_client_certificate() {
     let dir = issue_for_clients();
     let settings = format!("require_certificate true\ncafile {}/clients\n", dir.path().display());
