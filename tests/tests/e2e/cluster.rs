@@ -494,7 +494,7 @@ fn the_session_limit_applies_on_each_node_and_never_blocks_a_failover() {
 }
 
 #[test]
-fn a_session_leaves_behind_what_the_node_it_comes_to_forbids() {
+fn a_moved_session_loses_what_its_new_node_forbids() {
     let lax = |node| if node == 2 { Toml::from(["fanout", "news"]) } else { Toml::from(["fanout"]) };
     let cluster = Cluster::start(3, |node| BrokerOptions::new().set("acl.fanout_prefixes", lax(node)));
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));

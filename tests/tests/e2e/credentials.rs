@@ -10,7 +10,7 @@ fn field(text: Option<&str>) -> Option<Vec<u8>> {
 
 /// Checks that every combination of missing or empty credentials is refused.
 #[track_caller]
-fn nobody_gets_in(broker: &Broker, user: &str) {
+fn every_login_is_refused(broker: &Broker, user: &str) {
     for version in [Version::V31, Version::V311, Version::V5] {
         for link in Link::both() {
             for (username, password) in [
@@ -44,9 +44,9 @@ fn nobody_gets_in(broker: &Broker, user: &str) {
 }
 
 #[test]
-fn a_store_without_users_lets_nobody_in() {
+fn a_store_without_users_refuses_every_login() {
     let broker = Broker::start_default();
-    nobody_gets_in(&broker, "nobody");
+    every_login_is_refused(&broker, "nobody");
     assert_eq!(broker.rest.get("/ready").status, 200);
 }
 
@@ -54,7 +54,7 @@ fn a_store_without_users_lets_nobody_in() {
 fn empty_and_missing_credentials_are_refused() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
-    nobody_gets_in(&broker, &ua.username);
+    every_login_is_refused(&broker, &ua.username);
     broker.client(&ua, Version::V311, "good").disconnect();
 }
 
@@ -97,7 +97,7 @@ fn rest_takes_no_empty_password() {
 }
 
 #[test]
-fn guessing_is_braked_and_locks_out_nobody_who_was_in_lately() {
+fn guessing_is_throttled_and_locks_out_no_recent_user() {
     let options = BrokerOptions::new().set("auth.brake_failures_per_user", 5).set("auth.brake_window_secs", 3);
     let broker = Broker::start(options);
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));

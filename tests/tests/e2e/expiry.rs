@@ -136,7 +136,7 @@ fn a_session_expires_after_its_expiry_interval() {
 }
 
 #[test]
-fn a_session_that_ends_with_its_connection_does_so_whatever_its_disconnect_says() {
+fn a_clean_session_ends_whatever_its_disconnect_says() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
     let goodbye = |connect: &Connect, secs: u32| {

@@ -133,7 +133,7 @@ fn a_stalled_client_gets_all_its_messages_after_a_reconnect() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_ended_as_soon_as_any() {
+fn a_client_that_does_not_read_is_closed_as_quickly_as_others() {
     for version in Version::COMMON {
         let broker = keeps_stalled_clients();
         let ua = broker.user("ua");
@@ -216,7 +216,7 @@ fn a_connection_left_open_after_disconnect_is_closed() {
 }
 
 #[test]
-fn what_a_client_sends_behind_its_disconnect_has_no_effect() {
+fn packets_after_a_disconnect_have_no_effect() {
     let broker = Broker::start(BrokerOptions::new().set("acl.on_deny", "drop"));
     let mut watcher = broker.watch();
     let ua = broker.user("ua");

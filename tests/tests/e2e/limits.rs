@@ -335,7 +335,7 @@ fn the_brokers_disconnect_gives_the_reason_for_closing() {
 }
 
 #[test]
-fn a_user_leaves_so_many_retained_messages() {
+fn the_retained_messages_of_a_user_are_limited() {
     let options = BrokerOptions::new()
         .set("limits.retained_per_user", 2)
         .set("acl.on_deny", "drop")

@@ -12,7 +12,7 @@ fn open(broker: &Broker, account: &ciqadamq_tests::Account, version: Version, li
 }
 
 #[test]
-fn u0000_is_refused_wherever_a_string_may_stand() {
+fn u0000_is_refused_in_every_string() {
     let broker = Broker::start(BrokerOptions::new().set("acl.on_deny", "drop"));
     let mut watcher = broker.watch();
     let (ua, root) = (broker.user("ua"), broker.superuser("root"));

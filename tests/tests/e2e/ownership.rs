@@ -6,7 +6,7 @@ use ciqadamq_tests::mqtt::{Answer, Publish, reason};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Connect, Link, Version, Watcher, eventually};
 
 #[test]
-fn an_offline_session_is_nobody_elses_and_keeps_its_messages() {
+fn another_user_cannot_take_an_offline_session_or_its_messages() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
@@ -90,7 +90,7 @@ fn the_same_person_may_take_over_with_another_token() {
 
 /// During a login storm, a client gives up and reconnects. Its first CONNECT may finish authentication last.
 #[test]
-fn of_two_connections_of_a_client_the_later_one_stays_whichever_is_let_in_last() {
+fn the_later_of_two_connections_stays_whichever_login_ends_last() {
     let options = BrokerOptions::new().set("auth.argon2.m_cost", 131_072).set("auth.argon2.t_cost", 4);
     let broker = Broker::start(options);
     let quick = broker.create("quick", "ua", false, false);

@@ -203,7 +203,7 @@ impl Coming {
 /// that the verifiers are on disk, and without one, so that every password must be hashed.
 #[test]
 #[ignore = "takes minutes, and wants the machine for itself and 11,000 open files"]
-fn ten_thousand_clients_that_come_back_at_once_are_all_in_before_long() {
+fn ten_thousand_clients_that_reconnect_at_once_are_all_accepted() {
     const USERS: usize = 2_000;
     const CLIENTS: usize = 10_000;
     const THREADS: usize = 16;

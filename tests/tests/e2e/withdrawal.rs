@@ -61,7 +61,7 @@ fn a_deleted_user_is_disconnected_and_stays_out() {
 }
 
 #[test]
-fn an_offline_session_goes_with_its_queue_and_a_new_user_inherits_nothing() {
+fn an_offline_session_ends_with_its_user_and_a_new_user_inherits_nothing() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
     for version in Version::COMMON {
