@@ -147,7 +147,11 @@ impl Node<'_> {
         retained: Option<Arc<dyn RetainedQuota>>,
     ) -> anyhow::Result<Option<PublishCheck>> {
         if !has_acl(self.config) {
-            warn!("the ACL is off: every client may publish and subscribe to any topic");
+            if self.config.plugins.starts("rmqtt-acl", false) {
+                tracing::info!("the rules of rmqtt-acl replace the built-in ACL");
+            } else {
+                warn!("the ACL is off: every client may publish and subscribe to any topic");
+            }
             return Ok(None);
         }
         let acl = settings::acl(self.config);

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::settings::{file_of, read};
 use super::validate::{Findings, is_true, text, validate};
-use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, external, schema};
+use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, acl_rules, external, schema};
 use crate::values::Config;
 
 const SECRET_LEN_MIN: usize = 16;
@@ -50,6 +50,9 @@ fn inspect(config: &Config, plugin: &Official) -> Findings {
         Some((Ok(settings), path)) => {
             findings = validate(&schema::of(name), &settings);
             findings.errors.extend(unsafe_setting(config, name, &settings));
+            if name == ACL {
+                acl_rules::inspect(&settings, &mut findings);
+            }
             #[cfg(feature = "bridge-kafka")]
             if findings.errors.is_empty() {
                 findings.errors.extend(kafka_problem(name, &settings));

@@ -4,6 +4,7 @@
 //! `NAME.toml` in `plugins.dir`, else the built-in ones here, which are chosen so that switching a plugin on opens
 //! nothing. A plugin that is off is known to the plugin manager all the same and can be loaded through rmqtt-http-api.
 
+mod acl_rules;
 mod check;
 mod external;
 mod schema;

@@ -207,7 +207,12 @@ fn invalid_settings_are_errors_that_show_no_secret() {
         ("rmqtt-web-hook", "rule.client_conected = []", "did you mean `client_connected`?"),
         ("rmqtt-bridge-egress-mqtt", "[[bridges]]\nserver = 'mqtt://u:hunter2@host'", "bridges[0].server must be"),
         ("rmqtt-topic-rewrite", bad_regex, "regex"),
-        (ACL, "rules = [[{ user = 'u', password = 'hunter2' }, 'allow']]", "access is invalid"),
+        (ACL, "rules = [[{ user = 'u', password = 'hunter2' }, 'allow']]", "rules[0] must start with"),
+        (ACL, "rules = [['allow', 'hunter2']]", "user is invalid"),
+        (ACL, "rules = [['deny', 'all', 'all'], ['allow', 'all', 'read']]", "rules[1] needs the action \"subscribe\""),
+        (ACL, "rules = [['allow', { username = 'u', password = 'hunter2' }]]", "rules[0] would allow every client"),
+        (ACL, "rules = [['allow', { user = 1001 }, 'pubsub']]", "rules[0] would allow every client"),
+        (ACL, "rules = [['deny', { ipaddr = '10.0.0.0/8' }]]", "rules[0] would deny nobody"),
         (AUTH_JWT, "hmac_base64 = false\nencrypt = 'public-key'\npublic_key = 'missing.pem'", "public_key"),
         (AUTH_HTTP, "priority = 200", "priority must be below 200"),
     ] {
@@ -224,7 +229,9 @@ fn settings_that_a_plugin_ignores_are_warnings() {
         ("rmqtt-sys-topic", "publish_qso = 1\npublish_qos = '1'", "`publish_qso`; did you mean `publish_qos`?"),
         ("rmqtt-retainer", "retained_message_ttl = '7 days'", "retained_message_ttl is read as 0"),
         ("rmqtt-bridge-egress-mqtt", "[[bridges]]\nname = 'x'", "no bridge has enable = true"),
-        (ACL, "rules = [['allow', { usr = 'u' }, 'pubsub']]", "`rules[0][1].usr`; did you mean `user`?"),
+        (ACL, "rules = [['deny', { usr = 'u' }, 'pubsub']]", "`rules[0][1].usr`; did you mean `user`?"),
+        (ACL, "rules = [['allow', { ipaddr = '10.0.0.0/8' }]]", "rules[0] allows nobody"),
+        (ACL, "", "the file has no `rules`"),
     ] {
         let config = with_files(dir.path(), &[(name, text)]);
         assert_eq!(check(&config), []);

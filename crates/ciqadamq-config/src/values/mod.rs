@@ -181,7 +181,10 @@ fn odd(reading: &Reading) -> Vec<String> {
     for text in odd_secrets(reading) {
         warn(true, &text);
     }
-    warn(!config.acl.enabled, "acl.enabled = false: every user may subscribe and publish to any topic");
+    warn(
+        !config.acl.enabled && !config.plugins.starts("rmqtt-acl", false),
+        "acl.enabled = false: every user may subscribe and publish to any topic",
+    );
     warn(
         config.auth.disabled_allow_remote && !config.auth.disabled,
         "auth.disabled_allow_remote has no effect while authentication is on; remove it",

@@ -11,7 +11,7 @@ mod rules;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{AUDIT, Principal, excerpt, filter_contains, filters_overlap};
+use ciqadamq_core::{AUDIT, LineBudgets, Principal, excerpt, filter_contains, filters_overlap};
 use parking_lot::RwLock;
 use rmqtt::context::ServerContext;
 use rmqtt::session::Session as EngineSession;
@@ -39,11 +39,12 @@ pub(crate) struct FileAcl {
     scx: ServerContext,
     /// The cached rules, with the time at which they were read.
     rules: RwLock<Option<(Arc<Rules>, Instant)>>,
+    refusal_lines: LineBudgets,
 }
 
 impl FileAcl {
     async fn new(scx: ServerContext) -> Self {
-        let acl = Self { scx, rules: RwLock::default() };
+        let acl = Self { scx, rules: RwLock::default(), refusal_lines: LineBudgets::default() };
         acl.rules().await;
         acl
     }
@@ -70,7 +71,7 @@ impl FileAcl {
 pub(crate) async fn may_keep(env: &Env, session: &Session, filter: &str) -> bool {
     let is_allowed = may_read(env, session, filter).await;
     if !is_allowed {
-        report(env, "subscription_withdrawn", &session.engine.id, filter);
+        report(env.log_budget(), "subscription_withdrawn", &session.engine.id, filter);
     }
     is_allowed
 }
@@ -89,7 +90,7 @@ pub(crate) async fn may_publish_will(
 ) -> bool {
     let is_allowed = allows(env, engine, principal, Action::Publish, topic).await;
     if !is_allowed {
-        report(env, "will_refused", &engine.id, topic);
+        report(env.log_budget(), "will_refused", &engine.id, topic);
     }
     is_allowed
 }
@@ -123,8 +124,8 @@ fn has_wildcard(text: &str) -> bool {
     text.contains(['+', '#'])
 }
 
-fn report(env: &Env, event: &'static str, id: &Id, topic: &str) {
-    if let Some(suppressed) = env.log_budget().spend_for(event) {
+fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &str) {
+    if let Some(suppressed) = lines.spend_for(event) {
         warn!(
             target: AUDIT,
             event,

@@ -81,6 +81,10 @@ fn mosquitto_keeps_topics_private_and_serves_a_rush() {
 fn a_filter_or_a_will_reaches_only_what_a_rule_covers() {
     let broker = start_ours(RULES);
     check_privacy(broker.tcp, &|name| create(&broker, name));
+    let log = broker.log();
+    let is_reported =
+        |line: &str| ["subscribe_refused", "owntracks/+/#", "rmqtt-acl"].iter().all(|part| line.contains(part));
+    assert!(log.lines().any(is_reported) && !log.contains("any topic"), "{log}");
 }
 
 #[test]

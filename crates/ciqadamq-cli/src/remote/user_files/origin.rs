@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use super::list;
 
 const USERIDS: &str = "The file has no userids, so a new user's userid is its user name. Existing users keep theirs.";
-const TOPIC_RULES: &str = "Topic rules were not imported: the built-in ACL applies, and allows each user the topics +/USERID/#. See docs/topics.md.";
+const TOPIC_RULES: &str = "Topic rules were not imported. The built-in ACL allows each user the topics +/USERID/#. \
+                           With acl.enabled = false, every user has every topic, unless rmqtt-acl has rules. \
+                           See docs/migrate-mosquitto-emqx.md.";
 
 pub(super) struct Report {
     origin: Origin,

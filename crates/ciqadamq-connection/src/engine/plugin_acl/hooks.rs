@@ -12,7 +12,7 @@ use rmqtt::types::{Publish, PublishAclResult, Subscribe, SubscribeAclResult};
 use serde::Deserialize;
 
 use super::rules::Client;
-use super::{Action, FileAcl, lists};
+use super::{Action, FileAcl, lists, report};
 use crate::engine::dollar_levels::has_dollar_level;
 use crate::engine::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
 use crate::env::Env;
@@ -91,13 +91,21 @@ impl Handler for Rules {
 async fn decide_by_file(acl: &FileAcl, session: &Session, request: Request<'_>) -> Option<HookResult> {
     let rules = acl.rules().await?;
     let is_allowed = rules.allows(&Client::of(session).await, request.action(), request.topic());
+    if is_allowed {
+        return Some(request.allow());
+    }
+    let event = match request.action() {
+        Action::Publish => "publish_refused",
+        Action::Subscribe => "subscribe_refused",
+    };
+    report(&acl.refusal_lines, event, &session.id, request.topic());
     // Keep the Reason Codes that clients already see: the plugin refuses with Unspecified Error, and a filter that it
     // cannot parse has always been refused with Not Authorized.
     let code = match has_dollar_level(request.topic()) {
         false => SubscribeAckReason::UnspecifiedError,
         true => SubscribeAckReason::NotAuthorized,
     };
-    Some(if is_allowed { request.allow() } else { request.refuse(rules.disconnects, code) })
+    Some(request.refuse(rules.disconnects, code))
 }
 
 async fn decide_by_list(
