@@ -18,13 +18,13 @@ pub trait Commits: Send + Sync {
     /// Returns when all commands are applied, in order, and durable. After an error any of them may be applied.
     async fn commit(&self, commands: Vec<Command>) -> io::Result<()>;
 
-    /// The same for the commands of cluster version 3. It fails while an earlier version is in force.
+    /// Like [`Self::commit`], for the commands of cluster version 3. Fails while an earlier version is in force.
     async fn commit_operations(&self, _operations: Vec<Operation>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Ends the sessions that bridges have made for their queues, if the state has no others and those queues are empty.
-    /// A restore has a second to begin before they return.
+    /// Ends the sessions that bridges have made for their queues, if the state has no others and those queues are
+    /// empty. The bridges create them again after a second, so a restore must begin within that time.
     async fn end_idle_bridges(&self) -> io::Result<()> {
         Ok(())
     }
@@ -34,7 +34,7 @@ pub trait Commits: Send + Sync {
 pub struct CapturedPayloads(Payloads);
 
 impl CapturedPayloads {
-    /// `None` if the copy does not refer to it.
+    /// Returns a payload, or `None` if the copy of the replica does not refer to it.
     pub fn get(&self, id: PayloadId) -> Option<Payload> {
         self.0.get(id)
     }
@@ -47,7 +47,8 @@ impl SessionLog {
         Ok((snapshot.into_state(), payloads.into_live().collect()))
     }
 
-    /// The same without a handle for each message, which would take as much memory as the replica.
+    /// Like [`Self::capture`], but creates no handle for each message. The handles would take as much memory as the
+    /// replica.
     pub fn capture_shared(&self) -> (State, CapturedPayloads) {
         let (.., snapshot, payloads) = self.group.replica.copy();
         (snapshot.into_state(), CapturedPayloads(payloads))

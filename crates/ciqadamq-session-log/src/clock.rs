@@ -49,7 +49,7 @@ impl Clock {
         self.at_origin.fetch_max(self.at_origin_for(time), Relaxed);
     }
 
-    /// Moves as little as possible to be between these times.
+    /// Changes the log time as little as possible, so that it lies between `earliest` and `latest`.
     pub(crate) fn keep_between(&self, earliest: Millis, latest: Millis) {
         self.at_origin.fetch_min(self.at_origin_for(latest), Relaxed);
         self.advance_to(earliest);

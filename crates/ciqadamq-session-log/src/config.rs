@@ -13,12 +13,13 @@ use crate::clock::millis;
 /// Where an entry is when it is applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// On the disk, if its batch needs that.
+    /// The entry is synced to the disk, if its batch asks for that.
     #[default]
     Fsync,
-    /// With the operating system. A power cut loses the last `flush_every`. A cluster treats this as `Fsync`.
+    /// The entry is written, but not synced. A power cut loses the last `flush_every`. A cluster treats this as
+    /// `Fsync`.
     Interval,
-    /// In memory. The log touches no file.
+    /// The entry is only in memory. The log touches no file.
     Memory,
 }
 
@@ -37,7 +38,7 @@ pub struct LogConfig {
     pub flush_every: Duration,
     /// The log growth that triggers a checkpoint, unless the encoded state is larger. At least 65,536.
     pub checkpoint_bytes: u64,
-    /// Written into each entry while this node leads.
+    /// The limits that this node writes into each entry while it leads.
     pub limits: Limits,
     /// Less free space than this is a [`crate::Fault::DiskFull`].
     pub reserve_bytes: u64,
@@ -78,15 +79,15 @@ pub struct LogOptions {
     pub is_only_member: bool,
     /// The system's clock, except in tests.
     pub wall_clock: WallClock,
-    /// Written into the log while this node leads, if it differs from the one in force.
+    /// The policy that this node writes into the log while it leads, if another one is in force.
     pub policy: Policy,
-    /// The same from version 4 on.
+    /// The delivery policy. It is written like [`Self::policy`], from cluster version 4 on.
     pub delivery_policy: DeliveryPolicy,
     /// The time after which the checksums of a payload file are verified again.
     pub scrub_every: Duration,
-    /// The same from version 5 on.
+    /// The policy for accounts. It is written like [`Self::policy`], from cluster version 5 on.
     pub account_policy: AccountPolicy,
-    /// The same from version 6 on.
+    /// The policy for the backend's queues. It is written like [`Self::policy`], from cluster version 6 on.
     pub backend_policy: BackendPolicy,
 }
 
@@ -141,7 +142,7 @@ pub trait DiskHook: fmt::Debug + Send + Sync {
 pub struct ClusterDeps {
     /// The other nodes.
     pub peers: Arc<dyn Peers>,
-    /// Receives the service `sessions`.
+    /// The internal services, to which the log adds the service `sessions`.
     pub services: Arc<InternalServices>,
     /// The user directory's raft. The log's membership follows its voters.
     pub users: Arc<dyn ClusterPart>,

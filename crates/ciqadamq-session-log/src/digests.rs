@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-/// A node that is further behind makes the comparison itself, once it has reached the other's index.
+/// The number of digests that are kept. A node that is further behind compares the digests itself, once it has reached
+/// the other node's index.
 const KEPT_MAX: usize = 4096;
 
 /// [`ciqadamq_session_state::State::digest`] at one index.

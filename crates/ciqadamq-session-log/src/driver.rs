@@ -40,7 +40,8 @@ impl From<Changes> for Batch {
     }
 }
 
-/// The source of proposals and the consumer of effects. Its locks come after the state's, and it must not block.
+/// The source of proposals and the consumer of effects. A driver must not block. In the lock order, its locks come
+/// after the lock of the state.
 pub trait Driver: Send + Sync {
     /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
     /// apply and every 100 ms, but only while there is a leader and no earlier batch is on its way.
@@ -61,12 +62,13 @@ pub trait Driver: Send + Sync {
     /// Precedes [`Self::applied`] if the entry has changed streams in a way that this process reports.
     fn streamed(&self, _state: &State, _notices: Vec<StreamNotice>) {}
 
-    /// Whether its effects must include [`ciqadamq_session_state::Notice::QueuedOffline`].
+    /// Whether the effects that this driver gets must include [`ciqadamq_session_state::Notice::QueuedOffline`].
     fn offline_notices(&self) -> OfflineNotices {
         OfflineNotices::Report
     }
 
-    /// Whether it is behind with the effects of earlier entries. The leader then lets nothing expire, which would add more.
+    /// Whether the driver is still processing the effects of earlier entries. The leader then postpones expiry, which
+    /// would cause more effects.
     fn is_busy(&self) -> bool {
         false
     }
@@ -74,7 +76,8 @@ pub trait Driver: Send + Sync {
     /// A snapshot replaced the state, which is write-locked.
     fn installed(&self, state: &State);
 
-    /// The same after the whole store was replaced. The new state need not continue the history of the old one.
+    /// Like [`Self::installed`], but the whole store was replaced. The new state need not continue the history of the
+    /// old one.
     fn replaced(&self, state: &State) {
         self.installed(state);
     }

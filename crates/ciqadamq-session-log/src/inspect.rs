@@ -21,11 +21,11 @@ pub struct Findings {
     pub is_salvageable: bool,
     /// Sessions after the last entry before any damage.
     pub sessions: usize,
-    /// Their readable messages, and Retained Messages.
+    /// The readable messages of those sessions, and the readable Retained Messages.
     pub messages: u64,
     /// Messages in the checkpoint whose content cannot be read.
     pub unreadable_messages: usize,
-    /// The log time of that entry, if it is known.
+    /// The log time of the last entry before any damage, if it is known.
     pub time: Option<Millis>,
 }
 
@@ -67,7 +67,7 @@ fn with_store<T>(config: &LogConfig, work: impl FnOnce(Remains) -> io::Result<T>
     Remains::read(config).and_then(work).map_err(|error| OpenError::new(&config.path, error))
 }
 
-/// Root may be salvaging the store of the node's user.
+/// Gives the files the owner of `like`, because root may be salvaging a store that belongs to the broker's account.
 #[cfg(unix)]
 fn give_to_owner(path: &std::path::Path, like: &std::fs::Metadata) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, chown};

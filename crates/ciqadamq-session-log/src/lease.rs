@@ -34,7 +34,7 @@ pub enum Availability {
 
 pub(crate) struct Lease {
     origin: Instant,
-    /// Microseconds since `origin`, like the next field.
+    /// The end of the lease. This field and the next are microseconds since `origin`.
     until: AtomicU64,
     suspended_until: AtomicU64,
     grants: Mutex<Grants>,
@@ -49,8 +49,8 @@ pub(crate) struct Lease {
 #[derive(Default)]
 struct Grants {
     applied: Option<LogId>,
-    /// The entry to apply, and the end of the lease that this earns. An index alone would not do, because a replica that
-    /// has diverged may have passed it.
+    /// The leases that are not valid yet: the entry that must be applied first, and the end of the lease. An index
+    /// would not suffice, because a replica that has diverged may have passed it.
     pending: VecDeque<(LogId, u64)>,
     /// The index that ends the suspension.
     suspended_for: u64,
@@ -107,7 +107,8 @@ impl Lease {
         self.extend(&mut grants);
     }
 
-    /// Gives up the lease until the replica has applied this committed index. A later lease includes that anyway.
+    /// Gives up the lease until the replica has applied this committed index. The suspension also ends after
+    /// `LEASE_OVER`, because any later lease requires that index.
     pub(crate) fn suspend(&self, index: u64) {
         let mut grants = self.grants.lock();
         grants.suspended_for = grants.suspended_for.max(index);

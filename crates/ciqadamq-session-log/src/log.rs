@@ -18,7 +18,7 @@ use crate::{
     Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload, Policies,
 };
 
-/// Longer than it takes to detect the loss of the quorum.
+/// The time limit of [`SessionLog::settled`]. It is longer than it takes to detect the loss of the quorum.
 const SETTLE_WITHIN: Duration = Duration::from_secs(7);
 const FOLLOWS_USERS: &str = "the members of the session log follow those of the user directory";
 
@@ -29,7 +29,7 @@ pub struct LogStatus {
     pub disk_bytes: u64,
     /// Entries that this process has applied.
     pub commits: u64,
-    /// Checkpoints that it has taken.
+    /// Checkpoints that this process has taken.
     pub checkpoints: u64,
 }
 
@@ -48,7 +48,7 @@ impl SessionLog {
         Self::open_with(config, LogOptions::default(), health)
     }
 
-    /// The same with further settings.
+    /// Like [`Self::open`], with further settings.
     pub fn open_with(config: LogConfig, options: LogOptions, health: Arc<Health>) -> Result<Arc<Self>, OpenError> {
         if config.checkpoint_bytes < 65_536 {
             return Err(OpenError::Config("checkpoint_bytes must be at least 65536"));
@@ -117,7 +117,7 @@ impl SessionLog {
         self.group.policies()
     }
 
-    /// Changes them. A leader puts the change in force with its next entry.
+    /// Changes this node's policies. A leader puts the change in force with its next entry.
     pub fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
         self.group.change_policies(change);
     }
@@ -232,7 +232,8 @@ impl SessionLog {
         registry.register(Box::new(RaftGauges::new("sessions", self.clone())?))
     }
 
-    /// Prepares a stop: this node leads no more, and passes the leadership on if it has it. Takes at most 5 s.
+    /// Prepares a stop: this node no longer stands for election, and hands over the leadership if it leads. Takes at
+    /// most 5 s.
     pub async fn hand_over(&self) {
         ciqadamq_consensus::tasks::retire(&*self.group).await;
     }

@@ -1,6 +1,6 @@
 //! The calls of the service `sessions`. The order of fields and variants is part of the format.
 //!
-//! A new call goes at the end of its enum. An older node refuses it, and the caller does without.
+//! A new call goes at the end of its enum. An older node refuses it, and the caller must work without it.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(crate) enum MemberCall {
     Reverted,
     /// Asks a follower to take over as the leader.
     Campaign,
-    /// Asks a follower to try whether the leader commits.
+    /// Asks a follower to test whether the leader commits.
     Canary,
     /// Asks for copies of payloads. Since version 2.4.0.
     Fetch(Fetch),
@@ -59,9 +59,9 @@ pub(crate) enum MemberCall {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Fetch {
     pub(crate) history: History,
-    /// The reply covers at least the first.
+    /// The wanted payloads. The reply covers at least the first one.
     pub(crate) ids: Vec<PayloadId>,
-    /// The bytes that the caller already has of the first.
+    /// The number of bytes that the caller already has of the first payload.
     pub(crate) offset: u64,
 }
 
@@ -78,20 +78,20 @@ pub(crate) struct History {
 /// A node's copy of one payload.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Fetched {
-    /// It has no intact copy.
+    /// The node has no intact copy.
     Absent,
     /// The content from the offset on.
     Rest(Blob),
-    /// A piece of that. The reply has nothing else.
+    /// A part of the content from the offset on, because the rest does not fit. The reply has nothing else.
     Piece(Blob),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SnapshotStep {
-    /// The reply is the index of the receiver's checkpoint.
+    /// Begins a transfer. The reply is the index of the receiver's checkpoint.
     Begin,
     Payloads(Vec<(PayloadId, Blob)>),
-    /// With the end of the encoded state.
+    /// The last step, which carries the last piece of the encoded state.
     Finish(Coverage, Blob),
     /// An earlier piece of the encoded state. Needs cluster version 4.
     State(Blob),
@@ -99,7 +99,7 @@ pub(crate) enum SnapshotStep {
     Resume(u64),
     /// The checksums of the next payloads. The reply is the identifier after which the receiver lacks them.
     Offer(Vec<(PayloadId, u32)>),
-    /// Follows the payloads. Since version 2.5.0.
+    /// The snapshot's history, which is sent after the payloads. Since version 2.5.0.
     Origin(Origin),
 }
 
@@ -124,12 +124,12 @@ pub(crate) enum Reply {
     Size(Size),
 }
 
-/// What a copy of a replica would be.
+/// The size of a node's replica, from which another node can tell whether a copy would fit its disk.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Size {
     /// The space that its files need.
     pub(crate) bytes: u64,
-    /// It lacks no payload.
+    /// Whether the replica has all its payloads.
     pub(crate) is_complete: bool,
 }
 

@@ -30,7 +30,7 @@ const SESSION_BYTES: u64 = 128;
 /// An entry that this node has encoded as the leader, so that it need not decode it.
 pub(crate) type Proposed = (PreparedEntry, Blob);
 
-/// The locks are in lock order.
+/// This node's copy of the state, with its payloads. The fields that are locks are declared in lock order.
 pub(crate) struct Replica {
     pub(crate) process: Process,
     /// Held to change or copy the state. A writer waits here, because waiting on `state` would block its readers.
@@ -46,7 +46,7 @@ pub(crate) struct Replica {
     pub(crate) is_muted: AtomicBool,
     /// The bytes that a checkpoint would free, with the compaction that follows it.
     pub(crate) garbage_bytes: AtomicU64,
-    /// The applied entries that no checkpoint covers.
+    /// The size of the applied entries that no checkpoint covers.
     pub(crate) uncovered_bytes: AtomicU64,
     /// The size of the state in the last checkpoint.
     pub(crate) state_bytes: AtomicU64,
@@ -55,10 +55,10 @@ pub(crate) struct Replica {
     /// Rises whenever a snapshot replaces the state.
     pub(crate) generation: AtomicU64,
     pub(crate) digests: Mutex<Digests>,
-    /// They outlast the log, which is purged.
+    /// The recent terms. They are kept when the log is purged.
     pub(crate) terms: Mutex<Terms>,
     pub(crate) applies: Stopwatch,
-    /// That of the state. Only a snapshot replaces it.
+    /// The state's estimator. Only a snapshot replaces it.
     pub(crate) estimator: RwLock<Estimator>,
     proposed: Mutex<Vec<Weak<Proposed>>>,
     limits: Limits,
@@ -192,7 +192,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns the previous version.
+    /// Records the state's digest, and copies the values that are read without its lock. Returns the previous cluster
+    /// version.
     fn note_history(&self, state: &State) -> u16 {
         if let Some(value) = state.digest() {
             self.digests.lock().push(Digest { index: state.applied(), value });
@@ -218,7 +219,8 @@ impl Replica {
         self.uncovered_bytes.store(0, Relaxed);
         let mut state = self.state.write();
         std::mem::swap(&mut *state, &mut image.state);
-        // Raised first, so that a reader who finds it unchanged afterwards has read the earlier payloads.
+        // The generation is raised before the payloads are swapped, so that a reader that finds it unchanged afterwards
+        // has read the earlier payloads.
         self.generation.fetch_add(1, SeqCst);
         std::mem::swap(&mut *self.payloads.write(), &mut image.payloads);
         *self.estimator.write() = state.estimator();

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::digests::Digest;
 use crate::types::{Lineage, Vote};
 
-/// It serves as heartbeat, lease grant and pre-vote.
+/// The response to a probe. It serves as heartbeat, lease grant and pre-vote.
 pub(crate) type Status = leadership::Status<Details>;
 pub(crate) type Own = leadership::Own<Details>;
 
@@ -29,9 +29,9 @@ pub(crate) struct Details {
 /// The part of a [`Status`] that nodes before version 2.4.0 do not send.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Load {
-    /// Its only fault is that its disk is below the reserve.
+    /// The node's only fault is that its disk is below the reserve.
     pub(crate) is_short_of_space: bool,
-    /// The time that the size of the entries explains which it is committing as the leader.
+    /// The extra time that is allowed for the size of the entries that the node is committing as the leader.
     pub(crate) allowance: Duration,
 }
 
@@ -47,13 +47,13 @@ pub(crate) struct Leading {
 /// The figures by which the other nodes notice a wrong clock or replica.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Figures {
-    /// The highest cluster version that it accepts.
+    /// The highest cluster version that the node accepts.
     pub(crate) version_max: u16,
     pub(crate) wall: Millis,
-    /// Its log time.
+    /// The node's log time.
     pub(crate) time: Option<Millis>,
     pub(crate) digest: Option<Digest>,
-    /// The first entry that it has applied in each of the last terms.
+    /// The first entry that the node has applied in each of the last terms.
     pub(crate) term_starts: Vec<Position>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Summary {
     leading: Option<Leading>,
 }
 
-/// The rest, which version 2.1.0 lacks.
+/// The part of a [`Status`] that version 2.1.0 does not send.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     figures: Figures,

@@ -8,10 +8,11 @@ use tokio::time::Instant;
 
 use crate::types::transfer_time;
 
-/// An operation is typically slow if this many in a row were.
+/// The number of recent operations from which the typical duration is taken.
 const SAMPLES: usize = 4;
 
-/// All durations exclude the time that the size of an operation, and of those that it waits behind, explains.
+/// Times operations. Large operations take longer, so each duration excludes an allowance for the size of the operation
+/// and of those that it waits behind.
 #[derive(Default)]
 pub(crate) struct Stopwatch(Mutex<Timings>);
 
@@ -19,7 +20,7 @@ pub(crate) struct Stopwatch(Mutex<Timings>);
 struct Timings {
     /// When each running operation should have ended.
     running: Vec<Instant>,
-    /// The time that their sizes explain.
+    /// The sum of the allowances of the running operations.
     allowance: Duration,
     recent: VecDeque<Duration>,
 }
@@ -36,12 +37,12 @@ impl Stopwatch {
         let allowance: Duration = transfer_time(bytes);
         let mut timings = self.0.lock();
         timings.allowance += allowance;
-        let due: Instant = Instant::now() + timings.allowance;
+        let due = Instant::now() + timings.allowance;
         timings.running.push(due);
         Lap { stopwatch: self, due, allowance }
     }
 
-    /// The time that the sizes of the running operations explain.
+    /// The time that is allowed for the sizes of the running operations.
     pub(crate) fn allowance(&self) -> Duration {
         self.0.lock().allowance
     }

@@ -1,7 +1,8 @@
 //! The terms of a replica's history, by which two nodes find out how far they have applied the same entries.
 //!
-//! A term's number proves nothing, because nodes whose disks were rewound elect its leader again. The term's first entry
-//! with data does: it contains the random number of the leader's process, and that process only appends.
+//! A term's number proves nothing, because nodes whose disks were rewound elect its leader again. The term's first
+//! entry with data identifies the term: it contains the random number of the leader's process, and that process only
+//! appends.
 
 use std::collections::VecDeque;
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// All sessions are in one group.
 pub(crate) const GROUP: RaftGroupId = RaftGroupId(1);
-/// Work on more bytes than this leaves the async threads.
+/// Work on more bytes than this runs on a blocking thread.
 pub(crate) const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The slowest rate of a disk or a link that time limits allow for.
 const BYTES_PER_MILLI_MIN: usize = 2 << 10;

@@ -28,12 +28,13 @@ pub(super) struct Contacts {
     pub(super) last_appender: Option<Vote>,
     /// This node's vote and the time since which a quorum has confirmed it as leader without a break.
     pub(super) confirmed_since: Option<(Vote, Uptime)>,
-    /// This node would write entries if it led.
+    /// Whether this node could write entries if it became the leader.
     pub(super) can_serve: bool,
     pub(super) watchdog: Watchdog,
     /// Each node's digest at an index that this node has not reached.
     pub(super) digests_ahead: BTreeMap<NodeId, (Incarnation, Digest)>,
-    /// The last index that each node has reported as applied. Unlike its response, this outlasts the node.
+    /// The last index that each node has reported as applied. Unlike the node's response, the index is kept while the
+    /// node is down.
     pub(super) last_applied: BTreeMap<NodeId, (Incarnation, u64)>,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,

@@ -19,7 +19,7 @@ use crate::store::{Divergence, Store};
 use crate::terms::{TermsAt, differ_at, shared_until};
 use crate::types::{GROUP, LogId, Types, Vote};
 
-/// The most entries that are read to say what a divergence has cost.
+/// The limit of the entries that are read to count the messages that a divergence may have lost.
 const INSPECTED_BYTES_MAX: usize = 64 << 20;
 
 impl Group {
@@ -69,7 +69,8 @@ impl Group {
         self.find_conflict(store, request.vote.leader_id.into(), ids)
     }
 
-    /// Whether a snapshot may replace the replica: not before the two histories have been compared.
+    /// Whether a snapshot may replace the replica. A replica that has applied entries must first be compared with the
+    /// leader's, or the snapshot would hide a divergence.
     pub(super) fn may_take_snapshot(&self) -> bool {
         let own = self.observe().status;
         self.replica.lease.applied().is_none() || (own.is_active && self.leadership().leader(&own).is_some())
@@ -98,7 +99,8 @@ impl Group {
             let Some(committed) = entries.committed.max(self.replica.lease.applied()) else { return false };
             ids.find(|id| contradicts(*id, committed, |index| entries.id_at(index)))
         };
-        // A replaced leader may well have other entries. The vote is read last, because it only rises.
+        // A leader that has been replaced can have other entries, which is no divergence. The vote only rises, so it is
+        // read last to recognise such a leader.
         let Some(conflict) = conflict.filter(|_| leader >= store.vote() && Safeguard::ConflictCheck.is_on()) else {
             return false;
         };

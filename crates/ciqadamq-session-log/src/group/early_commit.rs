@@ -1,4 +1,4 @@
-//! Saves the call that tells a follower of a commit.
+//! Avoids a separate call to tell a follower of a commit.
 //!
 //! The leader syncs an entry before it sends it. If the leader and one follower are a quorum, as two of three voters are,
 //! the entry is therefore committed as soon as that follower has stored it. The append itself can say so.

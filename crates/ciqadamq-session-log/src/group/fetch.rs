@@ -23,7 +23,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a node waits until it has applied as much as the caller.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Asks a node for the first of these payloads. Returns how many its responses have covered, and its copies of those.
+/// Asks a node for as many of `ids` as fit one reply. Returns the number of leading ids that the reply covers, and the
+/// copies that the node has of them.
 pub(super) async fn fetch(
     link: &Link,
     history: History,
@@ -56,13 +57,15 @@ pub(super) async fn fetch(
 }
 
 impl Group {
-    /// `None` before the first entry. `position` is that of the replica, and is locked.
+    /// The history of the replica, or `None` before the first entry. The caller holds the lock of the replica's
+    /// `position`.
     pub(super) fn history(&self, position: &Applied) -> Option<History> {
         let state = self.replica.state.read();
         Some(History { index: state.applied(), leader: position.last_log_id?.leader_id.into(), digest: state.digest() })
     }
 
-    /// Responds only if this node has applied all that the caller has. Another history could give it a stranger's message.
+    /// Responds only if this node has applied all that the caller has. In another history, the same identifier could
+    /// name another user's message.
     pub(super) async fn serve_fetch(self: Arc<Self>, fetch: Fetch) -> io::Result<Vec<Fetched>> {
         timeout(REACH_TIMEOUT, self.replica.reach(fetch.history.index)).await?;
         blocking(move || {
@@ -87,7 +90,8 @@ impl Group {
     }
 }
 
-/// A failed read also starts the repair of this node's copy. An I/O error fails the call, because the copy may be intact.
+/// Reads the payloads for one reply. A failed read also starts the repair of this node's copy. An I/O error fails the
+/// call, because the copy may be intact.
 fn read_reply(handles: Vec<Option<Payload>>, mut offset: usize) -> io::Result<Vec<Fetched>> {
     let mut reply = Vec::new();
     let mut room = REPLY_BYTES;

@@ -25,16 +25,16 @@ const NO_LOG: &str = "to keep its sessions, stop it, move that directory back an
 /// Fresh responses of the user directory's voters and the group's members.
 struct Survey<'a> {
     wanted: &'a BTreeSet<NodeId>,
-    /// Read before the others were asked.
+    /// This node's status, which was read before the other nodes were asked.
     own: Status,
     members: Option<Membership>,
-    /// Includes this node.
+    /// The response of each node, including this one.
     responses: BTreeMap<NodeId, Result<Status, PeerError>>,
 }
 
 impl Group {
     /// Runs on a node without a leader, and on a leader whose voters are a minority of `wanted`. Returns whether it
-    /// changed the store. Such a leader must not add members after an error.
+    /// changed the store. If it returns an error, such a leader must not add members.
     pub(super) async fn form(self: &Arc<Self>, wanted: &BTreeSet<NodeId>) -> Result<bool, String> {
         let survey = self.survey(wanted).await;
         let (own, is_volatile) = (&survey.own, self.config.durability == Durability::Memory);
@@ -183,7 +183,8 @@ impl Survey<'_> {
         self.voters().filter(is_copy).count() >= needed
     }
 
-    /// The cluster's own group: one that no joining node brought along, then the largest, then the lowest node's.
+    /// Chooses the lineage that the cluster keeps. It prefers one that no joining node brought along, then the one that
+    /// most nodes have, and then that of the lowest node id.
     fn best_lineage(&self) -> Option<Lineage> {
         let all = self.voters().filter_map(|status| Some((status.lineage?, status)));
         let best = all.max_by_key(|(lineage, status)| {
@@ -192,7 +193,7 @@ impl Survey<'_> {
         best.map(|(lineage, _)| lineage)
     }
 
-    /// Names a voter whose response is needed.
+    /// Fails if too few voters have responded. The error names one that is missing.
     fn require_responses(&self, majority_suffices: bool) -> Result<(), String> {
         let is_old = |error: &PeerError| matches!(error, PeerError::Refused(text) if text.contains(NO_SERVICE));
         let errors = self.wanted.iter().filter_map(|node| Some((node, self.responses.get(node)?.as_ref().err()?)));

@@ -42,7 +42,8 @@ impl Host for Group {
     async fn probe(&self, node: NodeId) -> Result<Status, PeerError> {
         let transport = self.transport().ok_or(PeerError::NoAddress(node))?;
         let lease_for = self.is_active().then_some(self.replica.process);
-        // A node that is rolled back refuses the newer call, until its last response is no longer recent.
+        // A node that was rolled back to an older version refuses the newer call. It gets the older call once its last
+        // response has become outdated.
         let call: Call = if self.reports_load(node) { Call::Load { lease_for } } else { Call::Report { lease_for } };
         let reply = match transport.call(node, None, call, LEASE).await {
             // Version 2.1.0 cannot decode the call.
@@ -73,7 +74,7 @@ impl Host for Group {
     }
 
     async fn transfer_to(&self, (node, incarnation): (NodeId, Incarnation)) {
-        // Without this call the others hold an ordinary election a little later.
+        // If this call fails, the other nodes hold an ordinary election a little later.
         drop(self.link(node, incarnation).call(MemberCall::Campaign, LEASE).await);
         self.wait_for_leader(|leader| leader.vote.node != self.config.node).await;
     }

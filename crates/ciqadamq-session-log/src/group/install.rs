@@ -23,9 +23,9 @@ use crate::types::Applied;
 
 /// A transfer without progress for this long is deleted.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(120);
-/// Each report of progress is a line in the log.
+/// The time between reports of progress. Each report writes a log line.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// An older report no longer explains why the node is not ready.
+/// For this long, a report of progress is shown as the reason why the node is not ready.
 const REPORT_LASTS: Duration = Duration::from_secs(20);
 
 pub(super) struct Incoming {
@@ -34,7 +34,7 @@ pub(super) struct Incoming {
     payloads: Received,
     /// Empty if the sender is older than version 2.5.0.
     origin: Origin,
-    /// The payloads that the sender has offered, and the number that it has announced.
+    /// The number of payloads that the sender has offered so far, and the number that it has announced.
     offered: Option<(u64, u64)>,
     received_bytes: u64,
     touched: Instant,
@@ -43,7 +43,7 @@ pub(super) struct Incoming {
 /// What the replica has before an install.
 struct Own {
     payloads: Payloads,
-    /// The snapshot certainly continues its history.
+    /// Whether the snapshot certainly continues the replica's history.
     is_same_history: bool,
 }
 
@@ -73,7 +73,7 @@ impl Incoming {
 }
 
 impl Group {
-    /// Must not be cancelled.
+    /// Handles one step of a snapshot transfer. The future must not be cancelled.
     pub(super) async fn receive(
         self: Arc<Self>,
         store: Arc<Store>,
@@ -127,7 +127,8 @@ impl Group {
         disk.map_or(Ok(()), |disk| disk.remove(INCOMING))
     }
 
-    /// `count` is `None` if the sender sends all payloads. `earlier` is an interrupted transfer to continue.
+    /// Begins to receive a snapshot. `count` is `None` if the sender sends all payloads. `earlier` is an interrupted
+    /// transfer to continue.
     async fn begin(
         &self,
         store: &Store,
@@ -195,7 +196,8 @@ impl Group {
         self.start_raft(&stopped).await
     }
 
-    /// Frees a large replica, so that the node never holds two. It then serves nobody, and closes its connections.
+    /// Frees a large replica, so that the node never holds two. The node then serves no clients, and closes its
+    /// connections.
     async fn unload_if_large(&self, store: &Store) -> io::Result<bool> {
         if store.disk.is_none() || self.replica.state_bytes.load(Relaxed) <= self.config.checkpoint_bytes / 4 {
             return Ok(false);
@@ -253,7 +255,7 @@ impl Group {
     }
 }
 
-/// A failure is a fault until a checkpoint succeeds.
+/// Runs blocking work that writes a snapshot. If it fails, the store has a fault until a checkpoint succeeds.
 async fn write<T: Send + 'static>(
     store: &Store,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -23,7 +23,7 @@ use crate::store::{CORRUPT, Cause, DIVERGED, Divergence, Store, set_aside};
 use crate::types::{Entry, Lineage, LogId, Raft};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// Only a backstop: each append has its own time limit.
+/// openraft's time limit for an append. It is only a last resort, because each append has a limit of its own.
 const APPEND_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Keeps the raft stopped.
@@ -34,7 +34,7 @@ pub(super) type Stopped<'a> = MutexGuard<'a, ()>;
 pub(super) enum Discard {
     Damaged(String),
     Diverged(Divergence),
-    /// It belongs to another group.
+    /// The store belongs to another group.
     Foreign,
     /// The group has newer data, and has removed the store or can do without it.
     Outdated,
@@ -249,13 +249,13 @@ fn must_stop_leading(metrics: &Metrics) -> bool {
     let members = &metrics.membership_config;
     // Only openraft's timer makes a removed leader step down.
     let is_removed = members.membership().get_node(&metrics.id).is_none() && *members.log_id() <= metrics.last_applied;
-    // A node that wins one campaign while it collects votes for the next hears of its own later vote from a voter.
+    // A node that wins one campaign while it collects votes for the next learns of its own later vote from a voter.
     // openraft adopts that vote and stays the leader of the earlier term, which can commit nothing.
     let is_stale = !metrics.vote.is_committed() && Safeguard::StaleLeaderRestart.is_on();
     metrics.replication.is_some() && (is_removed || is_stale)
 }
 
-/// The user directory keeps the addresses.
+/// A member without a URL, because the user directory keeps the addresses.
 pub(super) fn member(incarnation: Incarnation) -> Member {
     Member { url: String::new(), incarnation }
 }

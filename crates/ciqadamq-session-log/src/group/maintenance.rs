@@ -17,7 +17,7 @@ use crate::store::{Allocation, Cause, SEGMENT_BYTES, Store};
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A log that grows by less than this in `idle_after` is idle, and less garbage is not worth a checkpoint.
 const IDLE_BYTES: u64 = 128 << 10;
-/// Memory mode writes no checkpoint, so it can afford to purge early.
+/// The size at which the log is purged in memory mode. It can be small, because that mode writes no checkpoint.
 const MEMORY_LOG_BYTES: u64 = 4 << 20;
 /// The log may always grow this far while a checkpoint or a follower is behind.
 pub(super) const BACKLOG_BYTES_MIN: u64 = 64 << 20;
@@ -77,10 +77,11 @@ impl Group {
             let is_needed =
                 self.needs_checkpoint.swap(false, Relaxed) || store.faults.has(Cause::Checkpoint) || continues_repair;
             // The log must not use up the reserve, and a purge must free its space soon.
-            let is_urgent: bool = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
+            let is_urgent = store.faults.has(Cause::Space) && garbage >= self.config.reserve_bytes / 16;
             if garbage >= self.threshold(&store) || ((is_idle || is_urgent) && is_worthwhile) || is_needed {
                 let allocation = if is_idle || is_urgent { Allocation::Smallest } else { Allocation::ByDemand };
-                // A new log file serves to delete the present one. While that is kept, it would only be one more open file.
+                // A rotation only serves to make the current log file deletable. While the log is kept for a member, a
+                // rotation would just add an open file.
                 let rotation = (is_urgent || !retention.is_for_member).then_some(allocation);
                 store.faults.record(Cause::Checkpoint, &self.checkpoint(store.clone(), rotation).await);
                 let is_stuck = repaired_bytes > 0 && self.replica.payloads.read().repaired_bytes() == repaired_bytes;
@@ -108,19 +109,19 @@ impl Group {
     }
 
     async fn reclaimable_log_bytes(&self, store: &Arc<Store>) -> u64 {
-        let store: Arc<Store> = store.clone();
-        let applied: u64 = *self.replica.applied.borrow();
+        let store = store.clone();
+        let applied = *self.replica.applied.borrow();
         // This fails only while the runtime shuts down.
         blocking(move || Ok(store.reclaimable_log_bytes(applied))).await.unwrap_or(0)
     }
 
-    /// Payloads leave the memory long before a checkpoint is due.
+    /// Whether payloads should move from memory to segments. That happens long before a checkpoint is due.
     fn needs_flush(&self, store: &Store) -> bool {
         let bytes_max = SEGMENT_BYTES.min(self.threshold(store) / 4);
         store.disk.is_some() && self.replica.payloads.read().bytes_in_memory() >= bytes_max
     }
 
-    /// Takes one step, if any is due. A step is small, so the next checkpoint does not wait long for it.
+    /// Takes one step of compaction, if any is due. A step is small, so the next checkpoint does not wait long for it.
     async fn compact(&self, store: &Store) -> std::io::Result<()> {
         let free_bytes = store.free_bytes();
         let is_short = free_bytes / 2 < self.config.reserve_bytes;
@@ -130,7 +131,7 @@ impl Group {
         let replica = self.replica.clone();
         let compacted = blocking(move || compact(&replica.payloads, &disk, positions)).await;
         if compacted.as_ref().is_err_and(is_damage) {
-            // A step copies the damaged record for as long as the checkpoint refers to it.
+            // Each step tries to copy the damaged record, and fails, until a new checkpoint no longer refers to it.
             self.needs_checkpoint.store(true, Relaxed);
         }
         compacted
@@ -151,7 +152,8 @@ impl Group {
         blocking(move || replica.checkpoint(&store)).await
     }
 
-    /// Grows with the state, which keeps the total cost of checkpoints linear.
+    /// The amount of garbage at which a checkpoint is due. It grows with the state, which keeps the total cost of
+    /// checkpoints linear.
     pub(super) fn threshold(&self, store: &Store) -> u64 {
         match store.disk {
             Some(_) => self.config.checkpoint_bytes.max(self.replica.state_bytes.load(Relaxed)),

@@ -86,7 +86,7 @@ impl Group {
         if let Some(ids) = some(members.learner_ids().filter(is_obsolete).collect()) {
             return Some(Change::RemoveNodes(ids));
         }
-        // Only an empty store is added. Any other discards itself first.
+        // Only a node with an empty store is added. Any other node discards its store first.
         let missing =
             wanted.iter().filter(|id| members.get_node(id).is_none()).filter_map(|id| contacts.leadership.recent(*id));
         let version_max =
@@ -138,7 +138,8 @@ impl Group {
         Ok(())
     }
 
-    /// A node whose replica is current has every entry that it may have forgotten.
+    /// Ends the withholding of this node's vote once its replica is current. The node then has every entry that it may
+    /// have forgotten.
     async fn restore_vote(&self) -> Result<(), String> {
         let store = self.store();
         let has_caught_up = self.replica.lease.is_current() && store.faults.damage().is_none();

@@ -57,7 +57,7 @@ use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
 use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
 
-/// Batches that wait for the leader. Each node sends one at a time.
+/// The limit of batches that wait at the leader. Each node sends one at a time.
 const QUEUED_BATCHES_MAX: usize = 16;
 const DAMAGE: &str = "session-store-damage";
 
@@ -74,7 +74,7 @@ pub(crate) struct Group {
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
     options: LogOptions,
-    /// Those of the options, until they are changed.
+    /// This node's policies. They start as those of `options`, and a reload can change them.
     policies: Mutex<Arc<Policies>>,
     health: Arc<Health>,
     store: RwLock<Arc<Store>>,
@@ -205,7 +205,7 @@ impl Group {
         tasks
     }
 
-    /// The tasks must have ended.
+    /// Stops the raft and closes the store. The tasks must have ended.
     pub(crate) async fn close(&self) {
         self.set_problem(Some("the session log is closed".into()));
         self.leader.send_replace(None);

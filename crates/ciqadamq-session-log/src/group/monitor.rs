@@ -22,7 +22,7 @@ use crate::status::{Own, Status};
 use crate::types::{Lineage, LogId, Vote};
 
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(5);
-/// The same while a majority refuses connections or reports a fault.
+/// The quorum counts as lost after this shorter time if a majority refuses connections or reports a fault.
 const ABSENT_AFTER: Duration = Duration::from_secs(1);
 const BLOCKED: &str = "the session log commits nothing for this node; check its links and the leader";
 
@@ -150,7 +150,7 @@ impl Monitor {
         lease.has_no_quorum.store((leader.is_none() && (is_overdue || is_hopeless)) || is_lagging, SeqCst);
     }
 
-    /// Gives up a leader that responds and commits nothing.
+    /// Runs the watchdog, which gives up a leader that responds to probes but commits nothing.
     fn watch_commits(&mut self, group: &Group, own: &Own, contacts: &mut Contacts) {
         let leader = group.leader.borrow().map(|leader| leader.vote);
         let is_elector = |node: NodeId| {
@@ -158,7 +158,7 @@ impl Monitor {
             leader.is_some_and(|leader| leader.node != node) && (node == own.status.node || responds)
         };
         let can_elect = is_elector(own.status.node) && is_quorum(&own.members, |node, _| is_elector(node));
-        let leader_status: &Status = contacts.leadership.leader(&own.status).unwrap_or(&own.status);
+        let leader_status = contacts.leadership.leader(&own.status).unwrap_or(&own.status);
         let verdict = contacts.watchdog.review(&Observation {
             now: contacts.leadership.now(),
             leader: leader.filter(|_| group.config.is_clustered),
@@ -212,7 +212,7 @@ impl Monitor {
         is_due
     }
 
-    /// Updates the exclusion, and returns why the node is not ready. It stays ready through an election.
+    /// Updates the exclusion, and returns why the node is not ready. The node stays ready during an election.
     fn readiness(&mut self, group: &Group, own: &Own, now: Uptime) -> Option<String> {
         let lease = &group.replica.lease;
         let is_blocked = group.contacts.lock().watchdog.is_blocked(now);

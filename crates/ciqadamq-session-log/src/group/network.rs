@@ -22,7 +22,8 @@ use super::{Group, TICK, transfer};
 use crate::protocol::{Link, MemberCall, Reply, unexpected_reply};
 use crate::types::Types;
 
-/// A slower follower still makes progress: it finishes the write, and the repeated call finds the entries there.
+/// The time limit of an append. A slower follower still makes progress: it finishes the write, and the repeated call
+/// finds the entries there.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 type CallError<E = Infallible> = RPCError<NodeId, Member, RaftError<NodeId, E>>;
@@ -36,7 +37,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Raises the request's commit if it can. Returns whether this member has acknowledged the entry before the request's.
+    /// Raises the commit index of the request if possible. Returns whether this member has acknowledged the entry that
+    /// precedes the request's entries.
     fn prepare(&self, request: &mut AppendEntriesRequest<Types>) -> Option<bool> {
         let (node, incarnation) = self.link.to;
         let metrics = self.group.upgrade()?.raft()?.metrics();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 pub(super) const STEP: Duration = Duration::from_millis(1);
 /// A batch of this many changes is sent at once.
 const BATCH_ENOUGH: usize = 32;
-/// A pause ends at this many. Each message brings a second change, its acknowledgement.
+/// A pause ends when the batch has this many changes. Each message brings a second change, its acknowledgement.
 const PAUSE_ENOUGH: usize = 128;
 /// Commits count as frequent while they follow each other within this time.
 const FREQUENT: Duration = Duration::from_millis(2);
@@ -50,12 +50,14 @@ impl Pacing {
     }
 }
 
-/// A cluster's commit takes longer by itself, and more proposals arrive during it.
+/// The maximum number of steps in a pause. A cluster needs fewer, because its commits take longer, so more proposals
+/// arrive during each.
 pub(super) fn steps_max(is_clustered: bool) -> u32 {
     if is_clustered { 2 } else { 3 }
 }
 
-/// Whether a change can wait for a pause. A login or a step of a QoS 2 exchange is one of several commits in a row.
+/// Whether a change can wait for a pause. A login or a step of a QoS 2 exchange cannot, because its client waits for
+/// several commits in a row.
 pub(super) fn can_wait(change: &Change) -> bool {
     match change {
         Change::Record(Record::Proposal { command, .. }, _) => match command {
@@ -68,7 +70,8 @@ pub(super) fn can_wait(change: &Change) -> bool {
     }
 }
 
-/// Judges a pause after a step, counted from 1. `None` continues it. Otherwise it ends, and was useful or not.
+/// Judges a pause after a step, counted from 1. Returns `None` if the pause continues, and otherwise whether it was
+/// useful.
 pub(super) fn verdict(step: u32, steps_max: u32, arrived: usize, changes: usize) -> Option<bool> {
     match () {
         // The publishers wait for the commit, or nobody publishes.
@@ -99,7 +102,7 @@ mod tests {
         count
     }
 
-    /// The last step of a pause in whose steps so many changes arrive, and whether it was useful.
+    /// Runs a pause with these numbers of new changes in its steps. Returns its last step, and whether it was useful.
     fn pause(arrivals: [usize; 3]) -> Option<(u32, bool)> {
         let mut changes = 1;
         (1..).zip(arrivals).find_map(|(step, arrived)| {

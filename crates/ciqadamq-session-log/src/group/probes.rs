@@ -1,4 +1,4 @@
-//! What this node tells the others in response to their probes, and which of them have stopped asking.
+//! What this node tells the others in response to their probes, and which of them have stopped asking for a lease.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::lease::LEASE_OVER;
 use crate::status::{Details, Figures, Leading, Load, Own, Status};
 use crate::store::Store;
 
-/// The terms that a response names.
+/// The maximum number of terms in the response to a probe.
 const TERM_STARTS_MAX: usize = 16;
 
 impl Group {
@@ -28,7 +28,7 @@ impl Group {
 
     /// Describes this node, for a caller that may ask for a lease.
     pub(super) fn describe(&self, caller: Option<(Process, Incarnation)>) -> Own {
-        // Locked first, so that `last` includes a `NodeDown` that has left `marking_down`.
+        // `contacts` is locked first, so that `last` includes a `NodeDown` that has left `marking_down`.
         let mut contacts = self.contacts.lock();
         let store = self.store();
         let metrics = self.metrics();
@@ -80,7 +80,8 @@ impl Group {
         let now = contacts.leadership.now();
         live.retain(|process| {
             let heard = contacts.requests.get(process).map_or(since, |at| since.max(*at));
-            // A single node, or the node id that this store had as one.
+            // A process is unknown if this is a single node, or if it has the id that this store used while it was a
+            // single node.
             let is_unknown = self.cluster.get().is_none_or(|cluster| cluster.peers.url(process.node).is_none());
             is_unknown || (now - since > LEASE_OVER && now - heard > DOWN_AFTER)
         });
@@ -102,8 +103,8 @@ impl Group {
             digest,
             term_starts,
         };
-        let load: Load = Load { is_short_of_space: store.is_only_short_of_space(), allowance: self.writes.allowance() };
-        // An older node needs a snapshot with all payloads.
+        let load = Load { is_short_of_space: store.is_only_short_of_space(), allowance: self.writes.allowance() };
+        // A node of an older version needs a snapshot with all payloads, so a node that lacks one must not lead it.
         let is_damaged = store.faults.damage().is_some() || store.faults.needs_older_node.load(SeqCst);
         Status {
             node: self.config.node,

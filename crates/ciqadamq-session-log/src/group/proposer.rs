@@ -21,7 +21,7 @@ use crate::types::{Data, GROUP, Vote, transfer_time};
 use crate::{Changes, Driver, Policies};
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// An entry takes no further batch at this size.
+/// No further batch is merged into an entry that has reached this size.
 const ENTRY_BYTES: usize = 1 << 20;
 /// One entry is written by the leader while the previous one is replicated.
 const OUTSTANDING_MAX: usize = 2;
@@ -86,7 +86,7 @@ impl Group {
         }
     }
 
-    /// Asks the other voters to try whether the leader commits their proposals.
+    /// Asks the other voters to test whether the leader commits their proposals.
     pub(super) async fn request_canaries(&self) {
         let members = self.members();
         let leader = self.leader.borrow().map(|leader| leader.vote.node);
@@ -96,7 +96,7 @@ impl Group {
         join_all(links.map(|link| async move { link.call(MemberCall::Canary, LEASE).await })).await;
     }
 
-    /// May be empty.
+    /// Polls the driver for the next batch, which may be empty.
     async fn next_batch(&self, driver: &dyn Driver, pacing: &mut Pacing) -> SizedChanges {
         let changes = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
         let mut batch = SizedChanges::new(changes);

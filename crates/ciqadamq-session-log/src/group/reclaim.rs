@@ -43,7 +43,8 @@ impl Group {
         let store = self.store();
         let is_stopped = || store.faults.has(Cause::Space) && !self.is_active();
         let own_bytes = store.disk_bytes.load(Relaxed);
-        // Space alone does not end the wait: a node has some again whenever it gives up a snapshot that does not fit.
+        // Only readiness resets the wait. Free space does not, because a node has some again whenever it abandons a
+        // snapshot that does not fit.
         if self.problem.borrow().is_none() {
             self.shrinking.0.lock().take();
         }
@@ -57,7 +58,7 @@ impl Group {
         if store.free_bytes().saturating_add(own_bytes) < bytes.saturating_add(spare_bytes) || !is_stopped() {
             return false;
         }
-        // Its open files would keep their space.
+        // The space of a deleted file is not freed while the store keeps it open.
         drop(store);
         tracing::warn!(
             own_bytes,
@@ -75,7 +76,8 @@ impl Group {
         Size { bytes, is_complete: payloads.missing().len() == 0 }
     }
 
-    /// `None` if this node may have the last copy of a payload, or if the other members are older than version 2.5.0.
+    /// Asks the other voters for the size of a replica that lacks no payload. Returns `None` if this node may have the
+    /// last copy of a payload, or if the other members are older than version 2.5.0.
     async fn size_of_complete_copy(&self, members: &Membership) -> Option<u64> {
         for node in members.voter_ids().filter(|node| *node != self.config.node) {
             let reply =

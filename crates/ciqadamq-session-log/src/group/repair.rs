@@ -27,15 +27,16 @@ const SCRUB_BYTES_PER_MILLI: u64 = 4 << 10;
 /// One attempt to fetch all missing payloads.
 struct Attempt {
     store: Arc<Store>,
-    /// That of the replica to which the identifiers belong.
+    /// The generation of the replica to which the identifiers belong.
     generation: u64,
     missing: Vec<PayloadId>,
-    /// Their reads fail with I/O errors. In ascending order.
+    /// The payloads whose reads fail with I/O errors, in ascending order.
     failing: Vec<PayloadId>,
 }
 
 impl Group {
-    /// Verifies the payload files: quickly those that were opened by their table of contents, and then all, slowly.
+    /// Verifies the payload files. Files that were opened by their table of contents come first, at full speed. All
+    /// files are then verified periodically, at a limited rate.
     pub(super) async fn scrub(self: Arc<Self>) {
         loop {
             sleep(TICK).await;
@@ -70,7 +71,7 @@ impl Group {
         }
     }
 
-    /// `known` has the missing payloads that are already counted.
+    /// Makes one attempt to repair the payloads. `known` has the missing payloads that are already counted.
     async fn repair_once(
         self: &Arc<Self>,
         store: Arc<Store>,
@@ -83,7 +84,8 @@ impl Group {
         let earlier = std::mem::replace(known, attempt.missing.iter().copied().collect());
         self.report_found(known.difference(&earlier).count());
         if !earlier.is_subset(known) {
-            // They were dropped or delivered, and the next start would find their damage again.
+            // Some damaged payloads have been repaired, dropped or delivered. Without a checkpoint, the next start
+            // would find their damage again.
             self.needs_checkpoint.store(true, SeqCst);
         }
         self.fetch_missing(&attempt, known).await?;
@@ -177,14 +179,15 @@ impl Group {
         Ok(())
     }
 
-    /// Blocks while entries are applied.
+    /// The history to name in a fetch. Blocks while entries are applied.
     fn current_history(&self, attempt: &Attempt) -> io::Result<History> {
         let position = self.replica.position.lock();
         self.check_replica(attempt)?;
         self.history(&position).ok_or_else(|| io::Error::other("this node has applied no entry"))
     }
 
-    /// Returns the numbers of missing and of failing payloads that were still live. A checkpoint writes them later.
+    /// Stores copies from another node in memory. Returns the numbers of missing and of failing payloads that were
+    /// still live. A checkpoint writes them later.
     fn take_copies(&self, attempt: &Attempt, copies: Vec<(PayloadId, Blob)>) -> io::Result<(usize, usize)> {
         let _position = self.replica.position.lock();
         self.check_replica(attempt)?;
@@ -201,7 +204,8 @@ impl Group {
         Ok((repaired, replaced))
     }
 
-    /// A reader whose payload is still unreadable gets an error. Blocks for the disk.
+    /// Sends each waiting reader its payload. A reader whose payload is still unreadable gets an error. Blocks for the
+    /// disk.
     fn serve_readers(&self, attempt: &Attempt, readers: Readers) -> io::Result<()> {
         for (id, readers) in readers.into_iter().filter(|(_, readers)| !readers.is_empty()) {
             let Some(Ok(content)) = self.read_payload(id) else { continue };
@@ -214,7 +218,7 @@ impl Group {
         Ok(())
     }
 
-    /// `None` if it is not live.
+    /// Returns `None` if the payload is not live.
     fn read_payload(&self, id: PayloadId) -> Option<io::Result<Blob>> {
         let payload = self.replica.payloads.read().get(id)?;
         Some(payload.read())

@@ -15,7 +15,8 @@ use super::Group;
 use super::maintenance::BACKLOG_BYTES_MIN;
 use crate::store::Store;
 
-/// A follower may be the next leader. It would have to send a snapshot to a node that is a few entries behind.
+/// A follower delays a purge for this long, because it may become the leader. It would then have to send a snapshot to
+/// a node that is only a few entries behind.
 const FOLLOWER_PURGE_DELAY: Duration = Duration::from_secs(3);
 /// The log that is kept for a member, in multiples of the threshold of a checkpoint.
 const CHECKPOINTS_FOR_ABSENT: u64 = 4;
@@ -26,7 +27,7 @@ const CHECKPOINTS_FOR_PRESENT: u64 = 16;
 pub(super) struct Transfers(Mutex<BTreeMap<NodeId, Weak<Option<u64>>>>);
 
 impl Transfers {
-    /// The transfer counts until the result is dropped.
+    /// Registers a transfer until the returned value is dropped.
     pub(super) fn begin(&self, node: NodeId, index: Option<u64>) -> Arc<Option<u64>> {
         let transfer = Arc::new(index);
         self.0.lock().insert(node, Arc::downgrade(&transfer));
@@ -43,7 +44,7 @@ impl Transfers {
 pub(super) struct Retention {
     /// The index that a follower purges next, and since when.
     held: Option<(u64, Instant)>,
-    /// The leader keeps them for a member.
+    /// Whether the leader keeps the entries for a member that lacks them.
     pub(super) is_for_member: bool,
 }
 
@@ -73,7 +74,7 @@ impl Group {
         }
     }
 
-    /// The last entry that is kept for no member.
+    /// The index up to which the leader may purge, because it keeps those entries for no member.
     fn replicated_index(&self, store: &Store, metrics: &Metrics) -> Option<u64> {
         let (purged, log_bytes) = {
             let entries = store.entries.lock();

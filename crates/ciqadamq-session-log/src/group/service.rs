@@ -23,9 +23,10 @@ use crate::status::{Load, Status, split};
 use crate::store::Store;
 use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
-/// Calls that arrive in parts at the same time. Another one displaces the one that has waited longest.
+/// The limit of calls that arrive in parts at the same time. A further call displaces the one that has waited longest.
 const SPLIT_CALLS_MAX: usize = 8;
-/// Also limits the encoded state in a snapshot before cluster version 4.
+/// The size limit of a call that arrives in parts. It also limits the encoded state in a snapshot before cluster
+/// version 4.
 const SPLIT_CALL_BYTES_MAX: u64 = 4 << 30;
 /// A follower takes no entries while this much waits to be applied, because openraft queues it in memory.
 const UNAPPLIED_BYTES_MAX: usize = 64 << 20;
@@ -55,8 +56,8 @@ impl InternalService for Service {
         }
         let reply = match call {
             Call::Load { lease_for } => {
-                let status: Status = group.probed_by(from, lease_for);
-                let load: Load = status.details.load;
+                let status = group.probed_by(from, lease_for);
+                let load = status.details.load;
                 let (summary, report) = split(status);
                 Reply::Load(summary, report, load)
             }

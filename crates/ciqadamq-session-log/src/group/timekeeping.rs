@@ -10,14 +10,14 @@ use super::contacts::Contacts;
 use crate::clock::millis;
 
 const CONDITION: &str = "clock";
-/// A wall clock is reported beyond the first skew, until it is within the second.
+/// A wall clock is reported as wrong when its skew exceeds `SKEW_REPORTED`, until the skew is within `SKEW_CLEARED`.
 const SKEW_REPORTED: Millis = 2000;
 const SKEW_CLEARED: Millis = 1000;
 /// A follower may be this far ahead of its leader, so that rounding never sets its time back.
 const LEAD_MAX: Millis = 100;
 
 impl Group {
-    /// `leader` is the other node that this one follows.
+    /// Adjusts the log time. `leader` is the other node that this one follows.
     pub(super) fn keep_time(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>, leader: Option<NodeId>) {
         let followed = leader.and_then(|leader| contacts.leadership.contact(leader)?.response.as_ref());
         if let Some(response) = followed

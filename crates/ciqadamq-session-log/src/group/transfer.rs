@@ -22,7 +22,8 @@ const BATCH_BYTES: usize = 4 << 20;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// A few bad sectors must not keep a follower out. With more I/O errors the transfer fails, and is tried again.
+/// A snapshot may omit this many payloads because of I/O errors, so that a few bad sectors cannot keep a follower from
+/// catching up. With more errors the transfer fails, and is tried again.
 const FAILING_MAX: usize = 256;
 
 struct Transfer<'a> {
@@ -38,7 +39,7 @@ struct Transfer<'a> {
 #[derive(Clone, Copy, Default)]
 struct Omitted {
     damaged: usize,
-    /// Their reads have failed with I/O errors.
+    /// The payloads whose reads have failed with I/O errors.
     failing: usize,
 }
 
@@ -61,7 +62,7 @@ pub(super) async fn send(
     if is_installed? {
         return Ok(());
     }
-    // Read before the copy, whose version is then no lower.
+    // The version is read before the state is copied, so the copy's version cannot be lower.
     let piece_bytes = if Feature::SnapshotPieces.is_in(replica.version()) { BATCH_BYTES as u64 } else { u64::MAX };
     let mut state = Spool::new(store.disk.clone());
     // The copy of the state costs more memory the longer it lasts, so it is encoded at once.
@@ -140,7 +141,8 @@ impl Transfer<'_> {
         }
     }
 
-    /// Waits for an install that takes longer than a call may. A new transfer would need a later index, and repeat it.
+    /// Waits for an install that takes longer than a call may. A new transfer would need a later index, and would
+    /// repeat the install.
     async fn wait_for_install(&self) -> Result<(), PeerError> {
         let mut responded = Instant::now();
         loop {
@@ -148,7 +150,7 @@ impl Transfer<'_> {
             match self.begin().await {
                 Ok(true) => return Ok(()),
                 Ok(false) => return Err(PeerError::Unavailable("it has not installed the snapshot".into())),
-                // Its raft is stopped during the install.
+                // The receiver's raft is stopped during the install.
                 Err(PeerError::Unavailable(_)) => responded = Instant::now(),
                 Err(PeerError::NoAnswer(_)) if responded.elapsed() < ABANDONED_AFTER => {}
                 Err(error) => return Err(error),
@@ -157,7 +159,8 @@ impl Transfer<'_> {
     }
 }
 
-/// Empty at the end. An unreadable payload is left out if the receiver `can_repair` it.
+/// Reads the next batch, which is empty after the last payload. An unreadable payload is left out if the receiver
+/// `can_repair` it.
 fn read_batch(
     payloads: &mut impl Iterator<Item = (PayloadId, Payload)>,
     can_repair: bool,

@@ -1,5 +1,5 @@
-//! Notices that nothing commits through this node, whatever the leader says about itself. It reads no clock and takes
-//! no lock.
+//! Notices that nothing commits through this node, whatever the leader says about itself. The watchdog reads no clock
+//! and takes no lock.
 //!
 //! Each node times its own proposals, and gives up a leader that commits none of them. An election needs a quorum of
 //! such nodes. A node without clients therefore sends an empty proposal, a *canary*, when it has a reason for doubt.
@@ -15,13 +15,14 @@ use crate::types::Vote;
 
 /// A proposal that waits this long makes the other nodes send canaries.
 const DOUBT_AFTER: Duration = Duration::from_millis(300);
-/// A little longer than a leader needs to notice a stall itself, because a handover is faster than an election.
+/// A node gives up a leader that commits nothing for this long. That is a little longer than a leader needs to notice a
+/// stall itself, because a handover is faster than an election.
 const GIVE_UP_AFTER: Duration = Duration::from_millis(1600);
-/// The node refuses the leader for the first time, and then accepts it for the second, in turn. A leader that has
-/// recovered can then commit, and the refusals of two nodes still overlap.
+/// After giving up a leader, the node alternates: it refuses the leader for `REFUSE_FOR`, and then accepts it for
+/// `ACCEPT_FOR`. A leader that has recovered can then commit, and the refusals of two nodes still overlap.
 const REFUSE_FOR: Duration = Duration::from_secs(2);
 const ACCEPT_FOR: Duration = Duration::from_millis(500);
-/// Longer than it takes to replace a leader.
+/// A node is not ready once a proposal has waited this long, which is longer than it takes to replace a leader.
 const BLOCKED_AFTER: Duration = Duration::from_secs(4);
 /// Two of five nodes may be faulty. If more leaders fail in a row, the cause is a load on all nodes, and each further
 /// leader gets twice the time.
@@ -41,7 +42,7 @@ pub(super) struct Watchdog {
     is_canary_requested: bool,
     /// A canary was requested for the present lapse of the lease.
     has_checked_lapse: bool,
-    /// The leaders that were replaced after this node had given them up, and when the last one was.
+    /// The number of leaders that were replaced after this node had given them up, and when the last one was.
     failed_leaders: u32,
     failed_at: Uptime,
 }
@@ -49,9 +50,10 @@ pub(super) struct Watchdog {
 /// The time from a proposal to the next commit of any proposal of this node. It spans retries and leaders.
 struct Wait {
     since: Uptime,
-    /// The time that the size of the proposal, or of the entries before it, explains.
+    /// The extra time that is allowed for the size of the proposal, or of the entries before it.
     allowance: Duration,
-    /// Canaries raise no doubts, or the nodes would keep each other busy.
+    /// Whether this wait may make the other nodes send canaries. The wait for a canary may not, or the nodes would
+    /// trigger each other endlessly.
     may_raise_doubt: bool,
 }
 
@@ -65,7 +67,8 @@ pub(super) struct Observation {
     pub(super) is_lease_current: bool,
     /// How long this node takes to write or apply an entry.
     pub(super) delay: Duration,
-    /// The time that the size of the leader's uncommitted entries explains. Every proposal waits behind them.
+    /// The extra time that is allowed for the size of the leader's uncommitted entries. Every proposal waits behind
+    /// them.
     pub(super) leader_allowance: Duration,
 }
 
@@ -115,7 +118,8 @@ impl Watchdog {
         self.wait.as_ref().is_some_and(|wait| now - wait.since > BLOCKED_AFTER + wait.allowance)
     }
 
-    /// Waits that began under another leader, or without one, count from the time at which this one was confirmed.
+    /// Decides whether to ask for canaries or to give up the leader. Waits that began under another leader, or without
+    /// one, count from the time at which this one was confirmed.
     pub(super) fn review(&mut self, seen: &Observation) -> Verdict {
         self.follow(seen);
         if self.leader.is_none() {
@@ -123,7 +127,8 @@ impl Watchdog {
         }
         let own_share = seen.delay * SPEED_RATIO;
         let led_for = seen.now - self.leader_since;
-        // Without a lease a node holds its clients' requests back, so that it has nothing to propose.
+        // Without a lease a node holds its clients' requests back, so it has no proposal to time. It sends a canary
+        // instead.
         if seen.is_lease_current {
             self.has_checked_lapse = false;
         } else if !self.has_checked_lapse && led_for > DOUBT_AFTER.max(own_share) {
@@ -135,7 +140,7 @@ impl Watchdog {
         let patience = own_share.max(GIVE_UP_AFTER * (1 << doublings));
         let doubt_after = (2 * self.last_wait).clamp(DOUBT_AFTER, patience);
         let Some(wait) = &mut self.wait else { return Verdict::default() };
-        // The allowances do not add up, so a leader cannot put the verdict off with one entry after another.
+        // The allowances do not add up, so a leader cannot delay the verdict with one entry after another.
         wait.allowance = wait.allowance.max(seen.leader_allowance);
         let waited = (seen.now - wait.since).min(led_for).saturating_sub(wait.allowance);
         let verdict = Verdict {

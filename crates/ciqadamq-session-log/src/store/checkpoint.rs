@@ -47,7 +47,7 @@ pub(crate) struct Image {
     pub(crate) state: State,
     pub(crate) state_bytes: u64,
     pub(crate) payloads: Payloads,
-    /// The segments that a stored checkpoint lists. They must exist even if they are no longer in use.
+    /// The segments that a stored checkpoint lists. Their files must exist even if they are no longer in use.
     pub(super) listed: Vec<u64>,
 }
 

@@ -41,7 +41,8 @@ pub(crate) enum Cause {
 #[derive(Default)]
 pub(crate) struct Faults {
     any: AtomicBool,
-    /// Background work that is still running fails from now on, which is no fault of the disk.
+    /// The store is closed. Background work that is still running then fails, and such a failure is not recorded as a
+    /// fault.
     pub(super) is_closed: AtomicBool,
     all: Mutex<BTreeMap<Cause, Fault>>,
     /// The first damage that was found in the log or the checkpoint.
@@ -76,7 +77,7 @@ impl Faults {
         self.damage.get_or_init(|| description);
     }
 
-    /// Takes the error of a read of the log or the checkpoint.
+    /// Records damage if this error, from a read of the log or the checkpoint, proves it.
     pub(super) fn note_if_damage(&self, error: &io::Error) {
         if is_damage(error) {
             self.note_damage(error.to_string());
@@ -121,7 +122,7 @@ pub(crate) struct Disk {
     pub(super) faults: Arc<Faults>,
     hook: Option<Arc<dyn DiskHook>>,
     cache: FileCache,
-    /// An operator is saving what can be read, so an I/O error counts as damage.
+    /// An operator is checking or salvaging the store, so an I/O error counts as damage.
     pub(super) is_inspected: AtomicBool,
     /// The lock file. `None` after `close`, which keeps unfinished background work out of a successor's files.
     lock: RwLock<Option<File>>,
@@ -134,7 +135,8 @@ pub(crate) struct DiskFile {
     pub(crate) name: String,
 }
 
-/// An immutable file that need not be open. It too stays readable after it has been renamed or removed.
+/// An immutable file that need not be open. Like a [`DiskFile`], it stays readable after it has been renamed or
+/// removed.
 pub(super) struct SealedFile {
     pub(super) disk: Arc<Disk>,
     cached: Arc<CachedFile>,
@@ -214,7 +216,8 @@ impl Disk {
         dirs.flatten().flat_map(|entry| entry?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
     }
 
-    /// The free space, with the file of a running compaction, which frees more than that. `None` if it is unknown.
+    /// The free space, or `None` if it is unknown. The file that a running compaction writes counts as free, because
+    /// the compaction will free more than that.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let borrowed = || fs::metadata(self.path.join(COMPACTING)).map_or(0, |file| file.len());
         let before = borrowed();
@@ -255,7 +258,8 @@ impl Disk {
 }
 
 impl SealedFile {
-    /// Only a file that is missing from an open store is damage. Other failures, such as too many open files, can pass.
+    /// Only a file that is missing from an open store is damage. Other failures, such as too many open files, may be
+    /// temporary.
     pub(super) fn open(&self) -> io::Result<DiskFile> {
         let Self { disk, cached, name } = self;
         let has_store = || disk.lock.read().is_some() && disk.path.join(PAYLOADS).is_dir();
@@ -269,9 +273,9 @@ impl SealedFile {
 }
 
 impl DiskFile {
-    /// Closes a file that no longer changes. Errors call it `name` from now on.
+    /// Closes a file that no longer changes. Error messages refer to it as `name` from now on.
     pub(super) fn seal(self, name: String) -> SealedFile {
-        let cached: Arc<CachedFile> = self.disk.cache.handle(self.disk.path.join(&self.name));
+        let cached = self.disk.cache.handle(self.disk.path.join(&self.name));
         SealedFile { disk: self.disk, cached, name }
     }
 
@@ -295,7 +299,7 @@ impl DiskFile {
         Ok(bytes)
     }
 
-    /// Only a file that is too short is damaged. Any other error can pass.
+    /// Only a file that is too short is damaged. Any other error may be temporary.
     fn read_into(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         let read = self.disk.before_read(&self.name).and_then(|()| read_at(&self.file, bytes, offset));
         read.map_err(|error| {

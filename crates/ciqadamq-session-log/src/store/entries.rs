@@ -12,7 +12,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 #[derive(Default)]
 pub(crate) struct Entries {
     pub(crate) purged: Option<LogId>,
-    /// Not stored.
+    /// The last committed entry. It is not stored on the disk.
     pub(crate) committed: Option<LogId>,
     /// The weight of all entries.
     pub(crate) bytes: usize,
@@ -71,7 +71,7 @@ impl Entries {
         slots.cloned().collect()
     }
 
-    /// A gap in the indexes means that a snapshot replaced the earlier entries.
+    /// Appends an entry. A gap in the indexes means that a snapshot replaced the earlier entries.
     pub(super) fn push(&mut self, entry: Entry, location: Option<Location>) {
         if self.slots.back().is_some_and(|last| last.id.index + 1 != entry.log_id.index) {
             self.truncate(0);

@@ -28,7 +28,7 @@ pub(super) struct FileCache {
 pub(super) struct CachedFile(Mutex<Place>);
 
 struct Place {
-    /// `None` if it has no name, and must stay open.
+    /// `None` if the file has no name, and must therefore stay open.
     path: Option<PathBuf>,
     is_retired: bool,
     file: Option<Arc<File>>,
@@ -43,8 +43,8 @@ impl FileCache {
     pub(super) fn handle(&self, path: PathBuf) -> Arc<CachedFile> {
         let mut named = self.named.lock();
         named.get(&path).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let place: Place = Place { path: Some(path.clone()), is_retired: false, file: None };
-            let cached: Arc<CachedFile> = Arc::new(CachedFile(Mutex::new(place)));
+            let place = Place { path: Some(path.clone()), is_retired: false, file: None };
+            let cached = Arc::new(CachedFile(Mutex::new(place)));
             named.insert(path, Arc::downgrade(&cached));
             cached
         })
@@ -60,7 +60,7 @@ impl FileCache {
         drop(place);
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(cached));
-        let oldest: Option<Weak<CachedFile>> = if open.len() > OPEN_MAX { open.pop_front() } else { None };
+        let oldest = if open.len() > OPEN_MAX { open.pop_front() } else { None };
         drop(open);
         if let Some(oldest) = oldest.and_then(|oldest| oldest.upgrade()) {
             oldest.0.lock().close();
@@ -95,9 +95,9 @@ impl FileCache {
     /// Makes the handles of a file independent of its path.
     fn retire(&self, path: &Path) -> io::Result<()> {
         if let Some(cached) = self.find(path) {
-            let link: PathBuf = self.retired.join(NEXT_LINK.fetch_add(1, Ordering::Relaxed).to_string());
+            let link = self.retired.join(NEXT_LINK.fetch_add(1, Ordering::Relaxed).to_string());
             let mut place = cached.0.lock();
-            let is_linked: bool = fs::create_dir_all(&self.retired).and_then(|()| fs::hard_link(path, &link)).is_ok();
+            let is_linked = fs::create_dir_all(&self.retired).and_then(|()| fs::hard_link(path, &link)).is_ok();
             if !is_linked && place.file.is_none() && path.try_exists()? {
                 // The disk is full, or its file system has no hard links.
                 place.open()?;
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_files_are_open_and_all_stay_readable_without_their_names() {
+    fn few_files_are_open_and_all_stay_readable_after_a_rename_or_removal() {
         for can_link in [true, false] {
             let dir = tempfile::tempdir().unwrap();
             let cache = FileCache::new(dir.path());

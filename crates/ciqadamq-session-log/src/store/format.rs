@@ -15,9 +15,9 @@ pub(super) const HEADER_BYTES: usize = 24;
 
 /// A large file is written in pieces of this size.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// The value at the start of a file has at most this size. It lists over 400,000 segments.
+/// The value at the start of a file has at most this size. That suffices to list over 400,000 segments.
 const VALUE_BYTES_MAX: u64 = 4 << 20;
-/// It is also synced after this many bytes, because a sync of the log may have to wait for all unwritten data.
+/// A large file is synced after this many bytes, because a sync of the log may have to wait for all unwritten data.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 
 pub(super) type Tag = &'static [u8; 4];
@@ -26,7 +26,7 @@ pub(super) fn header(tag: Tag) -> Vec<u8> {
     versioned_header(tag, FORMAT_VERSION)
 }
 
-/// A build refuses a file whose `state_version` it does not know.
+/// The header of a file. A build refuses a file whose `state_version` it does not know.
 fn versioned_header(tag: Tag, state_version: u16) -> Vec<u8> {
     let state_version = u32::from(state_version);
     let mut bytes = [&tag[..], &VERSION.to_le_bytes(), &state_version.to_le_bytes(), &GROUP.0.to_le_bytes()].concat();
@@ -60,7 +60,7 @@ pub(super) fn save(
     save_with(disk, name, header, value, |output| output.write_all(raw)).map(drop)
 }
 
-/// The same for raw bytes that are too many to hold in memory. Returns their number.
+/// Like [`save`], for raw bytes that are too many to hold in memory. Returns their number.
 pub(super) fn save_with(
     disk: &Arc<Disk>,
     name: &str,
@@ -79,7 +79,7 @@ pub(super) fn save_with(
         file.write(&[&versioned_header(tag, state_version)[..], &body.checksum.finalize().to_le_bytes()].concat(), 0)?;
         file.sync().map(|()| body.bytes - value.len() as u64)
     };
-    // The first error names the cause, and the next attempt overwrites a file that is left.
+    // A failed removal is ignored: the error of the write names the cause, and the next attempt overwrites the file.
     let raw_bytes = write().inspect_err(|_| drop(disk.remove(&file.name)))?;
     disk.rename(&file.name, name)?;
     disk.sync_dir("").map(|()| raw_bytes)
@@ -121,7 +121,7 @@ pub(super) fn load<T: DeserializeOwned>(
     Ok(Some((version, value, raw)))
 }
 
-/// The same for raw bytes that are too many to hold in memory. It verifies them first.
+/// Like [`load`], for raw bytes that are too many to hold in memory. Verifies them before it returns their reader.
 pub(super) fn open<T: DeserializeOwned>(
     disk: &Arc<Disk>,
     name: &str,

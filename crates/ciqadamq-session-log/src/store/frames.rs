@@ -28,7 +28,7 @@ pub(super) enum Frame {
     /// Removes the entries from this index on.
     Truncate(u64),
     Vote(Vote),
-    /// Exists for its head, which proves that the frames before it were synced.
+    /// An empty frame. Its head proves that the frames before it were synced.
     Mark,
 }
 
@@ -163,8 +163,8 @@ impl LogFile {
         Ok(Tail { file: this, unsynced: bytes[synced..end].to_vec(), end: end as u64, written: written as u64 })
     }
 
-    /// The end of the invalid frames at `start`, if they precede the checkpoint. That has their entries, and `meta` got
-    /// their votes with it. `previous` is the index of the entry before them.
+    /// The end of the invalid frames at `start`, if they precede the checkpoint. The checkpoint then has their entries,
+    /// and `meta` has their votes. `previous` is the index of the entry before them.
     fn skip_covered(&self, bytes: &[u8], start: usize, previous: Option<u64>, covered: u64) -> Option<usize> {
         let offsets = (start..written_until(bytes, start)).step_by(ALIGN);
         let mut later = offsets.filter_map(|at| Some((at, self.decode(&bytes[at..], at as u64)?.0))).peekable();

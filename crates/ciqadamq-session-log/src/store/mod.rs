@@ -51,7 +51,7 @@ const WITHHELD: &str = "this node may have lost an entry of the session log that
 pub(crate) struct Store {
     config: LogConfig,
     opening: Opening,
-    /// It was empty when it was opened, because the node had set the previous store aside.
+    /// The store was empty when it was opened, because the node had set the previous store aside.
     replaces_lost_store: bool,
     /// `None` in memory mode, like `wal`.
     pub(crate) disk: Option<Arc<Disk>>,
@@ -60,7 +60,7 @@ pub(crate) struct Store {
     pub(crate) entries: Mutex<Entries>,
     /// The position of the durable checkpoint.
     pub(crate) checkpoint: Mutex<Applied>,
-    /// The content of their file, if this process has written it.
+    /// The content of the file `terms`, if this process has written it.
     saved_terms: Mutex<Option<Terms>>,
     pub(crate) disk_bytes: AtomicU64,
     /// `u64::MAX` if it is unknown, or in memory mode.
@@ -142,7 +142,8 @@ impl Store {
         Ok(image)
     }
 
-    /// Call it before a checkpoint is stored. A start then does not need the log that the checkpoint covers.
+    /// Copies the vote to `meta`. Call it before a checkpoint is stored: a start then does not need the log that the
+    /// checkpoint covers.
     pub(crate) fn secure_vote(&self) -> io::Result<()> {
         self.with_wal(Wal::save_vote)
     }
@@ -170,7 +171,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether it may lack something that this node has acknowledged.
+    /// Whether the store may lack something that this node has acknowledged.
     pub(crate) fn may_have_forgotten(&self) -> bool {
         let identity = self.identity();
         identity.may_have_forgotten || (self.replaces_lost_store && identity.lineage.is_none())
@@ -193,7 +194,7 @@ impl Store {
         self.change_identity(|identity| identity.version = identity.version.max(version))
     }
 
-    /// Never lower than the leader of the last entry, which may have come in a snapshot.
+    /// This node's vote. It is never lower than the leader of the last entry, which may have come in a snapshot.
     pub(crate) fn vote(&self) -> Vote {
         let last = self.entries.lock().last();
         (*self.vote.lock()).max(last.map(|id| id.leader_id.into()).unwrap_or_default())
@@ -288,9 +289,10 @@ impl Store {
         self.faults.record(Cause::Rotation, &self.with_wal(|wal| wal.rotate(allocation)));
     }
 
-    /// The space of log files that a checkpoint at the index `applied` would free, with what they took in advance.
+    /// The space of log files that a checkpoint at the index `applied` would free, including the space that was
+    /// allocated in advance.
     pub(crate) fn reclaimable_log_bytes(&self, applied: u64) -> u64 {
-        let covered: u64 = self.checkpoint.lock().last_log_id.index().unwrap_or(0);
+        let covered = self.checkpoint.lock().last_log_id.index().unwrap_or(0);
         self.wal.as_ref().map_or(0, |wal| wal.reclaimable_bytes(covered, applied))
     }
 
@@ -318,7 +320,8 @@ impl Store {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether it is below its reserve, but could go on writing. The last eighth is left to compaction and the user store.
+    /// Whether the free space is below the reserve, but the store could go on writing. The last eighth of the reserve
+    /// is left to compaction and the user store.
     pub(crate) fn is_only_short_of_space(&self) -> bool {
         self.faults.has_only(Cause::Space) && self.free_bytes() >= self.config.reserve_bytes / 8
     }
@@ -338,7 +341,7 @@ impl Store {
         flushed
     }
 
-    /// `false` while the writer is busy, because the callers must not block.
+    /// Applies `test` to the writer. Returns `false` while the writer is locked, because the callers must not block.
     fn writer_is(&self, test: impl FnOnce(&Writer) -> bool) -> bool {
         self.wal.as_ref().and_then(|wal| wal.writer.try_lock()).is_some_and(|writer| test(&writer))
     }
@@ -356,7 +359,8 @@ fn check_continuity(purged: Option<u64>, entries: &Entries, covered: Option<LogI
     Ok(())
 }
 
-/// An entry of an unknown version counts for nothing here. It fails when it is applied.
+/// The highest cluster version of these entries. An entry of an unknown version is ignored here, and fails when it is
+/// applied.
 fn highest_version(entries: &[Entry]) -> u16 {
     let version = |entry: &Entry| match &entry.payload {
         EntryPayload::Normal(data) => VersionedEntry::version_of(GROUP, &data.bytes.0).ok(),

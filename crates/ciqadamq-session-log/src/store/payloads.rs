@@ -30,15 +30,15 @@ use super::disk::Faults;
 /// Each live payload is in one of the first four fields. A copy shares the indexes and the content.
 #[derive(Clone, Default)]
 pub(crate) struct Payloads {
-    /// In ascending, disjoint ranges of identifiers.
+    /// The payloads in files, in ascending, disjoint ranges of identifiers.
     segments: Vec<Segment>,
-    /// Newer than all others.
+    /// The payloads that have not been written to a segment yet. They are newer than all others.
     fresh: Fresh,
     /// This node has no intact copy of these.
     missing: BTreeMap<PayloadId, Payload>,
     /// Other nodes' copies of missing payloads, until they are written to segments.
     repaired: Fresh,
-    /// Released while segments are being written.
+    /// The payloads that were released since [`Self::begin`], while new segments are being written.
     released: Option<Vec<PayloadId>>,
 }
 
@@ -55,7 +55,7 @@ impl Payloads {
             .or_else(|| self.missing.get(&id).cloned())
     }
 
-    /// Returns the bytes that became garbage in a segment.
+    /// Releases a payload. Returns the bytes that became garbage in a segment.
     pub(crate) fn release(&mut self, id: PayloadId) -> u64 {
         if let Some(released) = &mut self.released {
             released.push(id);
@@ -82,7 +82,7 @@ impl Payloads {
         self.fresh.bytes()
     }
 
-    /// The same for repaired content.
+    /// The size of the repaired content that is in no segment.
     pub(crate) fn repaired_bytes(&self) -> u64 {
         self.repaired.bytes()
     }
@@ -144,8 +144,8 @@ impl Payloads {
         self.segments.iter().map(|segment| segment.number).collect()
     }
 
-    /// Records that the stored checkpoint now consists of the segments of `stored`. Returns the others, to be dropped
-    /// unlocked.
+    /// Records that the stored checkpoint now consists of the segments of `stored`. Returns the other segments, which
+    /// the caller drops after it has released the lock.
     pub(crate) fn cover(&mut self, stored: &Self) -> Self {
         let listed: BTreeMap<_, _> = stored.segments.iter().map(|segment| (segment.number, segment)).collect();
         let unlisted = self.segments.extract_if(.., |segment| !listed.contains_key(&segment.number)).collect();
@@ -153,7 +153,8 @@ impl Payloads {
         Self { segments: unlisted, ..Self::default() }
     }
 
-    /// Ends what [`Self::begin`] began. Returns the earlier segments, to be dropped unlocked.
+    /// Ends what [`Self::begin`] began. Returns the earlier segments, which the caller drops after it has released the
+    /// lock.
     fn replace_segments(&mut self, segments: Vec<Segment>) -> Vec<Segment> {
         let replaced = std::mem::replace(&mut self.segments, segments);
         for id in self.released.take().unwrap_or_default() {
@@ -162,7 +163,7 @@ impl Payloads {
         replaced
     }
 
-    /// The same after a failure.
+    /// Ends what [`Self::begin`] began after a failure, and keeps the segments.
     fn abort(&mut self) {
         self.released = None;
     }

@@ -102,7 +102,7 @@ impl Remains {
 
     /// Writes a new store, with a new incarnation. Returns the old one's lock.
     pub(crate) fn copy_to(mut self, config: &LogConfig) -> io::Result<Arc<Disk>> {
-        // A cluster's store reports every failed write.
+        // The new store is opened as a cluster's, because a single node's store would go on after a failed write.
         let config = LogConfig { is_clustered: true, durability: Durability::Fsync, ..config.clone() };
         let (store, _) = Store::open(&config, Opening::Quick)?;
         store.change_identity(|identity| identity.lineage = self.lineage.or(Some(Lineage(random()))))?;

@@ -1,4 +1,5 @@
-//! Holds the encoded state of a snapshot while it travels. All but its last piece is in a file without a name.
+//! Holds the encoded state of a snapshot while it is sent or received. All but its last piece is in a file without a
+//! name.
 
 use std::io::{self, Cursor, Read, Write};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use super::disk::{Disk, DiskFile, FileReader, PAYLOADS};
 use super::format::PIECE_BYTES;
 
 pub(crate) struct Spool {
-    /// `None` in memory mode, where `tail` holds all.
+    /// `None` in memory mode, where `tail` holds the whole state.
     disk: Option<Arc<Disk>>,
     file: Option<Arc<DiskFile>>,
     file_bytes: u64,

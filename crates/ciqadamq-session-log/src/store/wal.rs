@@ -29,7 +29,7 @@ const BUFFER_BYTES_KEPT: usize = 256 << 10;
 /// The space that a new file takes in advance.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Allocation {
-    /// More than the previous file's, if that is full.
+    /// More space than the previous file had, if that file is nearly full.
     ByDemand,
     Smallest,
 }
@@ -123,12 +123,12 @@ impl Replayed {
     }
 }
 
-/// The fields are in lock order.
+/// The write-ahead log. Its locks are declared in lock order.
 pub(super) struct Wal {
     disk: Arc<Disk>,
     faults: Arc<Faults>,
     meta: Mutex<Meta>,
-    /// The kernel reports a failure to only one of two concurrent syncs.
+    /// Held during a sync, because the kernel reports a failure to only one of two concurrent syncs.
     syncing: Mutex<()>,
     pub(super) writer: Mutex<Writer>,
     sync_started: Mutex<Option<Instant>>,
@@ -151,7 +151,7 @@ impl Wal {
         if tail.as_ref().is_some_and(Tail::is_torn) {
             tracing::warn!("the last write to the session log is incomplete or damaged, and is discarded");
             if is_clustered {
-                // The mark must be durable before the evidence is erased.
+                // `may_have_forgotten` must be durable before the torn tail, which is its only evidence, is erased.
                 meta.identity.may_have_forgotten = true;
                 meta.save(&disk)?;
             }
@@ -234,7 +234,7 @@ impl Wal {
             let writer = self.writer.lock();
             (writer.file.listed, writer.end())
         };
-        let is_too_large: bool = allocation == Allocation::Smallest && current.allocated > FILE_BYTES_MIN;
+        let is_too_large = allocation == Allocation::Smallest && current.allocated > FILE_BYTES_MIN;
         if used == HEADER_BYTES as u64 && !is_too_large {
             return Ok(());
         }
@@ -260,8 +260,8 @@ impl Wal {
     /// How much smaller the files get if the checkpoint moves from the index `covered` to `applied`, and the next file
     /// is the smallest.
     pub(super) fn reclaimable_bytes(&self, covered: u64, applied: u64) -> u64 {
-        let meta: MutexGuard<'_, Meta> = self.meta.lock();
-        let is_all_applied: bool = self.writer.lock().highest_index <= applied;
+        let meta = self.meta.lock();
+        let is_all_applied = self.writer.lock().highest_index <= applied;
         let reclaimable = |file: &Listed| match file.sealed {
             Some((len, highest)) if highest > covered && highest <= applied => len.max(file.allocated),
             None if is_all_applied => file.allocated.saturating_sub(FILE_BYTES_MIN),
@@ -335,7 +335,7 @@ impl Wal {
 }
 
 impl Writer {
-    /// A file grows beyond its allocation if the rotation is late.
+    /// Whether the file should be rotated. A file grows beyond its allocation if the rotation is late.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.end() > self.file.listed.allocated / 8 * 7
     }

@@ -24,7 +24,7 @@ fn with_absent_node() -> (Cluster, NodeId, NodeId) {
     (cluster, leader, late)
 }
 
-/// Returns the bytes that the node has received, and the snapshots that it has installed.
+/// Starts the absent node. Returns the bytes that it has received, and the snapshots that it has installed.
 fn catch_up(cluster: &mut Cluster, late: NodeId) -> (usize, usize) {
     cluster.world.lock().received.clear();
     cluster.start(late);
@@ -154,7 +154,7 @@ fn an_install_that_outlasts_its_call_is_reported_and_not_repeated() {
 }
 
 #[test]
-fn damage_in_the_kept_log_costs_the_leader_neither_its_store_nor_the_quorum() {
+fn a_leader_keeps_its_store_and_quorum_if_the_log_kept_for_an_absent_node_is_damaged() {
     let mut cluster = Cluster::configured(3, Fsync, |config| {
         config.checkpoint_bytes = 1 << 20;
         config.idle_after = Duration::from_millis(100);
@@ -190,7 +190,7 @@ fn damage_in_the_kept_log_costs_the_leader_neither_its_store_nor_the_quorum() {
     cluster.check();
 }
 
-/// Content that is worth an idle checkpoint.
+/// Content that is large enough to cause a checkpoint on an idle node.
 fn padded(start: &str) -> Vec<u8> {
     [start.as_bytes(), &[0xaa; 132_000]].concat()
 }

@@ -71,7 +71,7 @@ impl Cluster {
         Self::configured(size, durability, |_| ())
     }
 
-    /// The same with other settings.
+    /// Like [`Self::new`], with other settings.
     pub fn configured(size: u64, durability: Durability, configure: fn(&mut LogConfig)) -> Self {
         let mut cluster = Self { configure, ..Self::stopped(size, durability) };
         (1..=size).for_each(|id| cluster.start(id));
@@ -145,7 +145,8 @@ impl Cluster {
         ids.try_into().unwrap()
     }
 
-    /// Every running voter becomes ready, takes a write, and has the others' writes and the message `first`.
+    /// Checks that every running voter becomes ready, takes a write, and has the others' writes and the message
+    /// `first`.
     #[track_caller]
     pub fn check(&self) {
         let (voters, content) = (self.world.lock().voters.clone(), rand::random::<[u8; 8]>());

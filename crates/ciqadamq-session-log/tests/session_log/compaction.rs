@@ -63,7 +63,7 @@ fn a_purge_frees_a_disk_that_has_room_for_only_one_segment() {
 }
 
 #[test]
-fn a_nearly_full_disk_is_freed_of_less_garbage_too() {
+fn a_nearly_full_disk_compacts_a_segment_with_little_garbage() {
     let Store { node, payloads, dir, .. } = Store::new(1, 600_000, 200_000);
     drop(node);
     let idle_after = Duration::from_millis(200);

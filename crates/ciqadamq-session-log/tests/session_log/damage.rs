@@ -63,7 +63,7 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, check: fn(T)) {
 fn a_damaged_payload_costs_only_its_message() {
     let cases: [(Damage, &str); 6] = [
         (|raft| flip_before(raft, b"second stored", 0), "acde"),
-        // Its checksum, its length and its identifier.
+        // These cases damage the record's checksum, its length and its identifier.
         (|raft| flip_before(raft, b"second stored", 2), "acde"),
         (|raft| flip_before(raft, b"second stored", 8), "acde"),
         (|raft| flip_before(raft, b"second stored", 16), "acde"),

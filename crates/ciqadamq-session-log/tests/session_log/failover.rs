@@ -74,7 +74,7 @@ fn a_partitioned_leader_repeats_its_overwritten_proposal() {
 }
 
 #[test]
-fn a_leader_without_a_quorum_says_so_and_marks_nobody_down() {
+fn a_leader_without_a_quorum_reports_it_and_marks_no_node_down() {
     let cluster = Cluster::new(3, Fsync);
     let [leader, second, third] = cluster.roles().map(|id| &cluster[id]);
     let pauses = (second.pause(), third.pause());
@@ -85,7 +85,7 @@ fn a_leader_without_a_quorum_says_so_and_marks_nobody_down() {
 }
 
 #[test]
-fn a_node_with_a_disk_fault_steps_aside_and_recovers() {
+fn a_node_with_a_disk_fault_is_excluded_and_recovers() {
     let cluster = Cluster::new(3, Fsync);
     for role in [0, 1] {
         let nodes = cluster.roles::<3>().map(|id| &cluster[id]);

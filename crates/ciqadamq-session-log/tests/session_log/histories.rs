@@ -51,7 +51,7 @@ fn a_payload_that_could_not_be_compared_is_not_kept_and_does_not_return_at_a_res
 }
 
 #[test]
-fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_serves_no_stranger() {
+fn a_node_that_returns_to_a_rewound_majority_reports_the_divergence_and_leaks_no_payload() {
     let mut cluster = Cluster::new(3, Fsync);
     (1..=3).for_each(|id| cluster.kill(id));
     let older = [1, 2].map(|id| read_tree(&cluster.dir(id)).unwrap());

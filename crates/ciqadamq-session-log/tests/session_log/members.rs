@@ -23,7 +23,7 @@ fn formation_waits_for_all_members_and_names_an_old_one() {
 }
 
 #[test]
-fn a_single_node_grows_past_a_foreign_log_and_shrinks_back() {
+fn a_single_node_keeps_its_log_when_a_node_with_another_log_joins_and_the_cluster_shrinks_again() {
     let mut cluster = Cluster::stopped(0, Fsync);
     Node::single(config(0, &cluster.dir(2))).put("first", b"first content");
     Node::single(config(1, &cluster.dir(1))).checkpoint();
@@ -111,7 +111,7 @@ fn of_two_nodes_the_intact_one_continues_the_group() {
 }
 
 #[test]
-fn nodes_that_have_set_their_stores_aside_found_no_empty_log_until_an_operator_discards_them() {
+fn no_empty_log_is_founded_until_an_operator_discards_the_stores_that_were_set_aside() {
     let mut cluster = Cluster::new(3, Fsync);
     (1..=3).for_each(|id| cluster.kill(id));
     std::fs::remove_dir_all(cluster.dir(1)).unwrap();

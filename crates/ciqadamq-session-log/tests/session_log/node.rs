@@ -44,7 +44,7 @@ pub fn size(dir: &Path) -> u64 {
     files(dir).iter().flat_map(|file| file.metadata()).map(|file| file.len()).sum()
 }
 
-/// The same for a whole store.
+/// The size of all files of a store that is in use.
 pub fn store_size(path: &Path) -> u64 {
     let dirs = ["", "log", "payloads", "incoming"].into_iter().flat_map(|dir| fs::read_dir(path.join(dir)));
     dirs.flatten().flat_map(|file| file?.metadata()).filter(|file| file.is_file()).map(|file| file.len()).sum()
@@ -93,7 +93,7 @@ impl Hook {
         *self.reads.write() = Some(Arc::new(move |_, path| before(path)));
     }
 
-    /// Returns the number of reads that have failed since.
+    /// Makes every read fail. Returns a counter of the failed reads.
     pub fn fail_reads(&self) -> Arc<AtomicUsize> {
         let failures = Arc::new(AtomicUsize::new(0));
         let counter = failures.clone();
@@ -109,7 +109,8 @@ impl Hook {
         *self.reads.write() = None;
     }
 
-    /// Holds up the creation of a file with this name until the sender is dropped. The receiver tells when it does.
+    /// Holds up the creation of a file with this name until the sender is dropped. The receiver gets a message when a
+    /// creation is being held up.
     pub fn hold(&self, name: &'static str) -> (mpsc::Sender<()>, mpsc::Receiver<()>) {
         let (release, released) = mpsc::channel();
         let (held, is_held) = mpsc::channel();
@@ -193,7 +194,8 @@ pub struct Seen {
     pub installs: usize,
     pub was_down: bool,
     was_live: bool,
-    /// The next entry says on the first channel that it has locked the state, and waits until the second is closed.
+    /// Pauses the next apply, which holds the state's lock. The apply signals on the first channel, and waits until the
+    /// second is closed.
     pub pause: Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>,
 }
 
@@ -338,12 +340,12 @@ impl Node {
         self.payload(topic).is_some_and(|payload| *payload.read().unwrap().0 == *content)
     }
 
-    /// Whether it has this message, which may be damaged.
+    /// Like [`Self::has`], but returns `false` instead of panicking if the message is damaged.
     pub fn can_read(&self, topic: &str, content: &[u8]) -> bool {
         self.payload(topic).is_some_and(|payload| payload.read().is_ok_and(|read| *read.0 == *content))
     }
 
-    /// The messages that it has found damaged, has repaired and has dropped.
+    /// The numbers of messages that the node has found damaged, has repaired and has dropped.
     pub fn damage_counts(&self) -> [u64; 3] {
         let registry = prometheus::Registry::new();
         self.log.register_metrics(&registry).unwrap();

@@ -30,7 +30,7 @@ fn a_single_node_keeps_the_message_and_its_reader_gets_it_when_the_errors_end() 
 }
 
 #[test]
-fn a_member_that_cannot_read_the_last_copy_does_not_call_it_absent() {
+fn a_member_that_cannot_read_the_last_copy_does_not_report_it_as_absent() {
     let mut cluster = Cluster::new(3, Fsync);
     cluster.store(&["message"]);
     let failures = cluster[3].hook.fail_reads();
@@ -67,7 +67,7 @@ fn a_file_that_stays_unreadable_is_replaced_by_copies() {
 }
 
 #[test]
-fn a_start_fails_and_sets_nothing_aside_and_the_tools_save_what_they_can_read() {
+fn a_read_error_fails_the_start_and_leaves_the_store_in_place_and_salvageable() {
     let mut cluster = Cluster::new(3, Fsync);
     cluster.store(&["message"]);
     cluster.kill(1);

@@ -16,7 +16,7 @@ fn damage(cluster: &Cluster, id: NodeId, topic: &str) {
     corrupt(&cluster.payload_dir(id), topic.as_bytes());
 }
 
-/// The node has kept its store, and the store on its disk becomes intact.
+/// Asserts that the node has kept its store, and that the store on its disk becomes intact.
 #[track_caller]
 fn assert_repaired_on_disk(cluster: &mut Cluster, id: NodeId, topic: &str) {
     eventually(|| cluster[id].payload(topic).unwrap().cached().is_none());

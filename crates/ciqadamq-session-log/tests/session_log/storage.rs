@@ -77,7 +77,7 @@ fn a_locked_read_only_or_newer_store_is_refused_and_kept() {
 }
 
 #[test]
-fn a_held_store_keeps_the_released_header_and_an_upgraded_one_does_not() {
+fn the_header_of_meta_keeps_version_1_until_the_cluster_version_is_raised() {
     let dir = TempDir::new().unwrap();
     let config = config(0, dir.path());
     let state_version_in_meta = || fs::read(config.path.join("meta")).unwrap()[8];

@@ -39,13 +39,13 @@ pub enum Fault {
     LargeCallsLost,
     /// The process is stopped, and its clocks and sockets are not.
     Paused,
-    /// It goes on at about the time at which the others give it up.
+    /// The process resumes at about the time at which the other nodes give it up.
     PausedBriefly,
     /// The leader's only follower forgets its last entry, and is then cut off from the leader too.
     ForgottenEntry,
-    /// The same with a rewound disk, which the follower cannot notice.
+    /// Like `ForgottenEntry`, but with a rewound disk, which the follower cannot notice.
     MajorityForgets,
-    /// The same for so long that the old leader needs a snapshot.
+    /// Like `MajorityForgets`, but for so long that the old leader needs a snapshot.
     MajorityForgetsAndPurges,
     PowerCutEverywhere,
     /// The leader dies while another voter's syncs take a second.
@@ -54,7 +54,7 @@ pub enum Fault {
     DamagedSnapshot,
     /// Each node has damaged payloads, which another node has intact. All restart while their links come and go.
     DamagedPayloads,
-    /// The same while they run, and one of them needs a snapshot.
+    /// Like `DamagedPayloads`, but the damage occurs while the nodes run, and one of them needs a snapshot.
     DamagedPayloadsAndAbsence,
     RollingUpgrade,
     /// The calls of a handover arrive again after it, as from a leader that was paused.
@@ -104,7 +104,7 @@ impl Fault {
         Self::PausedHandover,
     ];
 
-    /// Whether it affects only a minority, so that the others must go on.
+    /// Whether the fault affects only a minority, so that the other nodes must go on.
     pub fn is_single(self) -> bool {
         (self as u8) < Self::ForgottenEntry as u8
     }

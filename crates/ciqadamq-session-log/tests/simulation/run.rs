@@ -14,7 +14,7 @@ use crate::faults::{Fault, Survivors};
 use crate::workload::Workload;
 use crate::world::World;
 
-/// The rate of this period is the one to return to.
+/// The rate of acknowledgements is measured for this long before the fault, as the baseline.
 const BEFORE_FAULT: Duration = Duration::from_secs(2);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 

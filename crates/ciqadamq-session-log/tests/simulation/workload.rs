@@ -51,7 +51,8 @@ impl Workload {
         Self { shared, publishers, devices }
     }
 
-    /// These sessions get consecutive numbers, which is what a leak needs.
+    /// Logs in several devices at once. Their sessions get consecutive numbers, without which a leak between them would
+    /// not show.
     pub fn log_in_together(&mut self) {
         for _ in 0..6 {
             self.devices.spawn(self.shared.clone().device(Duration::from_millis(1500)));

@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(50);
 const LIMITS: Limits =
     Limits { queue_messages: 100_000, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
 
-/// What outlives a node's process.
+/// The parts of a node that outlive its process.
 pub struct Machine {
     pub store: PathBuf,
     pub sync_time: Arc<Mutex<Duration>>,
@@ -43,7 +43,7 @@ pub struct World {
     pub network: Arc<Network>,
     pub ledger: Mutex<Ledger>,
     brokers: Mutex<BTreeMap<NodeId, Arc<Broker>>>,
-    /// Those of dead processes too.
+    /// The metrics of all processes, including dead ones.
     registries: Mutex<Vec<Registry>>,
     checks_identities: bool,
     checkpoint_bytes: u64,
@@ -122,7 +122,7 @@ impl World {
         self.brokers.lock().insert(id, broker);
     }
 
-    /// The process does nothing more. The returned future ends when its store is unlocked.
+    /// Kills a node's process at once. The returned future ends when its store is unlocked.
     pub fn kill(&self, id: NodeId) -> impl Future<Output = ()> + use<> {
         self.network.detach(id);
         let closing = self.brokers.lock().remove(&id).map(|broker| tokio::spawn(broker.kill()));

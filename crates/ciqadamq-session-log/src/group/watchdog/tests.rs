@@ -55,7 +55,7 @@ fn an_idle_node_sends_nothing_and_keeps_its_leader() {
 }
 
 #[test]
-fn a_waiting_proposal_raises_a_doubt_and_then_ends_the_leader_and_the_readiness() {
+fn a_waiting_proposal_causes_canaries_then_refusal_of_the_leader_then_loss_of_readiness() {
     let mut rig = Rig::new();
     rig.propose(SMALL);
     assert_eq!(rig.until(|verdict, _| verdict.raises_doubt), Some(400));
@@ -87,7 +87,7 @@ fn a_canary_raises_no_doubt() {
 }
 
 #[test]
-fn a_leader_that_was_given_up_gets_regular_chances() {
+fn a_leader_that_was_given_up_is_refused_and_accepted_in_turn() {
     let mut rig = Rig::new();
     rig.propose(SMALL);
     rig.until_given_up();

@@ -18,7 +18,8 @@ use crate::store::disk::{Disk, PAYLOADS};
 pub(in crate::store) const COMPACTING: &str = "payloads/segment.new";
 /// A step leaves this much space to the log.
 pub(super) const HEADROOM_BYTES: u64 = 1 << 20;
-/// The most bytes that a step copies for each byte that it frees while the disk is nearly full. Otherwise it is one.
+/// The most bytes that a step copies for each byte that it frees while the disk is nearly full. With more free space,
+/// the limit is one byte.
 const COST_MAX_WHEN_SHORT: u64 = 16;
 
 /// What a step may do.
@@ -63,7 +64,7 @@ impl Payloads {
     }
 }
 
-/// Takes one step. It fails at a damaged payload, which it reports.
+/// Takes one step. The step fails at a damaged payload, and reports it.
 pub(crate) fn compact(shared: &RwLock<Payloads>, disk: &Arc<Disk>, positions: Range<usize>) -> io::Result<()> {
     let mut segments = shared.write().begin().segments;
     let run = &segments[positions.clone()];
@@ -72,7 +73,7 @@ pub(crate) fn compact(shared: &RwLock<Payloads>, disk: &Arc<Disk>, positions: Ra
         if is_damage(error) {
             run.iter().for_each(Segment::distrust);
         }
-        // The first error names the cause, and the next checkpoint removes a file that is left.
+        // A failed removal is ignored: the first error names the cause, and the next checkpoint removes the file.
         drop(disk.remove(COMPACTING));
     })?;
     let merged: Vec<_> = segments.splice(positions, [compacted]).skip(1).map(|segment| segment.number).collect();

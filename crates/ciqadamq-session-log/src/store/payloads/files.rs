@@ -35,7 +35,7 @@ pub(in crate::store) fn open(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occasion {
     Flush,
-    /// It deletes the files that are replaced, so a segment can be written again with its repaired payloads.
+    /// A checkpoint deletes the files that are replaced, so a segment can be written again with its repaired payloads.
     Checkpoint,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn readable(
             unreadable.push(id);
             None
         }
-        // The caller reads it again, and fails if the fault has not passed.
+        // The caller reads it again, and fails if the error persists.
         Err(_) => Some((id, payload)),
     })
 }
@@ -109,9 +109,11 @@ fn without_remains<T>(disk: &Disk, write: impl FnOnce() -> io::Result<T>) -> io:
     write().or_else(|error| disk.sweep(PAYLOADS, before.into_iter()).and(Err(error)))
 }
 
-/// Returns all segments. One in whose range a payload was repaired is written again, which keeps the ranges disjoint.
+/// Writes the payloads that are in memory, and returns all segments. A segment in whose range a payload was repaired is
+/// written again, which keeps the ranges disjoint.
 ///
-/// It takes its space twice until the checkpoint is stored, so the other repaired payloads wait for later checkpoints.
+/// Such a segment takes its space twice until the checkpoint is stored. Only one is therefore rewritten, and the other
+/// repaired payloads wait for later checkpoints.
 fn write_segments(
     disk: &Arc<Disk>,
     view: Payloads,

@@ -12,10 +12,10 @@ const BLOCK_IDS: u64 = 128;
 
 type Block = VecDeque<(PayloadId, Blob)>;
 
-/// A copy shares the blocks that have not changed since.
+/// Payloads in memory, in blocks of neighbouring identifiers. A copy shares the blocks that have not changed since.
 #[derive(Clone, Default)]
 pub(super) struct Fresh {
-    /// By identifier divided by [`BLOCK_IDS`]. Each is sorted, and none is empty.
+    /// The key is the identifier divided by [`BLOCK_IDS`]. Each block is sorted, and none is empty.
     blocks: BTreeMap<u64, Arc<Block>>,
     bytes: u64,
 }
@@ -25,7 +25,7 @@ impl Fresh {
         Some(self.blocks.last_key_value()?.1.back()?.0)
     }
 
-    /// The size of their content.
+    /// The total size of the payloads.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -47,7 +47,7 @@ impl Fresh {
         Some(&block[position(block, id)?].1)
     }
 
-    /// Returns whether it was here.
+    /// Returns whether the payload was present.
     pub(super) fn remove(&mut self, id: PayloadId) -> bool {
         let Entry::Occupied(mut entry) = self.blocks.entry(id.0 / BLOCK_IDS) else { return false };
         let Some(at) = position(entry.get(), id) else { return false };

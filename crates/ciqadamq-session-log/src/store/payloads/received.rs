@@ -23,7 +23,7 @@ pub(crate) struct Received {
     payloads: Payloads,
     /// The payloads that are known to equal those of the current sender, in ascending order like the next field.
     verified: Vec<PayloadId>,
-    /// The sender has these, and this node could not read its copies.
+    /// The payloads that the sender has, and whose local copies could not be read.
     unread: Vec<PayloadId>,
 }
 
@@ -86,7 +86,7 @@ impl Received {
         let is_verified = |id| self.verified.binary_search(&id).is_ok();
         let is_usable = |id| state.has_payload(id) && (is_verified(id) || (is_same_history && is_own(id)));
         let unusable: Vec<_> = state.payloads().filter(|id| !is_usable(*id)).collect();
-        // This node may have applied these during the transfer.
+        // This node may have got the unusable payloads from entries that it applied during the transfer.
         let later = unusable.iter().filter(|_| is_same_history).filter_map(|id| Some((*id, own.get(*id)?)));
         let later: Vec<_> = later.collect();
 

@@ -18,7 +18,7 @@ use crate::store::disk::{Disk, DiskFile, Faults, PAYLOADS, SealedFile};
 use crate::store::format::{HEADER_BYTES, PIECE_BYTES, Tag, check_header, header};
 
 const TAG: Tag = b"CQLP";
-/// A segment takes no further payload at this size.
+/// No further payload is added to a segment that has reached this size.
 pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// A smaller segment has no table of contents, and is merged with a small neighbour, which limits the number of files.
 pub(super) const SMALL_BYTES: u64 = 1 << 20;
@@ -27,7 +27,7 @@ pub(super) const SMALL_BYTES: u64 = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub(super) number: u64,
-    /// Without the table of contents.
+    /// The size of the file without its table of contents.
     bytes: u64,
     file: Arc<SealedFile>,
     index: Index,
@@ -46,11 +46,11 @@ pub(super) struct Record(Arc<SealedFile>, Slot);
 pub(crate) enum Opening {
     /// Reads only the table of contents of a segment that has one. [`Segment::scrub`] follows later.
     Quick,
-    /// The same, but skips a segment that is missing, because other nodes have its payloads.
+    /// Like `Quick`, but skips a segment that is missing, because other nodes have its payloads.
     Replicated,
     /// Verifies every payload. Like `Quick` it refuses a missing file, whose cause the operator may be able to undo.
     Verified,
-    /// The same, but skips a segment that cannot be read at all.
+    /// Like `Verified`, but skips a segment that cannot be read at all.
     Salvage,
 }
 
@@ -126,15 +126,16 @@ impl Segment {
 
     /// Reads the whole file, and reports the payloads that cannot be read.
     ///
-    /// A file that cannot be read at all is only an error unless `has_copies`, because an operator may bring it back.
+    /// If the file cannot be read at all, its payloads are reported only if other nodes have copies. Otherwise the call
+    /// just returns the error, because an operator may be able to restore the file.
     pub(crate) fn scrub(&self, has_copies: bool) -> io::Result<()> {
         *self.verified_at.lock() = Some(Instant::now());
-        let read: io::Result<Vec<u8>> = self.file.open().and_then(|file| file.read_all());
+        let read = self.file.open().and_then(|file| file.read_all());
         let bytes = read.or_else(|error| if has_copies { Ok(Vec::new()) } else { Err(error) })?;
         for slot in self.index.live() {
             let record = bytes.get(slot.offset as usize..).and_then(|rest| rest.get(..slot.len as usize));
             if record.and_then(|record| records::content(record, slot.id)).is_none() {
-                // The file may be unreadable only in part. A failed read reports itself.
+                // The file may be unreadable only in part. If this read fails too, it reports the payload for repair.
                 drop(self.payload(slot).read());
             }
         }
@@ -145,7 +146,7 @@ impl Segment {
         *self.verified_at.lock()
     }
 
-    /// Makes it the next to be scrubbed.
+    /// Makes this segment the next to be scrubbed.
     pub(super) fn distrust(&self) {
         *self.verified_at.lock() = None;
     }
@@ -202,7 +203,7 @@ impl Segment {
         self.covered = Some(stored.index.clone());
     }
 
-    /// The same for the payloads that are live now.
+    /// Records that the stored checkpoint refers to the payloads that are live now.
     pub(super) fn cover_live(&mut self) {
         self.covered = Some(self.index.clone());
     }
@@ -237,7 +238,7 @@ impl Segment {
     fn new(number: u64, file: DiskFile, bytes: u64, slots: &[Slot]) -> Self {
         let verified_at = Arc::new(Mutex::new(Some(Instant::now())));
         // A received or compacted segment gets this name before it is in use.
-        let file: SealedFile = file.seal(name(PAYLOADS, number));
+        let file = file.seal(name(PAYLOADS, number));
         Self { number, bytes, file: Arc::new(file), index: Index::new(slots), covered: None, verified_at }
     }
 
@@ -267,7 +268,7 @@ impl Record {
     fn read(&self) -> io::Result<Vec<u8>> {
         let Self(file, slot) = self;
         let read = file.open().and_then(|file| {
-            let record: Vec<u8> = file.read(slot.offset.into(), slot.len as usize)?;
+            let record = file.read(slot.offset.into(), slot.len as usize)?;
             let is_intact = records::content(&record, slot.id).is_some();
             if is_intact { Ok(record) } else { Err(file.damaged(slot.offset.into(), "wrong checksum")) }
         });

@@ -12,7 +12,8 @@ pub(super) struct Slot {
     pub(super) len: u32,
 }
 
-/// In ascending order of identifiers. A copy shares all but the marks of later releases.
+/// The slots of a segment, in ascending order of identifiers. A copy shares its memory, except for the `live` bits once
+/// a payload is released.
 #[derive(Clone)]
 pub(super) struct Index {
     /// A record ends where the next entry begins. Each gap, and the end, therefore has an entry that is not live.
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_finds_each_slot_across_gaps_and_distant_identifiers() {
+    fn the_index_finds_each_slot_across_gaps_and_distant_identifiers() {
         let slot = |number: u32| Slot {
             id: PayloadId(7 + u64::from(number) * (1 << 27)),
             offset: 24 + number * 100,

@@ -26,7 +26,8 @@ pub(super) fn content(record: &[u8], id: PayloadId) -> Option<&[u8]> {
     (u64_at(record, 0) == id.0 && checksum(&record[..8], content) == u32_at(record, 12)).then_some(content)
 }
 
-/// The number is random and is chosen after the payloads, so none of them can imitate the table.
+/// Appends the table of contents. The segment's number is random and is chosen after the payloads, so none of them can
+/// imitate the table.
 pub(super) fn push_contents(bytes: &mut Vec<u8>, number: u64, slots: &[Slot]) {
     let rows = slots.iter().map(|slot| (slot.id.0, slot.len)).chain([(number, slots.len() as u32)]);
     let mut table = Vec::with_capacity((slots.len() + 1) * ROW_BYTES);
