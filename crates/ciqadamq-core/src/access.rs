@@ -17,9 +17,9 @@ use crate::topic::{
 
 /// The most entries in `acl.publish_topics`. Every publish is compared with all of them.
 pub const PUBLISH_TOPICS_MAX: usize = 64;
-/// Most fan-out or admin prefixes.
+/// The maximum number of fan-out prefixes, and of admin prefixes.
 pub const PREFIXES_MAX: usize = 64;
-/// Most levels of a topic name or filter, unless [`AccessRules::with_levels_max`] says otherwise.
+/// The maximum number of levels in a topic name or filter, unless [`AccessRules::with_levels_max`] says otherwise.
 pub const LEVELS_MAX: usize = 128;
 
 /// The user and session whose action is checked.
@@ -141,7 +141,7 @@ impl PublishRefusal {
         }
     }
 
-    /// The configuration key of the limit that the message has met, if it has met one.
+    /// The configuration key of the limit that caused the refusal, if a limit did.
     pub fn limit(&self) -> Option<&'static str> {
         match self {
             Self::TopicName(TopicNameFault::TooManyLevels) => Some("limits.topic_levels"),
@@ -195,7 +195,7 @@ impl SubscribeRefusal {
         }
     }
 
-    /// The configuration keys of the limits that the subscription may have met, if it has met one.
+    /// The configuration keys of the limits that may have caused the refusal, if a limit did.
     pub fn limit(&self) -> Option<&'static str> {
         match self {
             Self::Filter(FilterFault::TooManyLevels) => Some("limits.topic_levels"),
@@ -387,7 +387,7 @@ impl AccessRules {
         Self { settings: settings.into(), levels_max: self.levels_max }
     }
 
-    /// Takes over all settings of `new` but the limit on levels, and returns whether any differed.
+    /// Adopts all settings of `new` except the limit on levels, and returns whether any differed.
     pub fn replace(&self, new: &Self) -> bool {
         let new = new.settings.load_full();
         self.settings.swap(new.clone()) != new
@@ -426,13 +426,13 @@ impl AccessRules {
             .ok_or(PublishRefusal::NotGranted)
     }
 
-    /// Whether `subject` may subscribe `raw_filter`, as it stands in the SUBSCRIBE.
+    /// Whether `subject` may subscribe to `raw_filter`, which still has its prefix, such as `$share/g/`.
     pub fn may_subscribe(&self, subject: &Subject<'_>, raw_filter: &str) -> Result<Grant, SubscribeRefusal> {
         let (prefix, filter) = split_prefix(raw_filter)?;
         self.may_subscribe_split(subject, prefix, filter)
     }
 
-    /// The same for a filter whose prefix was already taken off.
+    /// Like [`Self::may_subscribe`], for a filter whose prefix was already split off.
     pub fn may_subscribe_split(
         &self,
         subject: &Subject<'_>,
@@ -472,7 +472,8 @@ impl AccessRules {
         Err(SubscribeRefusal::NotGranted)
     }
 
-    /// The entries of `acl.publish_topics` with the names of `subject`. A placeholder stays if its name is empty.
+    /// The entries of `acl.publish_topics` with the names of `subject`. A placeholder is not replaced if its value is
+    /// empty.
     pub fn publish_topics(&self, subject: &Subject<'_>) -> Vec<String> {
         self.settings.load().publish_topics.iter().map(|template| template.fill(subject)).collect()
     }

@@ -14,7 +14,7 @@ use crate::{Permissions, Profile, Revision, User, kept};
 #[derive(Clone)]
 pub struct Account {
     record: Arc<User>,
-    /// The oldest login whose stored session stays.
+    /// The revision of the oldest login whose stored session is kept.
     kept_from: Revision,
     /// `None` for a native user.
     profile: Option<Arc<LazyProfile>>,
@@ -53,7 +53,7 @@ impl Account {
         self.profile().cloned().map(Permissions::new)
     }
 
-    /// Whether the stored session of a login stays. See [`User::keeps_session`].
+    /// Whether the stored session of a login is kept. See [`User::keeps_session`].
     pub fn keeps_session(&self, login: Revision) -> bool {
         kept::keeps_session(&self.record, self.kept_from, login)
     }

@@ -1,7 +1,7 @@
 //! The contract between the plugin that authenticates clients and the plugin that runs their sessions.
 //!
-//! rmqtt's authentication hook carries a yes or a no. These traits carry the rest: who logged in, and who may have
-//! which session.
+//! rmqtt's authentication hook returns only allow or deny. These traits carry the remaining information: who logged in,
+//! and who may have which session.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::net::SocketAddr;
@@ -41,11 +41,12 @@ pub enum LoginVerdict {
 /// What a login may do with the session that has its Client Identifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// Resume it, or end it with Clean Start.
+    /// The login may resume the session, or end it with Clean Start.
     Resume,
-    /// End it and start an empty one, because it may hold messages that this login may not read.
+    /// The login gets an empty session in its place, because the old one may hold messages that this login may not
+    /// read.
     Replace,
-    /// Nothing: it belongs to another person.
+    /// The login is refused, because the session belongs to another person.
     Refuse,
 }
 

@@ -25,7 +25,8 @@ impl LogBudget {
         Self { lines, interval, state: Mutex::new(State { since: Instant::now(), used: 0, suppressed: 0 }) }
     }
 
-    /// Whether a line may be written now; if so, how many were left out since the last one.
+    /// Returns `None` if no line may be written now, and otherwise the number of lines that were suppressed since the
+    /// last one.
     pub fn spend(&self) -> Option<u64> {
         let mut state = self.state.lock();
         if state.since.elapsed() >= self.interval {

@@ -32,7 +32,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_said_once() {
+    fn each_cause_appears_once() {
         let step = |text, source: Option<Step>| Step { text, source: source.map(Box::new) };
         let error = step("request failed", Some(step("connect: refused", Some(step("refused", None)))));
         assert_eq!(with_causes(&error), "request failed: connect: refused");

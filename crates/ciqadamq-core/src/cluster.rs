@@ -12,15 +12,15 @@ use crate::{DirectoryError, NodeId};
 /// A node's role in a raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRole {
-    /// It orders the changes.
+    /// The node orders the changes.
     Leader,
-    /// It follows the leader, and votes.
+    /// The node follows the leader, and votes.
     Follower,
-    /// It asks for votes.
+    /// The node asks for votes.
     Candidate,
-    /// It follows the leader without a vote.
+    /// The node follows the leader without a vote.
     Learner,
-    /// It does not take part, because it is not a member or has failed.
+    /// The node does not take part, because it is not a member or has failed.
     Out,
 }
 
@@ -88,7 +88,7 @@ pub struct ClusterVersion {
 }
 
 impl ClusterVersion {
-    /// See the fields.
+    /// Creates the value from its fields.
     pub fn new(current: u16, waiting_for: Vec<NodeId>) -> Self {
         Self { current, waiting_for }
     }
@@ -100,7 +100,7 @@ pub enum MembersError {
     /// The change is not allowed. The text gives the reason and the remedy.
     #[error("{0}")]
     Refused(String),
-    /// It cannot be done now, or was not finished in time.
+    /// The change cannot be made now, or was not finished in time.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -108,7 +108,7 @@ pub enum MembersError {
 /// A replicated part of this node.
 #[async_trait]
 pub trait ClusterPart: Send + Sync {
-    /// Its raft.
+    /// The state of this part's raft.
     fn raft(&self) -> RaftView;
 
     /// The size of its log and snapshot on this node's disk, if it reports one.

@@ -203,7 +203,7 @@ fn patched(before: &User, patch: &UserPatch, revision: Revision) -> User {
         revision,
         ..before.clone()
     };
-    // Only the loss of a right ends sessions. A flag that is granted reaches the open connection instead.
+    // Only the loss of a right ends sessions. A newly granted flag is applied to the open connections instead.
     let revokes = patch.password.is_some()
         || after.userid != before.userid
         || (before.superuser && !after.superuser)
@@ -222,7 +222,8 @@ fn patched(before: &User, patch: &UserPatch, revision: Revision) -> User {
     User { password: Credentials { note, ..credentials }.join(), ..after }
 }
 
-/// A RabbitMQ user keeps its profile through a new password, apart from the digest of the old hash.
+/// Adds the old profile to new credentials. A RabbitMQ user keeps its profile when its password changes, except for the
+/// digest of the old hash.
 fn with_rights_of<'a>(new: Credentials<'a>, old: &Credentials<'_>) -> Credentials<'a> {
     let Some(profile) = old.decode_profile() else { return new };
     let profile = Profile { hash_digest: None, ..profile };

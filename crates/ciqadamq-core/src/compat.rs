@@ -18,8 +18,8 @@ pub use retained::{RetainedCopies, RetainedCopy};
 pub use sessions::{LocalOwners, Waiting};
 pub use turn::{behind, turn};
 
-// Version 2.0 had this by default. The only field that now prevents it is a lock around an `Arc` that is replaced whole,
-// so a panic cannot leave it half changed.
+// In version 2.0, `Principal` had this auto trait. The only field that now prevents it is a lock around an `Arc` that
+// is replaced whole, so a panic cannot leave it half changed.
 impl std::panic::RefUnwindSafe for crate::Principal {}
 
 const _: () = {

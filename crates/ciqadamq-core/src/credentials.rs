@@ -1,4 +1,4 @@
-//! The stored form of a user's credentials. No other file knows it.
+//! The stored form of a user's credentials. No other module depends on it.
 //!
 //! The formats of records and commands are fixed, and so is the Rust type [`User`](crate::User). They have a single text,
 //! the [`PasswordHash`], for three things:
@@ -24,7 +24,7 @@ const REQUEST: &str = "yes";
 /// The parts of a [`PasswordHash`].
 #[derive(Clone)]
 pub(crate) struct Credentials<'a> {
-    /// Checks the password.
+    /// The hash against which a password is checked.
     pub(crate) verifier: &'a str,
     pub(crate) note: Option<Note<'a>>,
     /// `None` for a native user.

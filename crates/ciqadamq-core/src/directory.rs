@@ -105,16 +105,16 @@ pub trait UserDirectory: Send + Sync {
     fn status(&self) -> DirectoryStatus;
 }
 
-/// Hears of every change, in the order of revisions, before the change is acknowledged.
+/// Is notified of every change, in the order of revisions, before the change is acknowledged.
 pub trait UserObserver: Send + Sync {
-    /// Must not block and must not call back into the directory's `execute`.
+    /// Reports one change. The method must not block, and must not call back into the directory's `execute`.
     fn user_changed(&self, change: &UserChange);
 
     /// The last user name with this userid was deleted, or has another userid now. It follows [`Self::user_changed`].
     fn userid_removed(&self, _userid: &UserId) {}
 
-    /// Whether this observer revokes the principals of open connections. It hears of a change before the others, so that
-    /// work which they start finds those principals revoked.
+    /// Whether this observer revokes the principals of open connections. Such an observer is notified before the
+    /// others, so that any work that they start finds those principals revoked.
     fn revokes_principals(&self) -> bool {
         false
     }

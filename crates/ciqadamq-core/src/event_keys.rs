@@ -6,7 +6,8 @@ const SEPARATORS: [char; 2] = ['/', '.'];
 const KINDS: [&str; 4] = ["presence", "offline", "delivered", "dropped"];
 const WILDCARDS: [&str; 3] = ["+", "*", "#"];
 
-/// Whether a Topic Name or a routing key can pass for an event, or a Topic Filter or a binding key can match one.
+/// Whether a Topic Name or a routing key can be mistaken for an event, or a Topic Filter or a binding key can match
+/// one.
 ///
 /// Slashes and dots both count as separators. A filter must be without its `$share` prefix.
 pub fn names_event(key: &str) -> bool {
@@ -32,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_stay_free() {
+    fn other_keys_are_not_events() {
         for key in ["", "#", "$events", "$events/other", "$events.presences", "$eventspresence", "a/$events/presence"] {
             assert!(!names_event(key), "{key}");
         }

@@ -39,7 +39,7 @@ pub trait Exchanges: Send + Sync {
     /// Returns when the change is durable and in effect on every node. Needs cluster version 4.
     async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
 
-    /// [`Self::change_exchange`] on behalf of a user, whose account pays for what it creates.
+    /// [`Self::change_exchange`] on behalf of a user, against whose account the new exchange or binding is counted.
     async fn change_exchange_for(
         &self,
         _username: &str,
@@ -54,16 +54,16 @@ pub trait Exchanges: Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ExchangeRequest {
-    /// Creates it, or checks that it has these settings.
+    /// Creates the exchange, or checks that it has these settings.
     Declare(ExchangeSettings),
-    /// Deletes it with the bindings from and to it.
+    /// Deletes the exchange with the bindings from and to it.
     Delete {
         /// Refuse if a binding leads from it.
         if_unused: bool,
     },
-    /// Adds a binding that leads to it.
+    /// Adds a binding that leads to the exchange.
     Bind(Binding),
-    /// Removes such a binding.
+    /// Removes a binding that leads to the exchange.
     Unbind(Binding),
 }
 
@@ -73,13 +73,13 @@ pub enum ExchangeRequest {
 pub struct ExchangeSettings {
     /// How it matches its bindings.
     pub kind: ExchangeKind,
-    /// Only compared at the next declaration. Every exchange is replicated and stored.
+    /// The flag is only compared with later declarations. Every exchange is replicated and stored.
     pub is_durable: bool,
-    /// It ends with the last binding that leads from it.
+    /// The exchange is deleted when the last binding that leads from it is removed.
     pub is_auto_delete: bool,
     /// Clients cannot publish to it.
     pub is_internal: bool,
-    /// Gets the messages that match none of its bindings.
+    /// The exchange that gets the messages that match none of this one's bindings.
     pub alternate: Option<ExchangeName>,
 }
 
@@ -129,7 +129,7 @@ impl ExchangeSettings {
 }
 
 impl ExchangeKind {
-    /// By its name in AMQP.
+    /// The kind that has this name in AMQP.
     pub fn named(name: &str) -> Result<Self, QueueError> {
         let known = [Self::Direct, Self::Fanout, Self::Topic, Self::Headers];
         let found = known.into_iter().find(|kind| kind.name() == name);
@@ -148,7 +148,7 @@ impl ExchangeKind {
 }
 
 impl ExchangeStatus {
-    /// An exchange with so many bindings.
+    /// Creates the status from its fields.
     pub fn new(name: ExchangeName, settings: ExchangeSettings, bindings: usize) -> Self {
         Self { name, settings, bindings }
     }

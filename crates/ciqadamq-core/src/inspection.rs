@@ -27,7 +27,8 @@ impl<T> Page<T> {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct UserPresence {
-    /// Agrees with the presence events, so it stays `true` during the grace period.
+    /// Whether the userid is online. The value agrees with the presence events, so it stays `true` during the grace
+    /// period.
     pub online: bool,
     /// Open connections.
     pub devices: u32,
@@ -39,7 +40,7 @@ pub struct UserPresence {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SessionDetails {
-    /// The rest of its description.
+    /// The session without its timers.
     pub info: SessionInfo,
     /// The Keep Alive of the latest CONNECT. 0 means none, and `None` that it is not known.
     pub keep_alive_secs: Option<u16>,
@@ -63,7 +64,7 @@ pub struct Inspection {
     pub diagnosis: Diagnosis,
     /// Its session.
     pub session: Option<SessionDetails>,
-    /// A stable word for the reason of its last disconnect, such as `taken_over`. `None` if it is not known.
+    /// A stable code for the reason of its last disconnect, such as `taken_over`. `None` if it is not known.
     pub disconnect_code: Option<String>,
     /// The user name of the session, or else of the last connection.
     pub username: Option<String>,
@@ -133,9 +134,9 @@ pub struct QueuedMessage {
     pub published_at: Option<i64>,
     /// `None` if it never expires.
     pub expires_at: Option<i64>,
-    /// `None` unless it was asked for.
+    /// The payload, or `None` unless the query asked for payloads.
     pub payload: Option<Vec<u8>>,
-    /// An earlier connection may have sent it. Only the node that reads the log sets this.
+    /// The message may have been sent on an earlier connection. Only the node that reads the log sets this.
     #[serde(skip)]
     pub is_in_flight: bool,
 }
@@ -150,7 +151,7 @@ pub struct SharedGroup {
     pub filter: String,
     /// Subscribed sessions.
     pub members: usize,
-    /// Those that are connected.
+    /// The subscribed sessions that are connected.
     pub online: usize,
     /// Messages that wait for a member.
     pub backlog: usize,
@@ -168,7 +169,7 @@ pub struct Timeline {
     pub store_messages_max: u64,
     /// The samples of each node that responded, oldest first.
     pub nodes: Vec<(NodeId, Vec<Sample>)>,
-    /// The other nodes.
+    /// The nodes that did not respond.
     pub unreachable: Vec<NodeId>,
 }
 

@@ -23,7 +23,7 @@ pub enum ServiceError {
     /// The request is invalid, so repeating it will not help.
     #[error("{0}")]
     BadRequest(String),
-    /// It cannot do it now. Nothing was done.
+    /// The service is unavailable now. The request had no effect.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -34,7 +34,8 @@ pub trait InternalService: Send + Sync {
     /// Handles one call. The future is dropped if the caller disconnects.
     async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError>;
 
-    /// The same, with the name of the caller's token and its address, for a service that writes audit events.
+    /// Like [`Self::call`], with the name of the caller's token and its address, for a service that writes audit
+    /// events.
     async fn call_from(&self, body: Vec<u8>, _by: &str, _peer: &str) -> Result<Vec<u8>, ServiceError> {
         self.call(body).await
     }
@@ -67,7 +68,7 @@ impl std::fmt::Debug for InternalServices {
     }
 }
 
-/// Why a call to another node has no answer.
+/// Why a call to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PeerError {
     /// The node's address is unknown.
@@ -79,10 +80,11 @@ pub enum PeerError {
     /// No response arrived. The call may have taken effect, or still may.
     #[error("no answer: {0}")]
     NoAnswer(String),
-    /// The node answered that it cannot do it now, or this one cannot ask; nothing was done.
+    /// The other node responded that it is unavailable, or this node could not make the call. The call had no effect.
     #[error("{0}")]
     Unavailable(String),
-    /// The node answered that the call is wrong, such as for a wrong credential or an unknown service; nothing was done.
+    /// The node rejected the call, for example because of a wrong credential or an unknown service. The call had no
+    /// effect.
     #[error("refused: {0}")]
     Refused(String),
 }
@@ -97,11 +99,11 @@ impl PeerError {
 /// Whether a node responded to the last call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reachability {
-    /// It was not called yet.
+    /// The node has not been called yet.
     Unknown,
-    /// It answered.
+    /// The node responded.
     Reachable,
-    /// It did not answer.
+    /// The node did not respond.
     Unreachable {
         /// How long its calls have been failing.
         since: Duration,
@@ -119,7 +121,7 @@ pub enum Lane {
     Common,
 }
 
-/// The other nodes, and how to call them. Any number of callers at once.
+/// The other nodes, and how to call them. Any number of callers may use it concurrently.
 #[async_trait]
 pub trait Peers: Send + Sync {
     /// All other nodes that are known, sorted.
@@ -144,7 +146,7 @@ pub trait Peers: Send + Sync {
         timeout: Duration,
     ) -> Result<Vec<u8>, PeerError>;
 
-    /// The same at a URL, for a node that is not known yet.
+    /// Like [`Self::call`], but addressed to a URL, for a node that is not known yet.
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError>;
 }
 

@@ -28,14 +28,14 @@ impl Command {
 }
 
 impl User {
-    /// Whether the stored session of a login stays. That is so if the user [admits](Self::admits) the login, or if all
-    /// later changes have kept the sessions.
+    /// Whether the stored session of a login is kept. That is so if the user [admits](Self::admits) the login, or if
+    /// all later changes have kept the sessions.
     pub fn keeps_session(&self, login: Revision) -> bool {
         keeps_session(self, oldest_kept_login(self, &Credentials::split(&self.password)), login)
     }
 }
 
-/// `kept_from` is the user's [`oldest_kept_login`].
+/// Implements [`User::keeps_session`]. `kept_from` is the user's [`oldest_kept_login`].
 pub(crate) fn keeps_session(user: &User, kept_from: Revision, login: Revision) -> bool {
     !user.disabled && kept_from <= login && !login.is_external()
 }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn any_other_revocation_ends_kept_sessions_for_good() {
+    fn any_other_revocation_ends_kept_sessions_permanently() {
         let kept = apply(&user(), &update(new_password()).keeping_sessions());
         let User { username, userid, password, .. } = kept.clone();
         let mut commands = vec![

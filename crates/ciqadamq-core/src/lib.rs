@@ -1,8 +1,8 @@
 //! The domain of ciqadamq: who a user is, what that user may do, and which session belongs to whom.
 //!
-//! This crate decides and remembers; it does not talk. It knows neither rmqtt nor HTTP nor the disk, so every rule in
-//! it can be tested as a function. The plugin crates translate between it and the outside, and meet each other only
-//! in the traits defined here, which the launcher wires:
+//! This crate holds decisions and data, and does no I/O. It knows neither rmqtt nor HTTP nor the disk, so every rule in
+//! it can be tested as a function. The plugin crates translate between it and the outside, and use each other only
+//! through the traits defined here, which the launcher connects:
 //!
 //! | here | implemented by | used by |
 //! | --- | --- | --- |
@@ -18,18 +18,18 @@
 //! | [`SessionOwners`] | `ciqadamq-connection` | auth |
 //! | [`RetainedQuota`] | `ciqadamq-retain` | topic-acl |
 //! | [`Principals`] | a plain map, filled by auth | topic-acl, REST |
-//! | [`InternalService`] | whoever answers other nodes | REST, which mounts it |
-//! | [`Peers`] | `ciqadamq-peers` | whoever asks other nodes |
+//! | [`InternalService`] | each part that serves other nodes | REST, which mounts it |
+//! | [`Peers`] | `ciqadamq-peers` | each part that calls other nodes |
 //! | [`Forwarding`] | `ciqadamq-cluster` | `ciqadamq-connection` |
-//! | [`ClusterPart`] | whoever is replicated | REST |
+//! | [`ClusterPart`] | each replicated part | REST |
 //! | [`AccessRules`] | pure functions | auth (wills), topic-acl, REST |
-//! | [`SecretSource`], [`SecretRefresh`] | `ciqadamq-secrets` | REST, and whoever calls other nodes |
+//! | [`SecretSource`], [`SecretRefresh`] | `ciqadamq-secrets` | REST, and each part that calls other nodes |
 //!
 //! **The model in one paragraph.** Every change of a user gets a [`Revision`], counting up. A record carries the
-//! revision from which its rights are valid ([`User::valid_from`]); a session carries the revision at which its
-//! client logged in. A session may act if and only if its user exists, is enabled, and `valid_from` is not younger
-//! than that login. So a deletion, a new password or a lost flag ends every older session by arithmetic, a re-created
-//! user inherits nothing, and a node that was away needs no list of what it missed.
+//! revision from which its rights are valid ([`User::valid_from`]); a session carries the revision at which its client
+//! logged in. A session may act if and only if its user exists, is enabled, and `valid_from` is not later than that
+//! login. This one comparison ends every older session after a deletion, a new password or the loss of a flag. A
+//! re-created user inherits no sessions, and a node that was down needs no list of the changes that it missed.
 
 mod access;
 mod account;
@@ -77,11 +77,12 @@ mod topic;
 mod user;
 mod user_list;
 
-/// Target of log events that say who did what, or was refused what: the names of `event` are stable, see
-/// `docs/security.md`.
+/// The log target of audit events, which record who did what, or was refused. The values of their field `event` are
+/// stable; see `docs/security.md`.
 pub const AUDIT: &str = "audit";
 
-/// What a refusal of a malformed packet says, for whoever tells the client (MQTT 5.0 reason code 0x81).
+/// The text of the refusal of a malformed packet. The code that responds to the client maps it to the MQTT 5.0 Reason
+/// Code 0x81.
 pub const MALFORMED: &str = "malformed packet";
 
 /// The [`InternalService`] to which the REST API passes the requests of `ciqadamq import rabbitmq`.

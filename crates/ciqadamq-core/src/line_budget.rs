@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 
 use crate::LogBudget;
 
-/// Further kinds of lines share one budget.
+/// The number of kinds that get a budget of their own. Further kinds share one.
 const KINDS_MAX: usize = 256;
 /// A line about the same subject is written once in this time.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Gives each kind of line a default [`LogBudget`] of its own. Each place in the code that spends is a different kind.
+/// Gives each kind of line a default [`LogBudget`] of its own. Each call site is a different kind.
 #[derive(Debug, Default)]
 pub struct LineBudgets {
     hasher: RandomState,
@@ -24,7 +24,8 @@ pub struct LineBudgets {
 #[derive(Debug, Default)]
 struct Kind {
     budget: LogBudget,
-    /// The subjects of the lines that were written lately, so the budget limits their number.
+    /// The subjects of the recently written lines. Only a written line adds one, so the budget also limits the size of
+    /// this map.
     subjects: HashMap<u64, Subject>,
 }
 
@@ -41,14 +42,15 @@ impl LineBudgets {
         self.spend_for(())
     }
 
-    /// The same for a place that writes several kinds of lines. A client must not be able to choose `kind` freely.
+    /// Like [`Self::spend`], for a call site that writes several kinds of lines. A client must not be able to choose
+    /// `kind` freely.
     #[track_caller]
     pub fn spend_for(&self, kind: impl Hash) -> Option<u64> {
         self.with_kind(self.hasher.hash_one((Location::caller(), kind)), |kind| kind.budget.spend())
     }
 
-    /// The same for a line about a subject, such as a queue. It is written once in ten seconds, which leaves the rest
-    /// of the budget to other subjects.
+    /// Like [`Self::spend_for`], for a line about a subject, such as a queue. Each subject's line is written once in
+    /// ten seconds, which leaves the rest of the budget to other subjects.
     #[track_caller]
     pub fn spend_about(&self, kind: impl Hash, subject: impl Hash) -> Option<u64> {
         let key = self.hasher.hash_one((Location::caller(), kind));

@@ -126,7 +126,7 @@ pub enum ServiceAction<'a> {
 /// Why a login or an action of a service user is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ServiceRefusal {
-    /// The service has said no.
+    /// The service has denied it.
     #[error("access refused by the authentication service")]
     Denied,
     /// The service has given no verdict. Nothing may be discarded because of this, and the client should try again.
@@ -152,7 +152,7 @@ impl AccessRules {
         if is_system(topic) || names_event(topic) { Err(PublishRefusal::NotGranted) } else { Ok(()) }
     }
 
-    /// The same for Topic Filters.
+    /// Like [`Self::screen_topic`], for Topic Filters.
     pub fn screen_filter(
         &self,
         subject: &Subject<'_>,

@@ -17,7 +17,7 @@ pub struct Rate {
     pub bytes: u64,
 }
 
-/// Seconds' worth of the rate that may be sent at once.
+/// A sender may send at once as much as its rate allows in this time.
 const BURST: Duration = Duration::from_secs(2);
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_account_fills_again_while_nothing_is_sent() {
+    fn the_burst_allowance_recovers_while_nothing_is_sent() {
         let meter = Meter::default();
         let start = Duration::from_secs(5);
         for _ in 0..20 {

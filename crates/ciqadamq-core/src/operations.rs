@@ -27,7 +27,7 @@ pub trait Operations: Send + Sync {
 
     /// Publishes in order, without the ACL, and returns for each message whether a subscription matched.
     ///
-    /// One invalid message refuses all. The caller must not be cancelled.
+    /// If one message is invalid, none is published. The caller must not be cancelled.
     async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError>;
 
     /// [`Self::publish`] for messages that may have properties and a list of users.
@@ -88,7 +88,8 @@ pub trait Operations: Send + Sync {
         Err(unsupported("failed logins"))
     }
 
-    /// Messages that wait for a session. An offline session's include those that it had not acknowledged. `None` if there is no such session.
+    /// Messages that wait for a session. For an offline session they include the unacknowledged ones. `None` if there
+    /// is no such session.
     async fn read_queue(&self, _client_id: &str, _query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
         Err(unsupported("queues"))
     }
@@ -113,17 +114,17 @@ pub trait Operations: Send + Sync {
         Err(unsupported("shared groups"))
     }
 
-    /// Discards them, and returns their number. `None` if there is no such group.
+    /// Discards the messages that wait in a group, and returns their number. `None` if there is no such group.
     async fn purge_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {
         Err(unsupported("shared groups"))
     }
 
-    /// The members and the losses of that group. `None` if there is no such group.
+    /// The members of a group, and the ways in which it can lose messages. `None` if there is no such group.
     async fn group_details(&self, _name: &str, _filter: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
         Err(unsupported("shared groups"))
     }
 
-    /// The same for a named queue.
+    /// Like [`Self::group_details`], for a named queue.
     async fn named_queue_details(&self, _name: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
         Err(unsupported("the details of queues"))
     }
@@ -186,7 +187,7 @@ pub enum OperationError {
         /// What is wrong.
         reason: String,
     },
-    /// It may succeed later. A change may still take effect.
+    /// The operation may succeed later. A change may still take effect.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -236,7 +237,7 @@ pub struct ClientHistory {
     pub dropped: BTreeMap<String, u64>,
     /// Newest first.
     pub denials: Vec<Denial>,
-    /// The time and the reason.
+    /// The time and the reason of the last disconnect.
     pub last_disconnect: Option<(i64, String)>,
 }
 
@@ -280,7 +281,7 @@ pub struct TraceBatch {
 /// A packet or a decision. It never holds a password, a payload or a property.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TraceEvent {
-    /// By the clock of its node.
+    /// The time, by the clock of the node that recorded the event.
     pub at: i64,
     /// The node that recorded it.
     pub node: NodeId,
@@ -301,7 +302,7 @@ pub struct Statistics {
     pub retained: u64,
     /// The nodes that responded.
     pub nodes: Vec<NodeStatistics>,
-    /// The other nodes.
+    /// The nodes that did not respond.
     pub unreachable: Vec<NodeId>,
 }
 

@@ -10,7 +10,7 @@ use pcre2::bytes::Regex;
 const REGEX_BYTES_MAX: usize = 8 * 1024;
 /// The longest text that is searched. PCRE counts steps for each start position, so this limits the total.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Steps, and KiB of backtracking memory.
+/// The limits of one search: its steps, and its backtracking memory in KiB.
 const LIMITS: &str = "(*LIMIT_MATCH=10000)(*LIMIT_HEAP=512)";
 /// Compiled regexes per thread. A full cache is emptied. Sessions hold none, because each takes over 20 KB.
 const CACHED: usize = 64;

@@ -38,7 +38,7 @@ pub struct Principal {
     permissions: OnceLock<Mutex<Arc<Permissions>>>,
     /// The wrapper keeps the auto traits that this type was released with.
     service: Option<AssertUnwindSafe<Arc<dyn ServiceRights>>>,
-    /// A service decides on its actions.
+    /// Whether a login service decides on this principal's actions.
     is_delegated: AtomicBool,
     discards_will: bool,
     ends_at_promotion: bool,
@@ -100,7 +100,7 @@ impl Principal {
         Self { service: Some(AssertUnwindSafe(rights)), ..self }
     }
 
-    /// Has a service replace the permissions of a built-in user, whose changes still revoke this login.
+    /// Lets a service replace the permissions of a built-in user. Changes to that user still revoke this login.
     pub fn delegate(&self) {
         self.is_delegated.store(true, Ordering::Release);
     }
@@ -135,7 +135,7 @@ impl Principal {
         }
     }
 
-    /// Time since the login was judged.
+    /// The time since the login was accepted.
     pub fn age(&self) -> Duration {
         self.since.elapsed()
     }
@@ -233,7 +233,7 @@ impl Principal {
     }
 }
 
-/// A user has as many sessions as it may.
+/// A user has reached its limit of sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the user has reached its limit of sessions")]
 pub struct TooManySessions;
@@ -244,11 +244,11 @@ pub struct TooManySessions;
 #[derive(Debug)]
 pub struct Principals {
     by_client: DashMap<String, Arc<Principal>, RandomState>,
-    // Touched at connect and at a user's change, never on a publish.
+    // Locked at a login and when a user changes, but never for a publish.
     by_user: Mutex<ByUser>,
 }
 
-/// A hash table would pause all logins while it grows.
+/// The indexes by user. They are B-trees, because a hash table would pause all logins while it grows.
 #[derive(Debug, Default)]
 struct ByUser {
     names: BTreeMap<String, Vec<Arc<Principal>>>,
@@ -335,7 +335,7 @@ impl Principals {
         self.by_client.len()
     }
 
-    /// Whether there is none.
+    /// Whether the table has no sessions.
     pub fn is_empty(&self) -> bool {
         self.by_client.is_empty()
     }

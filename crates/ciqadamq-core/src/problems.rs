@@ -6,9 +6,9 @@ use crate::NodeId;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Problems {
-    /// The most urgent first.
+    /// The problems, the most urgent first.
     pub items: Vec<Problem>,
-    /// The number of further ones.
+    /// The number of problems that are not listed.
     pub omitted: usize,
     /// The nodes whose recent refusals are missing.
     pub unreachable: Vec<NodeId>,
@@ -18,7 +18,7 @@ pub struct Problems {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
-    /// A stable word, such as `no_consumer`. The runbook has a row for each.
+    /// A stable code, such as `no_consumer`. The runbook has a row for each.
     pub kind: &'static str,
     /// What it is about: `group`, `queue`, `user` or `store`.
     pub holder: String,

@@ -24,14 +24,14 @@ pub struct Profile {
     /// Tags give access to the management API, and no MQTT right.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
-    /// Without these the user cannot connect.
+    /// The permissions for queues and exchanges. Without them the user cannot connect.
     pub resources: Option<ResourcePermissions>,
     /// One row per exchange. The MQTT exchange has the row [`MQTT_EXCHANGE`]; see [`crate::swap_mqtt_exchange`].
     pub topics: Vec<TopicPermissions>,
     /// Whether a missing topic row allows every topic, as in RabbitMQ, instead of none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unrestricted: bool,
-    /// By RabbitMQ's names. Only `max-connections` has an effect. A negative value means no limit.
+    /// The user's limits, by RabbitMQ's names. Only `max-connections` has an effect. A negative value means no limit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, i64>,
     /// Recognises the imported hash after a login has replaced it with Argon2id.

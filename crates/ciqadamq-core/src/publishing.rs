@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use crate::{ApplicationMessage, UserId, UserList};
 
-/// A message with all that an MQTT 5 publisher can say about it.
+/// A message with its MQTT 5 properties and an optional list of users.
 #[non_exhaustive]
 pub struct PublishRequest {
     /// The message.
@@ -39,7 +39,7 @@ pub struct MessageProperties {
 pub struct PublishResult {
     /// Whether a subscription matched.
     pub is_matched: bool,
-    /// The users in its list of whom no session has subscribed to their topic.
+    /// The listed users who have no session that subscribes to their topic.
     pub without_session: Vec<UserId>,
 }
 

@@ -75,9 +75,9 @@ pub trait Queues: Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum QueueRequest {
-    /// Creates it, or checks that it has these settings.
+    /// Creates the queue, or checks that it has these settings.
     Declare(QueueSettings),
-    /// Checks that it exists.
+    /// Checks that the queue exists.
     Inspect,
     /// Adds a binding key. `*` matches one word, and `#` any number of words.
     Bind(Box<str>),
@@ -85,7 +85,7 @@ pub enum QueueRequest {
     Unbind(Box<str>),
     /// Discards the messages that no consumer has.
     Purge,
-    /// Deletes it with its messages.
+    /// Deletes the queue with its messages.
     Delete {
         /// Refuse if it has consumers.
         if_unused: bool,
@@ -94,7 +94,7 @@ pub enum QueueRequest {
     },
     /// Adds a consumer.
     Consume {
-        /// It must be and stay the only one.
+        /// The consumer must be the only one, and no other may be added.
         is_exclusive: bool,
     },
     /// Removes a consumer.
@@ -117,7 +117,7 @@ impl QueueRequest {
         if binding.is_plain() { Self::Bind(binding.key) } else { Self::BindTo(binding) }
     }
 
-    /// The same for its removal.
+    /// The request of the lowest cluster version that removes a binding.
     pub fn unbind(binding: Binding) -> Self {
         if binding.is_plain() { Self::Unbind(binding.key) } else { Self::UnbindFrom(binding) }
     }
@@ -131,7 +131,7 @@ impl QueueRequest {
         }
     }
 
-    /// What it declares.
+    /// The declaration, if this request declares a queue.
     pub fn declaration(&self) -> Option<QueueDeclaration> {
         match self {
             Self::Declare(settings) => Some(QueueDeclaration::new(settings.clone(), None)),
@@ -187,15 +187,15 @@ pub struct QueueStatus {
     pub consumers: u32,
     /// The number of its bindings.
     pub bindings: usize,
-    /// Where it sends the messages that it gives up.
+    /// Where the queue sends rejected, expired and overflowing messages.
     pub dead_lettering: Option<DeadLettering>,
     /// Its other arguments.
     pub options: QueueOptions,
-    /// They can override what it was declared with.
+    /// The policies that apply. They can override the declared arguments.
     pub policies: AppliedPolicies,
     /// Dead letters that it keeps until their exchange takes them.
     pub held: u64,
-    /// Counted from cluster version 5 on.
+    /// The queue's message counters, which exist from cluster version 5 on.
     pub traffic: QueueTraffic,
     /// The arguments in force, with its policies and the broker's defaults. Only [`Queues`] fills this in.
     pub effective: Option<QueueDeclaration>,
@@ -205,18 +205,18 @@ pub struct QueueStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueTraffic {
-    /// Those that have entered it.
+    /// The messages that have entered the queue.
     pub published: u64,
-    /// Those that it has given to consumers, with repetitions.
+    /// The deliveries to consumers, including redeliveries.
     pub delivered: u64,
-    /// The repetitions among those.
+    /// The deliveries that were redeliveries.
     pub redelivered: u64,
-    /// Those that consumers have acknowledged, or have taken with `no-ack`.
+    /// The messages that consumers have acknowledged, or have taken with `no-ack`.
     pub acknowledged: u64,
 }
 
 impl QueueStatus {
-    /// All that it was declared with.
+    /// The queue's complete declaration.
     pub fn declaration(&self) -> QueueDeclaration {
         QueueDeclaration::new(self.settings.clone(), self.dead_lettering.clone()).with_options(self.options)
     }

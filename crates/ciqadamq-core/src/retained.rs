@@ -1,4 +1,4 @@
-//! How many Retained Messages a user may leave behind.
+//! The limit on the number of Retained Messages for each user.
 
 /// Tracks which user owns each Retained Message.
 pub trait RetainedQuota: Send + Sync {

@@ -16,7 +16,7 @@ pub enum SecretName {
 }
 
 impl SecretName {
-    /// All of them.
+    /// All secrets.
     pub const ALL: [Self; 3] = [Self::ApiToken, Self::Pepper, Self::ReplToken];
 
     /// The name in a vault.
@@ -37,7 +37,8 @@ impl SecretName {
         }
     }
 
-    /// The environment variable that holds the secret where there is no vault, or where it does not answer at start.
+    /// The environment variable that holds the secret if there is no vault, or if the vault does not respond at the
+    /// start.
     pub fn variable(self) -> &'static str {
         match self {
             Self::ApiToken => "API_TOKEN",

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::{Account, OperationError, Operations, PasswordHash, Secret, User};
 
-/// Hashing did not happen.
+/// Why a password was not hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum HashError {
     /// The queue of the hashing pool is full, or the deadline passed in it.
@@ -32,7 +32,8 @@ pub trait PasswordHashing: Send + Sync {
     }
 
     /// Reports that the stored record `user` has a hash that [`Self::hash`] made of `password`, so that its first login
-    /// need not hash again. The caller must have compared the hashes: a login with `password` is accepted on its word.
+    /// need not hash again. The caller must have compared the hashes: a login with `password` is then accepted without
+    /// a check against the stored hash.
     fn remember(&self, _user: &User, _password: &Secret) {}
 
     /// Whether `phc` is a hash this broker can verify: known algorithm, parameters within bounds.
@@ -77,29 +78,29 @@ pub struct SessionQuery {
 /// One session, online or waiting for its client.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
 pub struct SessionInfo {
-    /// client id
+    /// The Client Identifier.
     pub clientid: String,
-    /// login name
+    /// The user name.
     pub username: String,
-    /// person; `null` when the login was not made by this broker's user directory
+    /// The userid. `None` if the login has none.
     pub userid: Option<String>,
-    /// node that holds it
+    /// The node that holds the session.
     pub node: u64,
-    /// a network connection is open
+    /// Whether a network connection is open.
     pub online: bool,
-    /// peer's `address:port`
+    /// The client's `address:port`.
     pub address: Option<String>,
-    /// 3 (MQTT 3.1), 4 (3.1.1), 5, or [`crate::AMQP_PROTOCOL`]
+    /// The protocol: 3 (MQTT 3.1), 4 (3.1.1), 5, or [`crate::AMQP_PROTOCOL`].
     pub protocol: u8,
-    /// Unix time in milliseconds
+    /// When the client connected, as Unix time in milliseconds.
     pub connected_at: i64,
-    /// Unix time in milliseconds, for an offline session
+    /// When the client of an offline session disconnected, as Unix time in milliseconds.
     pub disconnected_at: Option<i64>,
-    /// number of subscriptions
+    /// The number of subscriptions.
     pub subscriptions: usize,
-    /// messages waiting
+    /// The number of queued messages.
     pub queued: usize,
-    /// messages sent and not acknowledged
+    /// The number of messages that were sent and are not acknowledged.
     pub inflight: usize,
 }
 

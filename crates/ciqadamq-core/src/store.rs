@@ -6,11 +6,11 @@
 pub struct StoreStatus {
     /// Stored messages, each counted once.
     pub messages: u64,
-    /// The limit on those. 0 means none.
+    /// The limit on the number of messages. 0 means none.
     pub messages_max: u64,
     /// Their bytes, as the limit counts them.
     pub bytes: u64,
-    /// The limit on those. 0 means none.
+    /// The limit on the bytes. 0 means none.
     pub bytes_max: u64,
     /// Whether a full store drops messages instead of refusing new ones.
     pub drops_oldest: bool,
@@ -22,7 +22,7 @@ pub struct StoreStatus {
     pub largest: Vec<StoredQueue>,
     /// The queues that have waited longest, oldest first.
     pub oldest: Vec<StoredQueue>,
-    /// The users who hold most, the one that is nearest to a limit first.
+    /// The accounts that hold the most. The one that is nearest to a limit comes first.
     pub accounts: Vec<StoreAccount>,
     /// The limit on [`StoreAccount::memory_bytes`]. 0 means none, as in the next two fields.
     pub account_bytes_max: u64,
@@ -68,7 +68,7 @@ pub struct StoredQueue {
     pub oldest_at: Option<i64>,
     /// Whether a client reads it now.
     pub is_online: bool,
-    /// Whether it holds the backend's input, which a full store never drops.
+    /// Whether it is one of the backend's queues, from which a full store never drops messages.
     pub is_backend: bool,
 }
 
@@ -76,11 +76,11 @@ pub struct StoredQueue {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct DelayedQuery {
-    /// Only those that count against this user name.
+    /// Only the messages that count against this user name.
     pub username: Option<String>,
-    /// Only those after this one.
+    /// Only the messages that are due after this one.
     pub after: Option<DelayedId>,
-    /// The most to return.
+    /// The maximum number of messages to return.
     pub limit: usize,
 }
 
@@ -89,7 +89,7 @@ pub struct DelayedQuery {
 pub struct DelayedId {
     /// When it is due, as Unix time in milliseconds.
     pub due_at: i64,
-    /// Tells apart the messages that are due at once.
+    /// Tells apart the messages that are due at the same time.
     pub number: u64,
 }
 

@@ -5,7 +5,7 @@
 
 use thiserror::Error;
 
-/// Longest topic name or filter, in bytes (a length prefix has two).
+/// Longest topic name or filter, in bytes (the length prefix in a packet has two bytes).
 const BYTES_MAX: usize = 65_535;
 
 /// Why a Topic Name may not be published to.

@@ -22,10 +22,10 @@ pub struct Revision(pub u64);
 impl Revision {
     /// The login revision of a user that another plugin authenticated. No change has it. It is stored with sessions.
     pub const EXTERNAL: Self = Self(u64::MAX);
-    /// The same for a superuser.
+    /// The login revision of a superuser that another plugin authenticated.
     pub const EXTERNAL_SUPERUSER: Self = Self(u64::MAX - 1);
-    /// The same for a user of a [`crate::LoginService`]. Version 2.2 takes it for a change that it has yet to apply, so
-    /// it neither serves nor ends such a session.
+    /// The login revision of a user of a [`crate::LoginService`]. Version 2.2 takes it for a change that it has yet to
+    /// apply, so it neither serves nor ends such a session.
     pub const SERVICE: Self = Self(u64::MAX - 2);
 
     /// Whether this is the login revision of an external user.
@@ -63,7 +63,7 @@ pub enum InvalidName {
         /// byte offset
         at: usize,
     },
-    /// `.` and `..` cannot stand in a path.
+    /// `.` and `..` cannot be a segment of a URL's path.
     #[error("must not be `.` or `..`")]
     DotName,
 }
@@ -97,7 +97,7 @@ impl Username {
     }
 }
 
-/// The application's user id, which stands in topics: 1 to 64 of `A-Za-z0-9_-`.
+/// The application's user id, which appears in topics: 1 to 64 of `A-Za-z0-9_-`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct UserId(Arc<str>);

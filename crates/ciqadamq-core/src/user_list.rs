@@ -24,7 +24,7 @@ pub struct UserList(Vec<UserId>);
 #[error("{}", self.as_str())]
 #[non_exhaustive]
 pub enum ListFault {
-    /// The entry at this position, from 0, is no userid.
+    /// The entry at this position, from 0, is not a valid userid.
     InvalidUserid(usize),
     /// The list has more than [`LISTED_USERS_MAX`] users.
     TooLong,
@@ -94,7 +94,7 @@ pub fn topic_of_user(template: &str, userid: &str) -> Option<String> {
     replace_level(template, &['/'], userid)
 }
 
-/// The same for a routing key of the MQTT exchange, whose words end at a dot or a slash.
+/// Like [`topic_of_user`], for a routing key of the MQTT exchange, whose words end at a dot or a slash.
 pub fn key_of_user(template: &str, userid: &str) -> Option<String> {
     replace_level(template, &['.', '/'], userid)
 }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_people_write_them() {
+    fn spaces_surplus_commas_and_repeated_userids_are_ignored() {
         let value = |values: &[&str]| UserList::parse(values.iter().copied()).map(|list| list.to_value());
         assert_eq!(value(&["b, a ,", "c,b", ""]), Ok("b,a,c".into()));
         assert_eq!(value(&["a,a", "b c"]), Err(ListFault::InvalidUserid(2)));

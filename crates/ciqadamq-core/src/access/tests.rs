@@ -86,7 +86,7 @@ fn shared_subscriptions_are_judged_by_the_filter_inside() {
 }
 
 #[test]
-fn a_superuser_is_bound_by_the_protocol_alone() {
+fn a_superuser_may_use_every_valid_topic_and_filter() {
     let rules = rules();
     let root = Subject { superuser: true, ..A };
     for topic in ["chat/ub/m/all", "$SYS/x"] {

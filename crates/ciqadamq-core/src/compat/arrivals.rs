@@ -32,11 +32,11 @@ pub struct Origin {
 #[deprecated(note = "the session log replaces the hand-over between nodes")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Known {
-    /// It has not.
+    /// The message has not been given to them.
     New,
-    /// An earlier process did, and may not have forwarded it to sessions that had left.
+    /// An earlier process has given it to them, and may not have forwarded it to sessions that had left.
     Earlier,
-    /// This process did.
+    /// This process has given it to them.
     Here,
 }
 

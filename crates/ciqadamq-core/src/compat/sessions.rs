@@ -10,7 +10,7 @@ pub trait LocalOwners: Send + Sync {
     /// there is no session, or it is revoked.
     async fn owner(&self, client_id: &str) -> Option<String>;
 
-    /// The same for a user name.
+    /// The userid of a user name, in the form that [`Self::owner`] returns.
     fn person(&self, username: &str) -> String;
 }
 

@@ -28,7 +28,7 @@ pub struct Binding {
     pub source: ExchangeName,
     /// The binding key.
     pub key: Box<str>,
-    /// Only a headers exchange looks at them.
+    /// The arguments, which only a headers exchange uses.
     pub arguments: Headers,
 }
 
@@ -41,7 +41,7 @@ pub enum Destination {
     Exchange(ExchangeName),
 }
 
-/// All that decides the route of a message.
+/// The parts of a message that decide its route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
     /// The first exchange.
@@ -65,7 +65,8 @@ impl HeaderValue {
         Self(value.to_string().into())
     }
 
-    /// A message's value. One that is too long for any binding only says that the header exists.
+    /// A message's value. A value that is too long for any binding is replaced by `null`, which only shows that the
+    /// header exists.
     pub fn of_message(value: &Value) -> Self {
         Some(Self::new(value)).filter(|own| own.0.len() <= BINDING_ARGUMENTS_BYTES_MAX).unwrap_or(Self(VOID.into()))
     }
@@ -82,7 +83,8 @@ impl Binding {
         Self { source: ExchangeName::Mqtt, key: key.into(), arguments: Headers::new() }
     }
 
-    /// Whether [`Self::to_mqtt`] can make it. Only such a binding exists before cluster version 4.
+    /// Whether this is a binding to the MQTT exchange without arguments, as [`Self::to_mqtt`] makes it. Only such a
+    /// binding exists before cluster version 4.
     pub fn is_plain(&self) -> bool {
         self.source == ExchangeName::Mqtt && self.arguments.is_empty()
     }

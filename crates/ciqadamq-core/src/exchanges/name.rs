@@ -26,11 +26,11 @@ static CONFIGURED: OnceLock<Box<str>> = OnceLock::new();
 /// Identifies an exchange.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ExchangeName {
-    /// Its routing keys are the names of queues.
+    /// The default exchange, whose routing keys are the names of queues.
     Default,
     /// The topic exchange that MQTT clients use.
     Mqtt,
-    /// Any other.
+    /// Any other exchange.
     Named(Box<str>),
 }
 
@@ -65,7 +65,7 @@ pub fn swap_mqtt_exchange(name: &str) -> &str {
 }
 
 impl ExchangeName {
-    /// By the name that a client sends.
+    /// The exchange that a client means by this name.
     pub fn new(name: &str) -> Self {
         match name {
             "" => Self::Default,

@@ -9,7 +9,7 @@ use crate::pattern::allows;
 
 /// No client can declare a durable queue with such a name.
 const RESERVED_PREFIXES: [&str; 3] = ["mqtt-subscription-", "mqtt-will-", "amq."];
-/// Tried on a regex that names no prefix.
+/// A sample queue name, which tests a regex that has no literal prefix.
 const ORDINARY_NAME: &str = "queue";
 
 impl Permissions {
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_regex_that_names_other_queues_is_a_backends() {
+    fn a_regex_that_allows_other_queues_goes_beyond_devices() {
         for regex in [
             ".*",
             ".+",
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regex_for_the_queues_of_devices_is_not() {
+    fn a_regex_for_the_queues_of_devices_does_not_go_beyond_devices() {
         for regex in [
             "",
             "^$",

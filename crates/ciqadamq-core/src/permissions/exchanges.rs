@@ -17,8 +17,8 @@ impl Permissions {
 
     /// Judges reading all messages of all queues and exchanges whose names match a policy's pattern.
     ///
-    /// A user needs that to send those messages elsewhere. Its own read regex is the only pattern that is known to fit
-    /// a limited permission.
+    /// A user needs that to send those messages elsewhere. If its read permission is limited, the pattern must equal
+    /// its read regex, because no other pattern is known to stay within that.
     pub fn read_everything_in(&self, pattern: &str) -> Ruling<'_> {
         let Some(resources) = &self.profile.resources else { return NO_PERMISSIONS };
         let is_unlimited = |regex: &str| UNLIMITED.contains(&regex);
@@ -88,7 +88,7 @@ impl Permissions {
         }
     }
 
-    /// For a queue or an exchange that may pass its messages on to `next`.
+    /// Judges the declaration of a queue or an exchange that may pass its messages on to `next`.
     fn declaration(&self, name: &str, next: Option<&ExchangeName>) -> Ruling<'_> {
         let configure = self.resource(ResourceAccess::Configure, name);
         match next {

@@ -70,7 +70,7 @@ fn regexes_have_their_pcre1_meaning() {
 }
 
 #[test]
-fn only_a_certain_widening_counts_as_one() {
+fn a_regex_includes_another_only_if_that_is_certain() {
     assert!(includes("^a|^b", "^a") && includes(".*", "^a") && includes("^a", ""));
     assert!(!includes("^ab", "^a") && !includes(r"\Qa|b", r"\Qa") && !includes("", "^a"));
 }

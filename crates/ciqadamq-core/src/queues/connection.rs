@@ -21,7 +21,7 @@ pub trait QueueConnector<M>: Send + Sync {
 /// Credentials and addresses.
 #[derive(Debug)]
 pub struct QueueLogin {
-    /// As an MQTT client would send it.
+    /// The user name, in the form in which an MQTT client would send it.
     pub username: String,
     /// The password.
     pub password: Secret,
@@ -125,7 +125,8 @@ pub trait QueueConnection<M>: Send + Sync {
         self.settle(positions, Settlement::Remove);
     }
 
-    /// Says which consumers the credit of a queue is for. Without this, they are all that it has, at priority 0.
+    /// Says which consumers the credit of a queue is for. By default it is for all of the connection's consumers of
+    /// that queue, at priority 0.
     fn set_rank(&mut self, _queue: u64, _rank: ConsumerRank) {}
 
     /// How long a consumer may keep a message of this queue, by its argument and its policy.
@@ -161,7 +162,7 @@ pub struct Routing {
     pub address: Address,
     /// The publisher's right to the MQTT exchange was checked. Otherwise no binding takes the message there.
     pub may_enter_mqtt: bool,
-    /// What the message counts as against `x-max-length-bytes`.
+    /// The size that counts against `x-max-length-bytes`.
     pub body_bytes: u32,
 }
 
@@ -196,9 +197,9 @@ pub struct Publication<M> {
 /// The result of a [`Publication`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PublishOutcome {
-    /// It had a queue or a subscriber.
+    /// The message matched a queue or a subscriber.
     Routed,
-    /// It had none.
+    /// The message matched no queue and no subscriber.
     Unroutable,
     /// The store or a queue is full, and nobody gets it.
     Refused,
@@ -209,13 +210,14 @@ pub enum PublishOutcome {
 pub enum Settlement {
     /// The message leaves its queue.
     Remove,
-    /// It returns to its place in the queue, and counts as delivered before.
+    /// The message returns to its place in the queue, and counts as delivered before.
     Requeue,
-    /// The same for a message that the client has not seen.
+    /// The message returns to its place in the queue. It does not count as delivered, because the client has not seen
+    /// it.
     Unsent,
 }
 
-/// News for a connection.
+/// The events of a connection since the last call to [`QueueConnection::progress`].
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct QueueProgress {

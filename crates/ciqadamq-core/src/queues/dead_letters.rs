@@ -1,4 +1,4 @@
-//! Dead-lettering: where a queue sends the messages that it gives up, and what such a message remembers.
+//! Dead-lettering: where a queue sends the messages that it gives up, and the history that such a message carries.
 //!
 //! The order of fields and variants is part of the formats of the session log and of backups.
 
@@ -11,7 +11,7 @@ use crate::{Address, ExchangeName, QUEUE_NAME_BYTES_MAX, names_event};
 const EXCHANGE_ARGUMENT: &str = "x-dead-letter-exchange";
 const KEY_ARGUMENT: &str = "x-dead-letter-routing-key";
 
-/// All that a queue is declared with.
+/// The complete declaration of a queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueDeclaration {
@@ -70,11 +70,11 @@ pub struct Death {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// It left the MQTT exchange, and then passed another exchange. No ACL has seen the bindings of that one.
+    /// The message left the MQTT exchange, and then passed another exchange, whose bindings the ACL has not checked.
     pub is_relayed: bool,
     /// For a dead letter: the exchange and the routing key that its last queue sent it to.
     pub readdressed: Option<(ExchangeName, Box<str>)>,
-    /// The latest comes first.
+    /// The entries of `x-death`, the latest first.
     pub deaths: Vec<Death>,
     /// The key with which it last entered the MQTT exchange as a dead letter. A reader needs the right to this key, in
     /// place of the one that it was published with.
@@ -83,10 +83,10 @@ pub struct Provenance {
 
 /// Reads the part of a stored message that only the AMQP plugin understands. `M` is the engine's type of an MQTT message.
 pub trait AnnexReader<M>: Send + Sync {
-    /// Where it was published to, with all its headers, and its priority.
+    /// The address to which the message was published, with all its headers, and the message's priority.
     fn origin(&self, message: &StoredMessage<M>) -> (Address, u8);
 
-    /// Its dead letter as MQTT subscribers get it. `None` if this routing key is no topic.
+    /// The message's dead letter as MQTT subscribers get it. `None` if this routing key is not a valid topic.
     fn to_mqtt(&self, message: StoredMessage<M>, key: &str) -> Option<M>;
 
     /// The annex of a message with a list, as if it had been published with this user's routing key.
@@ -96,7 +96,7 @@ pub trait AnnexReader<M>: Send + Sync {
 }
 
 impl QueueDeclaration {
-    /// Reads queue arguments. Those that would change nothing here are ignored, as are unknown ones.
+    /// Reads queue arguments. Unknown arguments are ignored, as are those that have no effect in this broker.
     pub fn from_arguments<'a>(
         arguments: impl IntoIterator<Item = (&'a str, QueueArgument<'a>)>,
     ) -> Result<Self, QueueError> {
@@ -160,7 +160,7 @@ impl QueueDeclaration {
         arguments
     }
 
-    /// The dead-letter routing key, if it would make dead letters pass for events. Only a superuser may declare that.
+    /// The dead-letter routing key, if it would make dead letters look like events. Only a superuser may declare that.
     pub fn event_key(&self) -> Option<&str> {
         self.dead_lettering.as_ref()?.key.as_deref().filter(|key| names_event(key))
     }

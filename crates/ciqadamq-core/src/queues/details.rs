@@ -6,7 +6,7 @@ use crate::NodeId;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct QueueDetails {
-    /// Whether it holds the backend's input.
+    /// Whether it is one of the backend's queues.
     pub is_backend: bool,
     /// The user name of a queue's creator. `None` for a group, for an import, and if it is not known.
     pub creator: Option<String>,

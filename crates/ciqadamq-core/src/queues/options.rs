@@ -8,7 +8,7 @@ pub(super) const PRIORITY_ARGUMENT: &str = "x-max-priority";
 const STRATEGY_ARGUMENT: &str = "x-dead-letter-strategy";
 const TIMEOUT_ARGUMENT: &str = "x-consumer-timeout";
 
-/// The order of the fields is part of the formats of the session log and of backups.
+/// Further arguments of a queue. The order of the fields is part of the formats of the session log and of backups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueOptions {
@@ -20,7 +20,7 @@ pub struct QueueOptions {
     pub consumer_timeout_millis: Option<u64>,
     /// `x-delivery-limit` is negative, so no default applies.
     pub has_no_delivery_limit: bool,
-    /// `x-overflow` is given as `drop-head`, which matters against a policy.
+    /// `x-overflow` is given as `drop-head`, which matters if a policy sets another value.
     pub drops_head: bool,
 }
 
@@ -59,7 +59,7 @@ impl QueueOptions {
             arguments.push((PRIORITY_ARGUMENT, QueueArgument::Number(self.priority_max.into())));
         }
         if let Some(is_at_least_once) = self.is_at_least_once {
-            let strategy: &str = if is_at_least_once { "at-least-once" } else { "at-most-once" };
+            let strategy = if is_at_least_once { "at-least-once" } else { "at-most-once" };
             arguments.push((STRATEGY_ARGUMENT, QueueArgument::Text(strategy)));
         }
         if let Some(millis) = self.consumer_timeout_millis {

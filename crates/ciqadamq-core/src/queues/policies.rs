@@ -38,7 +38,7 @@ pub struct PolicyName {
 /// A policy for queues or exchanges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuePolicy {
-    /// A [`crate::Pattern`] for their names.
+    /// A [`crate::Pattern`] for the names of the queues or exchanges.
     pub pattern: Box<str>,
     /// `apply-to`
     pub scope: PolicyScope,
@@ -85,10 +85,10 @@ pub enum PolicyValue {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AppliedPolicies {
-    /// The name of the ordinary one.
+    /// The name of the ordinary policy.
     pub policy: Option<Box<str>>,
     /// The name of the operator policy.
     pub operator_policy: Option<Box<str>>,
-    /// What they set together.
+    /// The combined definition of both policies.
     pub definition: PolicyDefinition,
 }

@@ -8,13 +8,13 @@ use super::QueueError;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueSettings {
-    /// Only compared at the next declaration. Every queue is replicated and stored.
+    /// The flag is only compared with later declarations. Every queue is replicated and stored.
     pub is_durable: bool,
     /// Only the declaring connection may use it, and it ends with that connection.
     pub is_exclusive: bool,
-    /// It ends with its last consumer.
+    /// The queue is deleted when its last consumer leaves.
     pub is_auto_delete: bool,
-    /// `x-queue-type` is `quorum`. Only compared at the next declaration.
+    /// `x-queue-type` is `quorum`. The flag is only compared with later declarations.
     pub is_quorum: bool,
     /// `x-message-ttl`
     pub message_ttl_millis: Option<u64>,
@@ -24,7 +24,7 @@ pub struct QueueSettings {
     pub bytes_max: Option<u64>,
     /// `x-overflow` is `reject-publish`. Otherwise a full queue drops its oldest message.
     pub rejects_publish: bool,
-    /// `x-expires`: it ends when it has been unused for this long.
+    /// `x-expires`: the queue is deleted when it has been unused for this long.
     pub expires_millis: Option<u64>,
     /// `x-delivery-limit`: a message that has come back more often than this is dropped.
     pub delivery_limit: Option<u64>,
@@ -44,7 +44,7 @@ pub enum QueueArgument<'a> {
 }
 
 impl QueueSettings {
-    /// Applies one queue argument. Those that would change nothing here are ignored, as are unknown ones.
+    /// Applies one queue argument. Unknown arguments are ignored, as are those that have no effect in this broker.
     ///
     /// It refuses the arguments for dead-lettering and priorities, which [`super::QueueDeclaration`] takes.
     pub fn set_argument(&mut self, name: &str, value: QueueArgument<'_>) -> Result<(), QueueError> {

@@ -15,7 +15,7 @@ fn topic_names_with_wildcards_or_nul_are_faulty() {
 }
 
 #[test]
-fn wildcards_stand_alone_and_the_hash_stands_last() {
+fn a_wildcard_must_fill_its_level_and_the_hash_must_be_last() {
     for good in ["#", "+", "a/+/b", "+/+/#", "/", "//#", "a/#", "$share"] {
         assert_eq!(is_valid_filter(good), Ok(()), "{good}");
     }
