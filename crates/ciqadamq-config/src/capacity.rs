@@ -6,16 +6,17 @@ use ciqadamq_session_log::{Durability, LogConfig};
 /// The memory of a stored message, and of each queue's entry for it. Both allow for messages that wait far apart.
 const MESSAGE_MEMORY: f64 = 35.0;
 const ENTRY_MEMORY: f64 = 15.0;
-/// What a message adds to its content in a file, and an entry in a snapshot.
+/// The disk space of a message apart from its content, and of a queue's entry in a snapshot.
 const MESSAGE_DISK: f64 = 28.0;
 const ENTRY_DISK: f64 = 16.0;
-/// What each further queue adds to `mqtt.msg_max_bytes`. No message counts less.
+/// The bytes that each further queue of a message counts against `mqtt.msg_max_bytes`. Every message counts at least
+/// this much.
 const ENTRY_CHARGE: f64 = 48.0;
 /// The peak during a snapshot, a backup or a restore, relative to the memory at rest.
 const PEAK: f64 = 1.5;
 const DEVICES: f64 = 3.0;
 
-/// A few lines of text. `None` if the node keeps no sessions.
+/// Describes the memory and the disk space of a full store in a few lines. `None` if the node keeps no sessions.
 pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
     if !keeps_sessions {
         return None;
@@ -23,7 +24,7 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
     if log.limits.store_bytes == 0 {
         return Some("store: mqtt.msg_max_bytes is 0, so its size has no limit".into());
     }
-    let store: FullStore = FullStore::new(log);
+    let store = FullStore::new(log);
     let FullStore { bytes, messages, usual_entries, most_entries, .. } = store;
     let cause =
         if messages == log.limits.store_messages as f64 { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
@@ -49,7 +50,7 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
 
 /// The peak memory of a full store in which each message waits for three devices. 0 if the store has no limit.
 pub(crate) fn usual_memory(log: &LogConfig) -> f64 {
-    let store: FullStore = FullStore::new(log);
+    let store = FullStore::new(log);
     store.memory(store.usual_entries)
 }
 
@@ -77,7 +78,7 @@ impl FullStore {
     }
 }
 
-/// Rounds up.
+/// Formats a size in MB or GB, rounded up.
 pub(crate) fn show_bytes(bytes: f64) -> String {
     if bytes < 1e9 { format!("{} MB", (bytes / 1e6).ceil()) } else { format!("{:.1} GB", (bytes / 1e8).ceil() / 10.0) }
 }
@@ -88,7 +89,7 @@ mod tests {
     use crate::{Config, settings};
 
     #[test]
-    fn it_follows_the_limits_and_the_durability() {
+    fn the_estimate_follows_the_limits_and_the_durability() {
         let mut log = settings::session_log(&Config::default());
         log.limits.store_messages = 10_000_000;
         log.limits.store_bytes = 4_800_000_000;

@@ -1,4 +1,4 @@
-//! From the configuration to the settings of our plugins.
+//! Translates the configuration into the settings of our plugins.
 
 mod auth_http;
 mod cluster;
@@ -49,9 +49,10 @@ pub fn policy(config: &Config) -> Policy {
     policy
 }
 
-/// The same from cluster version 4 on. The connection plugin adds the affinity of shared groups.
+/// The delivery settings that a leader writes into the session log from cluster version 4 on. The connection plugin
+/// adds the affinity of shared groups.
 pub fn delivery_policy(config: &Config) -> DeliveryPolicy {
-    /// What an event's PUBLISH needs apart from its payload.
+    /// The bytes that an event's PUBLISH needs apart from its payload.
     const EVENT_HEADER_BYTES: u32 = 512;
     let fitting = config.mqtt.max_packet_size.saturating_sub(EVENT_HEADER_BYTES);
     let mut policy = DeliveryPolicy::default();
@@ -62,7 +63,7 @@ pub fn delivery_policy(config: &Config) -> DeliveryPolicy {
     policy
 }
 
-/// The same from cluster version 5 on.
+/// The limits of accounts that a leader writes into the session log from cluster version 5 on.
 pub fn account_policy(config: &Config) -> AccountPolicy {
     let mut policy = AccountPolicy::default();
     policy.account_bytes = config.limits.account_bytes.unwrap_or_else(|| default_account_bytes(config));
@@ -72,7 +73,8 @@ pub fn account_policy(config: &Config) -> AccountPolicy {
     policy
 }
 
-/// Room for all subscriptions that the operator allows, at the cost of a long filter.
+/// The default of `limits.account_bytes`: enough for all subscriptions that the operator allows, each with a long
+/// filter.
 fn default_account_bytes(config: &Config) -> u64 {
     const BYTES_MIN: u64 = 32 << 20;
     /// Few sessions have more than a tenth of the subscriptions that the default allows.
@@ -250,13 +252,13 @@ pub fn rest(config: &Config, acl_enabled: bool, version: &str) -> RestConfig {
     }
 }
 
-/// Where secrets come from; opens nothing.
+/// The source of the secrets, for commands other than `serve`. No connection is opened.
 pub fn secrets(config: &Config) -> Result<Setup, SetupError> {
     // A command may run as another user, so only the broker may create the data directory.
     secrets_with(config, config.db.data_dir().is_dir().then(|| refusal_file(config)))
 }
 
-/// The same for the broker itself, which may create the data directory.
+/// Like [`secrets`], for the broker itself, which may create the data directory.
 pub fn broker_secrets(config: &Config) -> Result<Setup, SetupError> {
     secrets_with(config, Some(refusal_file(config)))
 }
@@ -292,10 +294,10 @@ fn secrets_with(config: &Config, refusal_file: Option<PathBuf>) -> Result<Setup,
     })
 }
 
-/// What is wrong with where secrets come from: the key, and why. The file with certificates is read for it.
+/// The key that makes the source of the secrets unusable, and the reason. The check reads the CA file.
 pub(crate) fn secrets_problem(config: &Config) -> Option<(&'static str, String)> {
     let secrets_config = &config.secrets;
-    // What is missing has been said already.
+    // Another check has already reported a missing address.
     if secrets_config.addr.is_none() && secrets_config.provider() != SecretsProvider::Files {
         return None;
     }
@@ -308,7 +310,7 @@ pub(crate) fn secrets_problem(config: &Config) -> Option<(&'static str, String)>
     Some((key, error.to_string()))
 }
 
-/// This node among the members of the user directory.
+/// The raft settings of the user directory.
 pub fn users(config: &Config) -> RaftConfig {
     let cluster = &config.cluster;
     let node = cluster.node_id.into();
@@ -321,13 +323,13 @@ pub fn users(config: &Config) -> RaftConfig {
     }
 }
 
-/// What the nodes prove to each other that they know, the one in force first.
+/// Returns a function that gives the tokens with which nodes authenticate to each other, the current one first.
 pub fn credentials(secrets: &Arc<Secrets>) -> Arc<dyn Fn() -> Vec<Secret> + Send + Sync> {
     let secrets = secrets.clone();
     Arc::new(move || secrets.peer_tokens())
 }
 
-/// The way to the other nodes; there are none outside a cluster.
+/// The settings for calls to other nodes. A single node has no addresses.
 pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersConfig> {
     let cluster = &config.cluster;
     let authorities = match &cluster.peer_ca {
@@ -343,7 +345,7 @@ pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersCon
     })
 }
 
-/// Whose connections begin with a PROXY header.
+/// The addresses that must send a PROXY header.
 pub fn proxy_protocol(mqtt: &Mqtt) -> ProxyProtocol {
     match (mqtt.proxy_protocol, &mqtt.proxy_protocol_from) {
         (false, _) => ProxyProtocol::Off,

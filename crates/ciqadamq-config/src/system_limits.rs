@@ -11,7 +11,7 @@ const OPEN_FILES_LOW: u64 = 4096;
 const NODE_MEMORY: f64 = 100e6;
 
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
-    let memory: Option<u64> = MemoryLimit::find(config.limits.memory_bytes).bytes();
+    let memory = MemoryLimit::find(config.limits.memory_bytes).bytes();
     let mut warnings: Vec<String> = memory.map(|limit| memory_warnings(config, limit)).unwrap_or_default();
     // The broker raises its soft limit when it starts.
     warnings.extend(files::limits().and_then(|limits| file_warning(config, limits.hard)));
@@ -20,12 +20,12 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
 
 fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
     let mut warnings: Vec<String> = Vec::new();
-    let shown: String = show_bytes(limit as f64);
+    let shown = show_bytes(limit as f64);
     if config.limits.memory_bytes > limit {
         warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
     }
-    let connections: f64 = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
-    let needed: f64 = NODE_MEMORY + connections + usual_memory(&settings::session_log(config));
+    let connections = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
+    let needed = NODE_MEMORY + connections + usual_memory(&settings::session_log(config));
     if needed > limit as f64 {
         warnings.push(format!(
             "the memory limit is {shown}, but this node needs about {} with a full store; \
@@ -37,8 +37,8 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
 }
 
 fn file_warning(config: &Config, limit: u64) -> Option<String> {
-    let allowed: u64 = files::allowed(limit, Caller::Client);
-    let is_low: bool = match config.mqtt.max_connections as u64 {
+    let allowed = files::allowed(limit, Caller::Client);
+    let is_low = match config.mqtt.max_connections as u64 {
         0 => limit < OPEN_FILES_LOW,
         wanted => wanted >= allowed,
     };

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_limit_is_no_amount() {
+    fn a_threshold_without_a_limit_is_shown_as_no_limit() {
         assert!(describe([1600, 0], [0, 0]).unwrap().contains("100       no limit  large queue"));
         assert_eq!(describe([0, 0], [10, 10]), None);
     }

@@ -95,7 +95,7 @@ fn kafka_problem(name: &str, settings: &Value) -> Option<String> {
 /// Why a plugin did not start with its file. `stem` is the file's path without `.toml`.
 #[derive(Debug, Error)]
 enum TrialError {
-    /// It has no source, because rmqtt-acl's error quotes the rule, which may hold a password.
+    /// This error has no source, because rmqtt-acl's error quotes the rule, which may hold a password.
     #[error("`{}.toml`: {part} is invalid", .stem.display())]
     AclRule { stem: PathBuf, part: String },
     #[error("`{}.toml`: hmac_secret, public_key or validate_claims: {source}", .stem.display())]

@@ -23,8 +23,8 @@ pub(super) fn problem(config: &Config) -> Option<String> {
 
 /// The reason why `limits.trusted_users` cannot be used.
 pub(crate) fn trust_problem(config: &Config) -> Option<String> {
-    let is_exposed: bool = !config.limits.trusted_users.is_empty() && has_plugin(config);
-    let obstacle: &str = obstacle(config).filter(|_| is_exposed)?;
+    let is_exposed = !config.limits.trusted_users.is_empty() && has_plugin(config);
+    let obstacle = obstacle(config).filter(|_| is_exposed)?;
     Some(format!("any client could claim these names: {obstacle}"))
 }
 

@@ -1,8 +1,9 @@
 //! The official RMQTT plugins that are compiled in: which start by default, with what settings, and how.
 //!
-//! One table; `plugins.enable`, `plugins.disable` and the command line switch each of them. A plugin's settings are
-//! `NAME.toml` in `plugins.dir`, else the built-in ones here, which are chosen so that switching a plugin on opens
-//! nothing. A plugin that is off is known to the plugin manager all the same and can be loaded through rmqtt-http-api.
+//! One table lists them. `plugins.enable`, `plugins.disable` and the command line turn each on or off. A plugin's
+//! settings come from `NAME.toml` in `plugins.dir`, or else from the built-in ones, which are chosen so that enabling a
+//! plugin grants no access. A disabled plugin is still registered with the plugin manager, so rmqtt-http-api can start
+//! it.
 
 mod check;
 mod external;
@@ -35,11 +36,11 @@ type Registered<'a> = Pin<Box<dyn Future<Output = rmqtt::Result<()>> + Send + 'a
 
 /// One official plugin.
 pub struct Official {
-    /// the name of its package
+    /// The name of the plugin's package.
     pub name: &'static str,
-    /// starts unless it is switched off
+    /// Whether the plugin starts unless it is disabled.
     pub default_on: bool,
-    /// is of no use, or of no safety, without a file of its own in `plugins.dir`
+    /// Whether the plugin would be useless or unsafe without a file of its own in `plugins.dir`.
     pub needs_file: bool,
     register: for<'a> fn(&'a ServerContext, bool, bool) -> Registered<'a>,
 }
@@ -59,7 +60,7 @@ impl Official {
 
 macro_rules! official {
     ($($(#[$meta:meta])* $name:literal $krate:ident $on:ident $needs:ident;)*) => {
-        /// In the order in which they start.
+        /// The official plugins, in the order in which they start.
         pub const PLUGINS: &[Official] = &[$($(#[$meta])* Official {
             name: $name,
             default_on: official!(@ $on),
@@ -112,7 +113,7 @@ official! {
     "rmqtt-bridge-ingress-pulsar" rmqtt_bridge_ingress_pulsar off file;
     #[cfg(feature = "bridge-reductstore")]
     "rmqtt-bridge-egress-reductstore" rmqtt_bridge_egress_reductstore off file;
-    // Last: it shows and steers all the others.
+    // This plugin comes last, because it lists and controls all the others.
     "rmqtt-http-api"             rmqtt_http_api             off built_in;
 }
 
@@ -143,22 +144,22 @@ pub fn egress(config: &Config) -> Egress {
     if is_possible { Egress::Possible } else { Egress::Impossible }
 }
 
-/// The names of all of them.
+/// The names of all official plugins in this build.
 pub fn names() -> Vec<&'static str> {
     PLUGINS.iter().map(|plugin| plugin.name).collect()
 }
 
-/// The plugin that makes several nodes one broker. Not in the table: it starts when `cluster.enabled` says so, and before
-/// all others, for they find its table of sessions in the engine.
+/// The plugin that makes several nodes one broker. It is not in the table, because `cluster.enabled` decides whether it
+/// starts. It must start before all others, because they get its table of sessions from the engine.
 pub const CLUSTER: &str = "rmqtt-cluster-raft";
 
-/// Starts the routing cluster on this node. Whether it joins or leads was decided before.
+/// Starts the routing cluster on this node. The caller has already decided whether the node joins or leads.
 pub async fn register_cluster(scx: &ServerContext) -> anyhow::Result<()> {
-    // Immutable: it can neither be stopped nor reloaded.
+    // The plugin is immutable, so it can neither be stopped nor reloaded.
     rmqtt_cluster_raft::register(scx, true, true).await.with_context(|| format!("plugin `{CLUSTER}` does not start"))
 }
 
-/// Registers all of them with the plugin manager and starts those that are on, in the order of the table.
+/// Registers all official plugins with the plugin manager and starts those that are on, in the order of the table.
 ///
 /// The context must have been built with the settings of [`prepare`].
 pub async fn register(scx: &ServerContext, config: &Config) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! The settings of official plugins: a file of the operator's, or built-in ones that are safe.
+//! The settings of official plugins: the operator's file, or else safe built-in settings.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,7 +13,7 @@ use tracing::info;
 use super::{HTTP_API, PLUGINS};
 use crate::values::Config;
 
-/// The plugins that keep something on disk with built-in settings, and where: below the directory of the database.
+/// The plugins whose built-in settings store data on disk, each with its subdirectory of the data directory.
 const STORES: &[(&str, &str)] = &[("rmqtt-retainer", "retain"), ("rmqtt-session-storage", "session")];
 
 /// The file with the bearer token of rmqtt-http-api, next to the database.
@@ -21,7 +21,8 @@ pub const HTTP_API_TOKEN_FILE: &str = "http-api-token";
 
 /// The settings of every plugin that has no file of its own, by plugin name, for `plugins_config_map`.
 ///
-/// `token` gives the token kept in a file and makes it at first use; it is asked only if rmqtt-http-api starts.
+/// `token` reads a token from a file, and creates the file if it is missing. It is called only if rmqtt-http-api
+/// starts.
 pub fn prepare(
     config: &Config,
     token: impl FnOnce(&Path) -> anyhow::Result<Secret>,
@@ -51,7 +52,7 @@ fn starts(config: &Config, name: &str) -> bool {
     PLUGINS.iter().any(|plugin| plugin.name == name && plugin.starts(config))
 }
 
-/// Makes a directory that only its owner may look into: the plugins would let everybody.
+/// Creates a directory that only its owner can read. The plugins would create it readable by everybody.
 fn private_dir(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;
@@ -93,7 +94,8 @@ pub(super) fn read(name: &str, path: &Path) -> anyhow::Result<serde_json::Value>
         .try_deserialize()?)
 }
 
-/// Loopback and a token: the plugin's own defaults are every address and no token.
+/// The built-in settings of rmqtt-http-api: a loopback address and a token. By default the plugin listens on every
+/// address, without a token.
 fn http_api(config: &Config, token: &str) -> String {
     // Nodes on one machine differ in their loopback address.
     let ip = match config.api.addr.ip() {
@@ -103,11 +105,12 @@ fn http_api(config: &Config, token: &str) -> String {
     format!("http_laddr = \"{ip}:6060\"\nhttp_bearer_token = {}\n", Value::from(token))
 }
 
-/// `None`: the plugin's own defaults are fine, or it needs a file.
+/// The built-in settings of a plugin. `None` if the plugin's own defaults are fine, or if it needs a file.
 pub(super) fn defaults(name: &str, data: &Path) -> Option<String> {
     let path = |below: &str| Value::from(data.join(below).display().to_string()).to_string();
     let text = match name {
-        // No retained_message_ttl: it would override the publisher's. How long without one is up to ciqadamq-expiry.
+        // `retained_message_ttl` is not set, because it would override the publisher's interval. ciqadamq-expiry
+        // decides how long a message without an interval is kept.
         "rmqtt-retainer" => format!(
             "max_retained_messages = 0\nmax_payload_size = \"1MB\"\n[storage]\ntype = \"sled\"\n\
              [storage.sled]\npath = {}\ncache_capacity = \"64MB\"\n",
@@ -125,7 +128,7 @@ pub(super) fn defaults(name: &str, data: &Path) -> Option<String> {
         "rmqtt-delayed" => "publish_max = 100000\npublish_immediate = true\n".into(),
         "rmqtt-p2p-messaging" => "mode = \"prefix\"\n".into(),
         "rmqtt-sys-topic" => "publish_qos = 1\npublish_interval = \"1m\"\n".into(),
-        // Its own default allows everything to everybody, over our heads.
+        // The plugin's own default allows everything to everybody, which would bypass our checks.
         "rmqtt-acl" => "rules = [[\"deny\", \"all\"]]\n".into(),
         _ => return None,
     };

@@ -89,7 +89,7 @@ fn every_sample_has_only_keys_that_its_plugin_knows() {
 }
 
 #[test]
-fn every_sample_that_needs_no_network_is_taken_by_its_plugin() {
+fn every_sample_that_needs_no_network_starts_its_plugin() {
     in_a_runtime(async {
         for name in STARTABLE {
             let data = tempfile::tempdir().unwrap();
@@ -105,7 +105,7 @@ fn every_sample_that_needs_no_network_is_taken_by_its_plugin() {
 }
 
 #[test]
-fn the_built_in_settings_are_taken_by_the_plugins() {
+fn the_plugins_start_with_the_built_in_settings() {
     in_a_runtime(async {
         let data = tempfile::tempdir().unwrap();
         let built_in: Vec<_> =
@@ -173,7 +173,7 @@ fn broken_settings_are_reported_without_showing_them() {
 }
 
 #[test]
-fn a_plugin_that_is_useless_or_open_without_settings_asks_for_its_file() {
+fn a_plugin_that_is_useless_or_unsafe_without_settings_requires_its_file() {
     let data = tempfile::tempdir().unwrap();
     for plugin in PLUGINS.iter().filter(|plugin| plugin.needs_file) {
         let problems = check(&config(None, data.path(), &[plugin.name]));
@@ -183,7 +183,7 @@ fn a_plugin_that_is_useless_or_open_without_settings_asks_for_its_file() {
 }
 
 #[test]
-fn the_built_in_rule_of_rmqtt_acl_opens_nothing() {
+fn the_built_in_rule_of_rmqtt_acl_denies_everything() {
     assert_eq!(defaults("rmqtt-acl", Path::new("d")).unwrap(), "rules = [[\"deny\", \"all\"]]\n");
 }
 

@@ -7,7 +7,7 @@ use ciqadamq_cluster::{ClusterConfig, RaftSettings};
 
 use crate::values::{Config, Durability};
 
-/// The routing cluster; `None` on a node alone.
+/// The routing cluster; `None` on a single node.
 pub fn cluster(config: &Config) -> Option<ClusterConfig> {
     let cluster = &config.cluster;
     if !cluster.enabled {

@@ -127,7 +127,8 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     is_unencrypted(url).then(|| "auth_http.user_path: passwords cross the network unencrypted; use https".into())
 }
 
-/// The broker cannot tell a backend from a device if another plugin decides on both.
+/// Warns if no user is trusted, because the broker cannot tell a backend from a device if another plugin decides on
+/// both.
 pub(super) fn unnamed_backend(config: &Config) -> Option<String> {
     let mut plugins = OTHER_AUTHENTICATION.iter().chain([&AUTH_HTTP_PLUGIN]);
     let plugin = plugins.find(|plugin| config.plugins.starts(plugin, false))?;

@@ -1,4 +1,4 @@
-//! Which file is read, and whether the files it names are there. The only part that looks at the disk.
+//! Finds the configuration file, and checks the files that it names.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ pub enum Source {
     Option(PathBuf),
     /// `CIQADAMQ_CONFIG`
     Variable(PathBuf),
-    /// one of the places looked at
+    /// A file that was found in one of the default places.
     Found(PathBuf),
-    /// no file
+    /// No file was found, so the built-in defaults apply.
     BuiltIn,
 }
 
@@ -56,7 +56,7 @@ pub fn locate(option: Option<&Path>, variable: Option<&Path>, exists: impl Fn(&P
     usual.into_iter().find(|path| exists(path)).map_or(Source::BuiltIn, |path| Source::Found(path.into()))
 }
 
-/// Complains about files that the configuration names and that cannot be used; returns warnings.
+/// Reports a problem for each file that the configuration names and that cannot be used. Returns the warnings.
 pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
     let mqtt = &reading.config.mqtt;
     let named = [
@@ -77,7 +77,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
             readable += 1;
         }
     }
-    // Whether they fit together and can be used is asked of who will use them.
+    // The gate, which will use the files, checks that they are valid and belong together.
     if let (Some(cert), Some(key)) = (reading.config.mqtt.tls_cert.clone(), reading.config.mqtt.tls_key.clone())
         && readable == named_count
         && let Err(error) = ciqadamq_gate::tls_config(&cert, &key, reading.config.mqtt.tls_client_ca.as_deref())
@@ -114,7 +114,8 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
     warnings
 }
 
-/// Only warnings, because a node with an expired certificate still serves its other listeners and its peers.
+/// Invalid dates cause only warnings, because a node with an expired certificate still serves its other listeners and
+/// its peers.
 fn certificate_warnings(config: &Config) -> Vec<String> {
     let now = SystemTime::now();
     let warning = |file: CertificateFile| {

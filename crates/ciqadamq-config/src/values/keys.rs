@@ -20,15 +20,15 @@ use super::model::{Config, Durability, OnDeny, RetainFor, SecretsProvider, Vault
 
 /// One key.
 pub struct Key {
-    /// with its sections: `mqtt.tcp_addr`
+    /// The name with its sections, such as `mqtt.tcp_addr`.
     pub path: &'static str,
-    /// the environment variable that overrides it
+    /// The environment variable that overrides the key.
     pub env: Option<&'static str>,
-    /// reads a value into the configuration
+    /// Reads a value into the configuration.
     pub set: fn(&mut Config, Input<'_>) -> Result<(), ValueError>,
-    /// the value as TOML, secrets redacted; `None` if nothing is set
+    /// Formats the value as TOML, with secrets redacted. Returns `None` if the key is not set.
     pub show: fn(&Config) -> Option<String>,
-    /// the value itself
+    /// Returns the field, so that secrets can be compared.
     value: fn(&Config) -> &dyn Any,
 }
 
@@ -52,24 +52,25 @@ macro_rules! keys {
 
 const TOKEN: Hidden = Hidden {
     min: TOKEN_BYTES_MIN,
-    // It stands in a header.
+    // The token is sent in an HTTP header.
     graphic_only: true,
-    // Nobody chose these.
+    // These values come from examples, so everybody knows them.
     placeholders: TOKEN_PLACEHOLDERS,
 };
 
 const PEPPER: Hidden = Hidden { min: PEPPER_BYTES_MIN, graphic_only: false, placeholders: PEPPER_PLACEHOLDERS };
 
-/// What the vault itself made: no value is too short for it.
+/// A credential for the vault. The vault has issued it, so it has no minimum length here.
 const VAULT_CREDENTIAL: Hidden = Hidden { min: 1, graphic_only: true, placeholders: &[] };
 
 /// A scheme, a space and the credentials.
 const AUTHORIZATION: Hidden = Hidden { min: 1, graphic_only: false, placeholders: &[] };
 
-/// A year: longer is a typing error, or means "for ever" and has a value of its own.
+/// One year. A longer time is probably a typing error.
 const YEAR_SECS: u64 = 366 * 24 * 3600;
 
-/// The session store has 49,151 Packet Identifiers for what waits and what is in flight: of more it could not keep all.
+/// The longest queue. A session has 49,151 Packet Identifiers, which must suffice for its queued messages and those in
+/// flight.
 pub(super) const QUEUE_MAX: usize = 32_767;
 
 fn check_userid_pattern(regex: &str) -> Result<(), ValueError> {
@@ -98,7 +99,7 @@ keys! {
     mqtt.max_topic_aliases = Int::<u16>(0, 1024);
     mqtt.server_topic_aliases = Int::<u16>(0, 1024);
     mqtt.max_keepalive_secs = Secs::<u16>(0, u16::MAX);
-    // The most that Linux takes.
+    // This is the highest value that Linux accepts.
     mqtt.tcp_keepalive_secs = Secs::<u16>(0, 32_767);
     mqtt.allow_control_characters = Bool;
     mqtt.max_inflight = Int::<u16>(1, u16::MAX);
@@ -186,7 +187,7 @@ keys! {
     auth.accept_unknown_names = Bool;
     auth.disabled ("AUTH_DISABLED") = Bool;
     auth.disabled_allow_remote = Bool;
-    // The upper bounds are those up to which a stored hash is honoured: a login must not cost a server.
+    // The upper limits equal those for a stored hash, which keep one login from exhausting the server.
     auth.argon2.m_cost ("ARGON2_M_COST") = Int::<u32>(8, 256 * 1024);
     auth.argon2.t_cost ("ARGON2_T_COST") = Int::<u32>(1, 32);
     auth.argon2.p_cost ("ARGON2_P_COST") = Int::<u32>(1, 16);
@@ -319,7 +320,7 @@ pub fn is_section(path: &str) -> bool {
     KEYS.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// What the operator may have meant by `path`.
+/// The key that the operator may have meant by `path`.
 pub fn nearest(path: &str) -> Option<&'static str> {
     // A key in the wrong section is as likely as a typing error.
     let last = path.rsplit('.').next().unwrap_or(path);

@@ -356,7 +356,7 @@ impl Kind for List {
     }
 }
 
-/// Most networks of one list: each new connection is compared with all.
+/// The maximum number of networks in a list. Each new connection is compared with all of them.
 const NETWORKS_MAX: usize = 64;
 
 /// A list of IP addresses and networks.

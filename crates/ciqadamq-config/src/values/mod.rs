@@ -1,7 +1,7 @@
-//! The configuration: one table of keys, one file, the environment above it, the command line above that.
+//! Reads the configuration. The environment overrides the file, and the command line overrides both.
 //!
-//! Everything that is wrong is reported in one go, each with its place and remedy, and then nothing starts. Reading and
-//! checking are pure (`read`, `checks`); only [`load`], `files`, `layout` and `certificates` look at the disk.
+//! All problems are reported together, each with its place and remedy. A node does not start if there is any. Reading
+//! and checking are pure (`read`, `checks`); only [`load`], `files`, `layout` and `certificates` look at the disk.
 
 mod auth_http;
 mod certificates;
@@ -56,15 +56,15 @@ pub struct Overrides {
 /// A configuration without problems.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// the values
+    /// The values.
     pub config: Config,
-    /// the file
+    /// The file that was read.
     pub source: Source,
-    /// what is allowed and odd; worth a line in the log at start
+    /// Settings that are allowed but doubtful. The broker logs them when it starts.
     pub warnings: Vec<String>,
 }
 
-/// Further checks that look at the disk: the key a problem belongs to, and what is wrong.
+/// Further checks, which may read files. They return each problem with its key.
 pub type Inspect = fn(&Config) -> Vec<(&'static str, String)>;
 
 /// Reads and checks everything. `official` are the names of the official plugins that are compiled in; `inspect` looks
@@ -81,7 +81,7 @@ pub fn load(overrides: &Overrides, official: &[&str], inspect: Inspect) -> Resul
     finish(reading, source, warnings)
 }
 
-/// The values alone: for commands that talk to a running node and need not be able to read what the node reads.
+/// Reads and checks only the values. A command that talks to a running node may be unable to read the node's files.
 pub fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, Problems> {
     let (mut reading, source) = read_all(overrides, official, |name| std::env::var_os(name));
     layout::follow_stored_data(&mut reading.config.db);
@@ -168,7 +168,7 @@ fn apply_command_line(reading: &mut Reading, overrides: &Overrides, official: &[
     }
 }
 
-/// What is allowed and odd.
+/// The warnings about settings that are allowed but doubtful.
 fn odd(reading: &Reading) -> Vec<String> {
     let config = &reading.config;
     let mut warnings: Vec<String> = Vec::new();
@@ -213,7 +213,8 @@ fn odd(reading: &Reading) -> Vec<String> {
     warnings
 }
 
-/// A device that returns to its session expects its messages. The defaults differ by less than this margin.
+/// Warns if messages expire long before their sessions, because a returning device expects its messages. The default
+/// values differ by less than the margin, so they cause no warning.
 fn early_expiry(mqtt: &Mqtt) -> Option<String> {
     const MARGIN_SECS: u32 = 2 * 3600;
     let message_secs = mqtt.message_expiry_secs;
@@ -229,7 +230,7 @@ fn early_expiry(mqtt: &Mqtt) -> Option<String> {
     })
 }
 
-/// The same about where secrets come from.
+/// The warnings about the source of the secrets.
 fn odd_secrets(reading: &Reading) -> Vec<String> {
     let secrets = &reading.config.secrets;
     let provider = secrets.provider();

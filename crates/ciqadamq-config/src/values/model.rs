@@ -1,6 +1,6 @@
 //! The configuration as the program uses it: every value checked, every secret hidden.
 //!
-//! Names, defaults and meanings for operators stand in `configs/ciqadamq.toml`; `keys.rs` says how each is read.
+//! Names, defaults and meanings for operators are in `configs/ciqadamq.toml`; `keys.rs` says how each is read.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -14,40 +14,40 @@ use super::auth_http::{AUTH_HTTP_PLUGIN, AuthHttp};
 /// Everything that can be configured.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
-    /// listeners and sessions
+    /// The MQTT listeners, the sessions and the store.
     pub mqtt: Mqtt,
-    /// the REST API
+    /// The REST API.
     pub api: Api,
-    /// the user store
+    /// The user store.
     pub db: Db,
-    /// subscriptions made on the server
+    /// The subscriptions that the broker makes for its clients.
     pub fanout: Fanout,
     /// The events about users.
     pub presence: Presence,
     /// The events about messages.
     pub events: Events,
-    /// who may publish and subscribe what
+    /// The topics that users may publish and subscribe to.
     pub acl: Acl,
-    /// what one client may use up
+    /// The limits of each client and user.
     pub limits: Limits,
-    /// who may connect
+    /// The checks of logins.
     pub auth: Auth,
-    /// The service that checks the other users.
+    /// The HTTP service that checks service users.
     pub auth_http: AuthHttp,
-    /// where secrets come from
+    /// The source of the secrets.
     pub secrets: Secrets,
-    /// this node among others
+    /// This node's place in a cluster.
     pub cluster: Cluster,
     /// RabbitMQ compatibility.
     pub rabbitmq: Rabbitmq,
-    /// which plugins run
+    /// The plugins that run.
     pub plugins: Plugins,
-    /// what is logged
+    /// The log filter.
     pub log: LogFilter,
 }
 
 impl Config {
-    /// Whether the session store runs: persistent sessions, queues and Retained Messages are its business then.
+    /// Whether the session store runs. It keeps persistent sessions, queues and Retained Messages.
     pub fn keeps_sessions(&self) -> bool {
         self.mqtt.persist_messages && self.plugins.starts("ciqadamq-session-store", true)
     }
@@ -56,29 +56,29 @@ impl Config {
 /// `[mqtt]`
 #[derive(Debug, Clone)]
 pub struct Mqtt {
-    /// MQTT over TCP; `None` = no such listener
+    /// The listener for MQTT over TCP. `None` turns a listener off.
     pub tcp_addr: Option<SocketAddr>,
-    /// MQTT over WebSocket, any path
+    /// The listener for MQTT over WebSocket. It accepts any path.
     pub ws_addr: Option<SocketAddr>,
-    /// MQTT over TLS
+    /// The listener for MQTT over TLS.
     pub tls_addr: Option<SocketAddr>,
-    /// MQTT over WebSocket over TLS
+    /// The listener for MQTT over WebSocket over TLS.
     pub wss_addr: Option<SocketAddr>,
-    /// PEM certificate chain
+    /// The certificate chain in PEM format.
     pub tls_cert: Option<PathBuf>,
-    /// PEM private key
+    /// The private key in PEM format.
     pub tls_key: Option<PathBuf>,
-    /// PEM certificates of the authorities that client certificates must come from
+    /// The authorities that must have issued a client's certificate, in PEM format.
     pub tls_client_ca: Option<PathBuf>,
     /// The most data in a TLS record to a client, in bytes. With `None`, it depends on the sizes of the packets.
     pub tls_max_record_size: Option<u32>,
     /// Message Expiry Interval of messages without one, and the longest accepted. Seconds.
     pub message_expiry_secs: u32,
-    /// how long a v3.1 or v3.1.1 Session outlives its connection. Seconds.
+    /// How long an MQTT 3 Session outlives its connection. Seconds.
     pub session_expiry_secs: u32,
-    /// the longest Session Expiry Interval granted to a v5 client. Seconds.
+    /// The longest Session Expiry Interval that an MQTT 5 client is granted. Seconds.
     pub max_session_expiry_secs: u32,
-    /// messages queued for one Session
+    /// The maximum number of messages that are queued for one Session.
     pub max_mqueue_len: usize,
     /// How far the queue of an online Session may grow beyond `max_mqueue_len`. Bytes.
     pub max_mqueue_bytes: u32,
@@ -92,27 +92,27 @@ pub struct Mqtt {
     pub tcp_keepalive_secs: u16,
     /// Whether all users may publish strings with control characters.
     pub allow_control_characters: bool,
-    /// Receive Maximum: QoS 1 and 2 messages on their way at once, in each direction
+    /// The Receive Maximum: how many QoS 1 and 2 messages may be unacknowledged in each direction.
     pub max_inflight: u16,
     /// Maximum Packet Size. Bytes.
     pub max_packet_size: u32,
-    /// longest Client Identifier. Bytes.
+    /// The longest Client Identifier. Bytes.
     pub max_clientid_len: usize,
-    /// refuse connections while the node is overloaded
+    /// Whether connections are refused while the node is overloaded.
     pub busy_check: bool,
-    /// a PROXY protocol header comes first on every connection
+    /// Whether connections begin with a PROXY protocol header.
     pub proxy_protocol: bool,
-    /// but only on those from these networks; empty = on every one
+    /// The networks that must send that header. If the list is empty, every connection must.
     pub proxy_protocol_from: Vec<IpNet>,
-    /// every packet is sent at once (`TCP_NODELAY`)
+    /// Whether every packet is sent at once (`TCP_NODELAY`).
     pub tcp_nodelay: bool,
-    /// from TCP accept to a complete CONNECT. Seconds.
+    /// The time limit from the accept of a connection to its complete CONNECT. Seconds.
     pub connect_timeout_secs: u16,
-    /// connections at once on all listeners together; 0 = no limit of its own
+    /// The limit of open connections on all listeners together. 0 = no limit.
     pub max_connections: usize,
-    /// persistent sessions, their queues, and Retained Messages on disk
+    /// Whether the store keeps persistent sessions, their queues and Retained Messages.
     pub persist_messages: bool,
-    /// what an acknowledgement promises
+    /// Where a message is when it is acknowledged.
     pub durability: Durability,
     /// What a full store does with a new message.
     pub store_overflow: Overflow,
@@ -120,27 +120,27 @@ pub struct Mqtt {
     pub abandoned_after_secs: u32,
     /// The persistent subscribers at which a filter's messages are stored once for all.
     pub stream_subscribers: u32,
-    /// longest time between two fsyncs of what nobody waits for. Seconds.
+    /// The longest time between syncs of writes that no acknowledgement waits for. Seconds.
     pub msg_flush_secs: u32,
-    /// messages queued for one persistent Session, if less than `max_mqueue_len`; 0 = that
+    /// A second limit on the length of a Session's queue. The lower of this and `max_mqueue_len` applies; 0 = not set.
     pub msg_queue_cap: usize,
-    /// bytes of all kept messages; 0 = no limit
+    /// The limit on the bytes of all stored messages. 0 = no limit.
     pub msg_max_bytes: u64,
-    /// kept messages; 0 = no limit
+    /// The limit on the number of stored messages. 0 = no limit.
     pub msg_max_msgs: u64,
-    /// growth of the session log that triggers a snapshot
+    /// The growth of the session log that triggers a checkpoint.
     pub checkpoint_bytes: u64,
 }
 
-/// What an acknowledgement promises.
+/// Where a message is when it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Durability {
-    /// it is on the disk
+    /// The message is synced to the disk.
     #[default]
     Fsync,
-    /// the operating system has it, and the disk within `msg_flush_secs`
+    /// The message is written, and is synced within `msg_flush_secs`.
     Interval,
-    /// it is in memory
+    /// The message is only in memory.
     Memory,
 }
 
@@ -205,26 +205,26 @@ impl Mqtt {
 /// `[api]`
 #[derive(Debug, Clone)]
 pub struct Api {
-    /// REST, health and metrics
+    /// The listener for the REST API, the health checks and the metrics.
     pub addr: SocketAddr,
-    /// `/internal/` on a listener of its own; `None` = at `addr`
+    /// A separate listener for `/internal/`. With `None`, `addr` serves it.
     pub internal_addr: Option<SocketAddr>,
-    /// PEM certificate chain for the API and the links between nodes; `None` = no TLS
+    /// The certificate chain for the API and the links between nodes, in PEM format. `None` = no TLS.
     pub tls_cert: Option<PathBuf>,
-    /// PEM private key
+    /// The private key in PEM format.
     pub tls_key: Option<PathBuf>,
-    /// the management token; `None` = one is made and kept in a file
+    /// The management token. With `None`, the node generates one and keeps it in a file.
     pub token: Option<Secret>,
-    /// the token of `/internal/`; `None` = the management token
+    /// The token for `/internal/`. With `None`, the management token is used.
     pub repl_token: Option<Secret>,
-    /// the read-only token; `None` = there is none
+    /// The read-only token, if there is one.
     pub read_token: Option<Secret>,
-    /// how long the previous token works after a rotation. Seconds.
+    /// How long the previous token stays valid after a rotation. Seconds.
     pub token_overlap_secs: u32,
 }
 
 impl Api {
-    /// Where it listens for other nodes.
+    /// The address on which the API listens for other nodes.
     pub fn for_nodes(&self) -> SocketAddr {
         self.internal_addr.unwrap_or(self.addr)
     }
@@ -248,14 +248,14 @@ impl Default for Api {
 /// `[db]`
 #[derive(Debug, Clone, Default)]
 pub struct Db {
-    /// where the users are
+    /// The location of the user store.
     pub url: DbUrl,
 }
 
 /// `sled://PATH`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DbUrl {
-    /// the directory of the store
+    /// The directory of the user store.
     pub path: PathBuf,
 }
 
@@ -266,7 +266,7 @@ impl Default for DbUrl {
 }
 
 impl Db {
-    /// The directory next to the user store: token files, retained messages and the like go there.
+    /// The data directory, which contains the user store. Token files, the session store and other data go there too.
     pub fn data_dir(&self) -> PathBuf {
         match self.url.path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent.to_path_buf(),
@@ -300,7 +300,7 @@ pub struct Rabbitmq {
     pub default_queue_type: &'static str,
     /// How often a message may return to a quorum queue that has no limit of its own. 0 means no limit.
     pub quorum_delivery_limit: u32,
-    /// Whether the `x-death` that a worker republishes is counted on, as in RabbitMQ 3.
+    /// Whether the counts in an `x-death` header that a worker republishes keep rising, as in RabbitMQ 3.
     pub count_republished_deaths: bool,
     /// The imported users who may log in from loopback only.
     pub loopback_users: Vec<String>,
@@ -312,7 +312,7 @@ pub struct Rabbitmq {
     pub trust_amqp_logins: bool,
     /// The AMQP listener. `None` turns it off.
     pub amqp_addr: Option<SocketAddr>,
-    /// The same with TLS, and the certificate of the MQTT listeners.
+    /// The AMQP listener with TLS. It uses the certificate of the MQTT listeners.
     pub amqp_tls_addr: Option<SocketAddr>,
     /// The addresses that must send a PROXY header to the AMQP listeners.
     pub amqp_proxy_protocol_from: Vec<IpNet>,
@@ -326,7 +326,7 @@ pub struct Rabbitmq {
     pub management_proxy_protocol_from: Vec<IpNet>,
     /// Connections that the management API serves at once.
     pub management_max_connections: usize,
-    /// The same for one client address. 0 means no limit.
+    /// Connections that the management API serves at once for one client address. 0 means no limit.
     pub management_max_connections_per_address: usize,
     /// A regex that finds the userid in a user's read regex.
     pub userid_pattern: Option<String>,
@@ -389,9 +389,9 @@ pub struct Events {
 /// `[fanout]`
 #[derive(Debug, Clone)]
 pub struct Fanout {
-    /// subscribe every client that connects
+    /// Whether the broker subscribes each client to its own topics and the fan-out prefixes when it connects.
     pub auto_subscribe: bool,
-    /// at this QoS
+    /// The QoS of those subscriptions.
     pub qos: u8,
 }
 
@@ -404,19 +404,19 @@ impl Default for Fanout {
 /// `[acl]`
 #[derive(Debug, Clone)]
 pub struct Acl {
-    /// apply the access rule at all
+    /// Whether the ACL applies.
     pub enabled: bool,
-    /// Topic Names that everybody may publish to
+    /// The Topic Names that every user may publish to.
     pub publish_topics: Vec<String>,
-    /// everybody may subscribe below these
+    /// The prefixes below which every user may subscribe.
     pub fanout_prefixes: Vec<String>,
-    /// admins may subscribe below these
+    /// The prefixes below which admins may subscribe.
     pub admin_prefixes: Vec<String>,
-    /// allow the subscription prefixes `$exclusive/` and `$limit/{n}/`
+    /// Whether the subscription prefixes `$exclusive/` and `$limit/{n}/` are allowed.
     pub limit_prefixes: bool,
-    /// who may set the retain flag
+    /// The users that may set the RETAIN flag.
     pub retain: RetainFor,
-    /// what follows a refused publish
+    /// The response to a refused publish.
     pub on_deny: OnDeny,
 }
 
@@ -434,58 +434,59 @@ impl Default for Acl {
     }
 }
 
-/// What follows a refused publish.
+/// The response to a refused publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnDeny {
-    /// the connection is closed
+    /// The connection is closed.
     Disconnect,
-    /// acknowledged and dropped
+    /// The message is acknowledged and dropped.
     Drop,
 }
 
-/// Who may set the retain flag.
+/// The users that may set the RETAIN flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetainFor {
-    /// on what one may publish
+    /// Every user, on the topics that it may publish to.
     Everybody,
-    /// superusers alone
+    /// Only superusers.
     Superusers,
 }
 
 /// `[limits]`
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// sessions of one user, online or not; 0 = no limit
+    /// The online and offline sessions of one user. 0 = no limit.
     pub sessions_per_user: usize,
-    /// subscriptions of one session; 0 = no limit
+    /// The subscriptions of one session. 0 = no limit.
     pub subscriptions_per_session: usize,
-    /// bytes of their Topic Filters together; 0 = no limit
+    /// The bytes of all Topic Filters of one session. 0 = no limit.
     pub subscription_bytes_per_session: u32,
-    /// levels of a topic name or filter
+    /// The levels of a Topic Name or a Topic Filter.
     pub topic_levels: usize,
-    /// messages a second from one connection; 0 = no limit
+    /// The messages that one connection may publish in a second. 0 = no limit.
     pub publish_messages_per_sec: u32,
-    /// bytes of topic, payload and User Properties a second from one connection; 0 = no limit
+    /// The bytes of topic, payload and User Properties that one connection may publish in a second. 0 = no limit.
     pub publish_bytes_per_sec: u32,
-    /// Retained Messages of one user; 0 = no limit
+    /// The Retained Messages of one user. 0 = no limit.
     pub retained_per_user: usize,
     /// Delayed messages of one user. 0 = no limit.
     pub delayed_per_user: u32,
-    /// The longest delay of those. Seconds; 0 = no limit.
+    /// The longest delay of a delayed message. Seconds; 0 = no limit.
     pub max_delay_secs: u32,
-    /// The memory of what one user has subscribed and created. 0 = no limit; `None` = by the limits of sessions.
+    /// The memory of one userid's subscriptions, queues, exchanges, bindings and dead letters. 0 = no limit. With
+    /// `None`, it is derived from the limits of sessions and subscriptions.
     pub account_bytes: Option<u64>,
     /// One user's messages that wait in the backend's queues. 0 = a quarter of the store.
     pub input_messages_per_user: u64,
     /// Their bytes. 0 = a quarter of the store.
     pub input_bytes_per_user: u64,
-    /// The user names that belong to the backend although they are no superusers.
+    /// The user names that belong to the backend although they are not superusers.
     pub trusted_users: Vec<String>,
-    /// connections on which nobody has logged in yet; 0 = no limit
+    /// The connections that have not logged in yet. 0 = no limit.
     pub unauthenticated: usize,
-    /// the same from one address; 0 = no limit
+    /// The connections from one address that have not logged in yet. 0 = no limit.
     pub unauthenticated_per_address: usize,
-    /// how far an online client may be behind with its messages; 0 = no limit. Seconds.
+    /// How long a client whose socket is full may read nothing before it is disconnected. Seconds; 0 = no limit.
     pub lag_secs: u32,
     /// The memory that the node keeps within; 0 = that of its cgroup or machine.
     pub memory_bytes: u64,
@@ -518,31 +519,31 @@ impl Default for Limits {
 /// `[auth]`
 #[derive(Debug, Clone)]
 pub struct Auth {
-    /// how long a successful login is remembered; 0 = not at all. Seconds.
+    /// How long a successful login is cached. Seconds; 0 = not at all.
     pub cache_ttl_secs: u64,
-    /// passwords hashed at once
+    /// The number of passwords that are hashed at once.
     pub hash_concurrency: usize,
-    /// logins that may wait for that
+    /// The number of logins that may wait for hashing.
     pub hash_queue: usize,
-    /// how long one may wait. Seconds.
+    /// How long a login may wait for hashing. Seconds.
     pub hash_deadline_secs: u64,
-    /// key of the fast verifier
+    /// The key of the fast verifiers.
     pub pepper: Option<Secret>,
-    /// holds that key if nothing else provides it
+    /// The file from which the pepper is read if nothing else provides it.
     pub pepper_file: Option<PathBuf>,
-    /// everybody is a superuser
+    /// Whether authentication is off, so that every client is a superuser.
     pub disabled: bool,
-    /// even from other machines
+    /// Whether authentication may be off although a listener is reachable from other machines.
     pub disabled_allow_remote: bool,
-    /// cost of a new hash
+    /// The cost of a new password hash.
     pub argon2: Argon2Cost,
-    /// failed logins of one user name within the window before its passwords are no longer hashed
+    /// The failed logins of one user name within the window after which its passwords are no longer hashed.
     pub brake_failures_per_user: u32,
-    /// the same for one source address
+    /// The failed logins from one address within the window after which its passwords are no longer hashed.
     pub brake_failures_per_address: u32,
-    /// the window of both. Seconds.
+    /// The window in which failed logins are counted. Seconds.
     pub brake_window_secs: u64,
-    /// the claim that holds the userid of a client of rmqtt-auth-jwt; `None` = its user name
+    /// The claim that holds the userid of a client of rmqtt-auth-jwt. With `None`, the user name is the userid.
     pub jwt_userid_claim: Option<String>,
     /// The user as whom MQTT clients without credentials act. `None` refuses them.
     pub anonymous_user: Option<String>,
@@ -575,11 +576,11 @@ impl Default for Auth {
 /// `[auth.argon2]`
 #[derive(Debug, Clone, Copy)]
 pub struct Argon2Cost {
-    /// memory. KiB.
+    /// The memory of one hash. KiB.
     pub m_cost: u32,
-    /// passes
+    /// The number of passes.
     pub t_cost: u32,
-    /// lanes
+    /// The number of lanes.
     pub p_cost: u32,
 }
 
@@ -592,21 +593,22 @@ impl Default for Argon2Cost {
 /// `[secrets]`
 #[derive(Debug, Clone)]
 pub struct Secrets {
-    /// where secrets come from; `None` = a hyperion-vault if there is an address, else the configuration
+    /// The source of the secrets. With `None`, it is a hyperion-vault if `addr` is set, and otherwise the environment
+    /// and the configuration.
     pub provider: Option<SecretsProvider>,
-    /// address of the vault
+    /// The URL of the vault.
     pub addr: Option<String>,
-    /// PEM certificates of the authority that the vault's certificate comes from
+    /// The authority that has issued the vault's certificate, in PEM format.
     pub ca_file: Option<PathBuf>,
-    /// directory with one file a secret
+    /// The directory that has one file for each secret.
     pub dir: Option<PathBuf>,
-    /// how long the vault may take to answer. Seconds.
+    /// How long the vault may take to respond. Seconds.
     pub timeout_secs: u64,
-    /// how long a vault that fails is tried again at start. Seconds.
+    /// How long a starting node keeps trying a vault that fails. Seconds.
     pub start_timeout_secs: u64,
-    /// how often the vault is asked without a reason. Seconds. The default depends on the provider.
+    /// The interval at which the vault is polled. Seconds. The default depends on the provider.
     pub refresh_secs: Option<u64>,
-    /// what a Vault or an OpenBao needs besides
+    /// The further settings for HashiCorp Vault and OpenBao.
     pub vault: Vault,
 }
 
@@ -631,7 +633,7 @@ impl Secrets {
         self.refresh_secs.unwrap_or(if self.provider() == SecretsProvider::HyperionVault { 3600 } else { 30 })
     }
 
-    /// Where secrets come from, after all.
+    /// The provider in force, with the default applied.
     pub fn provider(&self) -> SecretsProvider {
         match (self.provider, &self.addr) {
             (Some(provider), _) => provider,
@@ -644,18 +646,18 @@ impl Secrets {
 /// Where secrets come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecretsProvider {
-    /// the environment and the configuration
+    /// The environment and the configuration file.
     Environment,
-    /// a hyperion-vault
+    /// A hyperion-vault.
     HyperionVault,
-    /// HashiCorp Vault or OpenBao
+    /// HashiCorp Vault or OpenBao.
     Vault,
-    /// files
+    /// One file for each secret.
     Files,
 }
 
 impl SecretsProvider {
-    /// As the configuration calls it.
+    /// The provider's name in the configuration.
     pub fn word(self) -> &'static str {
         match self {
             Self::Environment => "environment",
@@ -669,35 +671,35 @@ impl SecretsProvider {
 /// `[secrets.vault]`
 #[derive(Debug, Clone)]
 pub struct Vault {
-    /// namespace
+    /// The vault's namespace.
     pub namespace: Option<String>,
-    /// path of the KV engine
+    /// The path of the KV engine.
     pub mount: String,
-    /// path of a secret in it
+    /// The path of a secret within the KV engine.
     pub path: String,
-    /// field with the value
+    /// The field that holds the secret's value.
     pub field: String,
-    /// version of the KV engine
+    /// The version of the KV engine.
     pub kv_version: u8,
-    /// how the node logs in
+    /// How the node logs in.
     pub auth: VaultAuth,
-    /// path of the auth method; `None` = its usual one
+    /// The path of the auth method. `None` = the method's default path.
     pub auth_mount: Option<String>,
-    /// token
+    /// The token to log in with.
     pub token: Option<Secret>,
-    /// file with it
+    /// A file with the token.
     pub token_file: Option<PathBuf>,
-    /// AppRole: role id
+    /// The role id for an `AppRole` login.
     pub role_id: Option<Secret>,
-    /// file with it
+    /// A file with the role id.
     pub role_id_file: Option<PathBuf>,
-    /// AppRole: secret id
+    /// The secret id for an `AppRole` login.
     pub secret_id: Option<Secret>,
-    /// file with it
+    /// A file with the secret id.
     pub secret_id_file: Option<PathBuf>,
-    /// Kubernetes: role
+    /// The role for a Kubernetes login.
     pub kubernetes_role: Option<String>,
-    /// Kubernetes: file with the service account's token
+    /// The file with the token of the Kubernetes service account.
     pub kubernetes_jwt_file: PathBuf,
 }
 
@@ -726,78 +728,79 @@ impl Default for Vault {
 /// How a node logs in to a Vault or an OpenBao.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VaultAuth {
-    /// with a token
+    /// With a token.
     Token,
-    /// with a role id and a secret id
+    /// With a role id and a secret id.
     AppRole,
-    /// with the pod's service account
+    /// With the pod's service account.
     Kubernetes,
 }
 
 /// `[cluster]`
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// join others
+    /// Whether this node is part of a cluster.
     pub enabled: bool,
-    /// this node: the top 16 bits of its message ids
+    /// This node's id. In a cluster it must be unique, and not 0.
     pub node_id: u16,
-    /// who starts the cluster
+    /// The node that forms the cluster at the first start.
     pub leader_id: u16,
-    /// TLS between nodes
+    /// Whether the nodes use TLS with each other.
     pub peer_tls: bool,
-    /// PEM certificates of the authorities that certify the nodes' APIs, besides the public ones
+    /// The authorities that have issued the certificates of the nodes' APIs, in PEM format. They are trusted in
+    /// addition to the public ones.
     pub peer_ca: Option<PathBuf>,
-    /// where other nodes call this one
+    /// The listener for gRPC calls from other nodes.
     pub grpc_laddr: SocketAddr,
-    /// where raft listens
+    /// The listener of the routing raft.
     pub raft_laddr: SocketAddr,
     /// `id@host:port` of each node's gRPC
     pub node_grpc_addrs: Vec<String>,
     /// `id@host:port` of each node's raft
     pub raft_peer_addrs: Vec<String>,
-    /// `id@http://host:port` of each node's API, as other nodes reach `/internal/` there; empty = beside the gRPC, see
-    /// [`Cluster::api_urls`]
+    /// `id@http://host:port` at which the other nodes reach each node's `/internal/`. If the list is empty,
+    /// [`Cluster::api_urls`] derives it from the gRPC addresses.
     pub node_api_addrs: Vec<String>,
-    /// a node without a lease acknowledges the messages that it need not store
+    /// Whether a node without a lease acknowledges the messages that it need not store.
     pub ack_without_quorum: bool,
-    /// the highest cluster version that this node agrees to
+    /// The highest cluster version that this node accepts.
     pub version_max: u16,
-    /// tries to join before giving up; 0 = for ever
+    /// The attempts to join the cluster before the node gives up. 0 = no limit.
     pub join_max_retries: u32,
-    /// pause between them. Seconds.
+    /// The pause between attempts to join. Seconds.
     pub join_retry_secs: u32,
-    /// a leader without a quorum steps down
+    /// Whether a leader of the routing raft steps down when it has no quorum.
     pub check_quorum: bool,
-    /// ask before an election
+    /// Whether a node of the routing raft asks if it could win before it starts an election.
     pub pre_vote: bool,
-    /// ticks without a leader before an election
+    /// The ticks without a leader after which an election starts.
     pub election_tick: u32,
-    /// ticks between heartbeats
+    /// The ticks between heartbeats.
     pub heartbeat_tick: u32,
-    /// threads of raft
+    /// The number of threads of the routing raft.
     pub raft_worker_threads: usize,
-    /// what `rmqtt-cluster-raft` has besides
+    /// The further settings of `rmqtt-cluster-raft`.
     pub raft: Raft,
 }
 
 /// `[cluster.raft]`
 #[derive(Debug, Clone)]
 pub struct Raft {
-    /// raft's clock: one tick. Milliseconds.
+    /// The length of one tick. Milliseconds.
     pub tick_ms: u32,
-    /// proposals in one entry of the log
+    /// The maximum number of proposals in one log entry.
     pub proposal_batch_size: u32,
-    /// how long an entry waits for more. Milliseconds.
+    /// How long an entry waits for more proposals. Milliseconds.
     pub proposal_batch_timeout_ms: u32,
-    /// for an answer of another node's raft. Milliseconds.
+    /// The time limit of the routing raft's calls to another node. Milliseconds.
     pub grpc_timeout_ms: u32,
-    /// for an answer of another node's broker. Milliseconds.
+    /// The time limit of the official plugins' calls to another node. Milliseconds.
     pub node_grpc_timeout_ms: u32,
-    /// how long a client id stays locked by a CONNECT that came to nothing. Milliseconds.
+    /// Deprecated. It has no effect, because the session log decides who holds a client id.
     pub try_lock_timeout_ms: u32,
-    /// between two snapshots
+    /// The time between snapshots of the routing raft. Seconds.
     pub snapshot_interval_secs: u32,
-    /// further settings of the plugin in its own words: `name = value`
+    /// Further lines for the plugin's own configuration, each as `name = value`.
     pub more: Vec<String>,
 }
 
@@ -837,7 +840,7 @@ impl Default for Cluster {
             pre_vote: true,
             election_tick: 100,
             heartbeat_tick: 20,
-            // A second one only costs where the rest of the node needs the other core.
+            // With two cores, a second thread would only take CPU time from the rest of the node.
             raft_worker_threads: std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2).min(2),
             raft: Raft::default(),
         }
@@ -847,16 +850,16 @@ impl Default for Cluster {
 /// `[plugins]`
 #[derive(Debug, Clone, Default)]
 pub struct Plugins {
-    /// one `NAME.toml` per official plugin; `None` = the built-in settings
+    /// The directory with a `NAME.toml` for each official plugin. `None` = the built-in settings.
     pub dir: Option<PathBuf>,
-    /// on, whatever the default
+    /// The plugins that start, whatever their default.
     pub enable: Vec<String>,
-    /// off, whatever the default
+    /// The plugins that do not start, whatever their default.
     pub disable: Vec<String>,
 }
 
 impl Plugins {
-    /// Whether the plugin `name` starts, which does so by default or not.
+    /// Whether the plugin `name` starts. `default` applies if neither list names it.
     pub fn starts(&self, name: &str, default: bool) -> bool {
         let listed = |list: &[String]| list.iter().any(|n| n == name);
         (default || listed(&self.enable)) && !listed(&self.disable)

@@ -49,7 +49,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.place)?;
         match &self.place {
-            // The operator looks for the variable, not for the key it stands for.
+            // The message names the variable instead of its key, because the operator has set the variable.
             Place::Env(name) => write!(f, "{name}: ")?,
             _ if self.key.is_empty() => {}
             _ => write!(f, "{}: ", self.key)?,

@@ -10,7 +10,7 @@ use super::model::Config;
 use super::read::Reading;
 use super::{Overrides, files, layout};
 
-/// A file with more lines that are not TOML is given up.
+/// At most this many lines that are not TOML are skipped.
 const BROKEN_LINES_MAX: usize = 32;
 
 /// The valid values, and the defaults for the rest. It is not checked, so no node may start with it.

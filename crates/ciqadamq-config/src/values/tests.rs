@@ -119,7 +119,7 @@ fn every_variable_is_validated() {
 
 #[cfg(unix)]
 #[test]
-fn a_variable_that_is_no_text_is_a_problem() {
+fn a_variable_that_is_not_utf8_is_a_problem() {
     use std::os::unix::ffi::OsStringExt;
     let mut reading = Reading::default();
     reading.environment(|name| (name == "DB_URL").then(|| OsString::from_vec(vec![0xff])));
@@ -287,7 +287,7 @@ fn only_one_plugin_can_subscribe_clients() {
 }
 
 #[test]
-fn a_token_that_could_be_guessed_is_refused_wherever_it_stands() {
+fn a_short_token_is_refused_in_the_file_and_in_the_environment() {
     for key in ["token", "repl_token"] {
         let file = |token: &str| format!("[api]\n{key} = \"{token}\"\n");
         let text = problem(&file("0f8a-0f8a-0f8a-"));
@@ -344,7 +344,7 @@ fn a_node_on_which_nobody_can_log_in_is_warned_of() {
 }
 
 #[test]
-fn expiry_of_zero_is_refused_where_the_engine_reads_it_otherwise() {
+fn an_expiry_of_zero_is_refused_where_it_has_a_special_meaning_to_the_engine() {
     assert!(problem("[mqtt]\nmessage_expiry_secs = 0\n").contains("from 1 to 4294967295"));
     assert!(problem("[mqtt]\nmax_session_expiry_secs = 0\nsession_expiry_secs = 0\n").contains("from 1"));
     assert_eq!(good("[mqtt]\nsession_expiry_secs = 0\n", &[]).mqtt.session_expiry_secs, 0);
@@ -406,7 +406,7 @@ fn broken_toml_is_reported_with_its_line_and_the_environment_is_still_checked() 
 }
 
 #[test]
-fn databases_of_the_predecessor_are_refused_with_the_way_to_migrate() {
+fn a_redb_database_is_refused_with_instructions_to_migrate() {
     let text = problem("[db]\nurl = \"redb://data/users.redb\"\n");
     assert!(text.contains("GET /internal/users-full") && text.contains("ciqadamq users import"), "{text}");
     for bad in ["data/users", "sled://", "postgres://x", ""] {
@@ -564,7 +564,7 @@ fn the_sample_passes_and_documents_every_key_with_its_default() {
         }
         let path = format!("{section}{name}");
         let key = find(&path).unwrap_or_else(|| panic!("`{path}` is no key"));
-        // What depends on the machine, or has no default, stands there as an example.
+        // The sample shows only an example for a key whose default depends on the machine, or that has no default.
         let depends = ["auth.hash_concurrency", "cluster.raft_worker_threads"].contains(&path.as_str());
         if let Some(default) = (key.show)(&defaults).filter(|_| !depends) {
             assert_eq!(value, default.trim(), "{path}");
