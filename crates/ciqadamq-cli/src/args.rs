@@ -349,7 +349,7 @@ pub struct PasswordArgs {
 }
 
 impl PasswordArgs {
-    /// Whether one was named.
+    /// Whether a source of the password was given.
     pub fn is_given(&self) -> bool {
         self.password_file.is_some() || self.password_stdin
     }
@@ -397,7 +397,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// As the API calls it.
+    /// The action's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Publish => "publish",

@@ -18,11 +18,11 @@ use self::errors::refusal;
 use super::Failure;
 use crate::args::{ApiArgs, Global, reachable};
 
-/// In a path segment or a query everything else is encoded.
+/// The characters to encode in a path segment or a query: all but the unreserved ones.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A write waits for a quorum.
+/// The time limit of a request. It is long, because a write waits for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest token, with room for UTF-16 and blank lines.
 const TOKEN_BYTES_MAX: u64 = 3 * 4096;
@@ -35,13 +35,13 @@ pub struct Api {
 }
 
 impl Api {
-    /// Finds address and token: what the command line says, else the local configuration.
+    /// Takes the address and the token from the command line, or else from the local configuration.
     pub fn open(global: &Global, args: &ApiArgs) -> Result<Self, Failure> {
         Self::open_for(global, args, SecretName::ApiToken)
     }
 
     fn open_for(global: &Global, args: &ApiArgs, secret: SecretName) -> Result<Self, Failure> {
-        // With both given, a machine without a configuration, or with a broken one, will do.
+        // If both are given, the command also works with a missing or broken configuration.
         let local = match (&args.api, &args.token_file) {
             (Some(_), Some(_)) => None,
             _ => Some(local(global)?),
@@ -68,24 +68,25 @@ impl Api {
         Self::new(builder, &base, Some(token))
     }
 
-    /// The API at `--api`, for what needs no token.
+    /// The API at `--api`, for requests that need no token.
     pub fn open_without_token(url: &str) -> Result<Self, Failure> {
         Self::new(ClientBuilder::new(), url, None)
     }
 
-    /// The same on this machine. A probe sends no secret, and must not fail while the certificate file is being renewed.
+    /// Like [`Self::open_without_token`], for a node on this machine. The certificate is not verified: a probe sends no
+    /// secret, and must not fail while the certificate file is being renewed.
     pub fn open_local_probe(url: &str) -> Result<Self, Failure> {
         Self::new(ClientBuilder::new().danger_accept_invalid_certs(true), url, None)
     }
 
     fn new(builder: ClientBuilder, base: &str, token: Option<String>) -> Result<Self, Failure> {
         errors::check_url(base)?;
-        // The token goes to the node and to nobody in between, whatever http_proxy says.
+        // No proxy may see the token, so `http_proxy` is ignored.
         let client = builder
             .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(TIMEOUT)
-            // The token goes to the node that was named and nowhere else.
+            // A redirect could send the token to another host.
             .redirect(reqwest::redirect::Policy::none())
             .build()
             .map_err(|error| Failure::Usage(format!("HTTP client cannot be set up: {error}")))?;
@@ -103,7 +104,7 @@ impl Api {
         }
     }
 
-    /// Sends a request; the body of a good answer, `Null` if there is none.
+    /// Sends a request. Returns the body of a successful response, or `Null` if it is empty.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
         let mut request = self.client.request(method, format!("{}{path}", self.base));
         if let Some(token) = &self.token {
@@ -139,7 +140,7 @@ pub fn local_url(local: &Config, addr: SocketAddr) -> String {
     format!("{}://{}", if local.api.tls_cert.is_some() { "https" } else { "http" }, reachable(addr))
 }
 
-/// The token as a node of this configuration would find it; `None` if it makes its own.
+/// The token as a node of this configuration would find it; `None` if the node generates its own.
 ///
 /// The management token stands in for a replication token that is not set.
 fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failure> {
@@ -170,7 +171,7 @@ fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failu
     }
 }
 
-/// One segment of a path, or one value of a query.
+/// Percent-encodes one segment of a path, or one value of a query.
 pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, UNRESERVED).to_string()
 }

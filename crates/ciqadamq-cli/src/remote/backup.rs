@@ -73,7 +73,8 @@ async fn backup_to_stdout(api: &Api, as_json: bool) -> Result<Done, Failure> {
     Ok(report("saved", summary, as_json))
 }
 
-/// Checks each piece before `write` gets it, so that only an intact backup has an end.
+/// Checks each piece before `write` gets it, so that the output of a damaged backup lacks its end and cannot be
+/// restored.
 async fn download(api: &Api, mut write: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<Summary, Failure> {
     let mut decoder = Decoder::default();
     let invalid = |error: ArchiveError| Failure::Refused(error.to_string());

@@ -36,14 +36,14 @@ pub use sessions::SessionsCommand;
 pub use store::{DelayedCommand, StoreArgs};
 pub use trace::TraceArgs;
 
-/// Why a command did not do what it was asked for; the exit code follows.
+/// Why a command failed. The variant decides the exit code.
 #[derive(Debug)]
 pub enum Failure {
-    /// the node said no, or there is no such user (1)
+    /// The node refused the request, or did not find its subject. The exit code is 1.
     Refused(String),
-    /// the command line, a file or the local configuration is wrong (2)
+    /// The command line, a file or the local configuration is wrong. The exit code is 2.
     Usage(String),
-    /// the node does not answer (3)
+    /// The node does not respond. The exit code is 3.
     Unreachable(String),
 }
 
@@ -134,7 +134,7 @@ pub fn health(global: &Global, api: Option<&str>, ready: bool) -> ExitCode {
     run_with(health::candidates(global, api), async |candidates| health::run(&candidates, ready).await)
 }
 
-/// Runs a command; what it returns is printed.
+/// Runs a command and prints its result.
 fn run(global: &Global, args: &ApiArgs, command: impl AsyncFnOnce(Api) -> Result<Done, Failure>) -> ExitCode {
     run_with(Api::open(global, args), command)
 }
@@ -162,7 +162,7 @@ fn finish(result: Result<Done, Failure>) -> ExitCode {
     }
 }
 
-/// What to print, and whether the answer was yes.
+/// The result of a command: the text to print, and whether the exit code is 0.
 pub struct Done {
     text: String,
     yes: bool,

@@ -8,10 +8,11 @@ use tempfile::NamedTempFile;
 
 use super::Failure;
 
-/// A broker on the same disk may have to wait for all of this file's unwritten data when it syncs its log.
+/// The file is synced after this many bytes, because a broker on the same disk may have to wait for all of this file's
+/// unwritten data when it syncs its log.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 
-/// Has mode 0600. Dropping it leaves the target as it was.
+/// An output file with mode 0600. Dropping it without a commit leaves the target as it was.
 pub(super) struct Output {
     file: NamedTempFile,
     target: PathBuf,

@@ -38,7 +38,7 @@ fn problem_text(problem: &Value) -> String {
     format!("{kind}: {cause}\n  {remedy}\n  See: ciqadamq {command}")
 }
 
-/// Clients choose the names, and the operator may paste the command into a shell.
+/// Quotes a name for a shell. Clients choose the names, and the operator may paste the command into a shell.
 fn quoted(name: &str) -> String {
     format!("'{}'", name.replace('\'', r"'\''"))
 }

@@ -126,7 +126,7 @@ fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The counts are those of just before the kick.
+/// Kicks a client. The reported counts are read just before the kick.
 async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, Value), Failure> {
     let path = session_path(clientid)?;
     let before = api.call(Method::GET, &path, None).await?;

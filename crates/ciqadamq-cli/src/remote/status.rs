@@ -4,13 +4,13 @@ use serde_json::Value;
 
 use super::table::align;
 
-/// The node that answered, in its own view.
+/// The entry of the responding node in the cluster view that it has returned.
 pub(super) fn this_node(view: &Value) -> &Value {
     let nodes = view["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     nodes.iter().find(|node| node["id"] == view["node"]).unwrap_or(&Value::Null)
 }
 
-/// A table of the nodes, then what they replicate.
+/// Formats a table of the nodes, followed by the state of each raft.
 pub(super) fn shown(view: &Value) -> String {
     let nodes = view["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let mut lines = table(view, nodes);
@@ -45,7 +45,8 @@ fn table(view: &Value, nodes: &[Value]) -> Vec<String> {
     lines
 }
 
-/// A node stays in the configuration for a while after its removal, and is there before it is added.
+/// Whether a listed node is a member. A node stays in the configuration for a while after its removal, and is there
+/// before it is added.
 fn is_member(view: &Value, node: &Value) -> bool {
     let users = &this_node(view)["rafts"]["users"];
     let members: Vec<_> = ["voters", "learners"].iter().filter_map(|kind| users[kind].as_array()).flatten().collect();

@@ -17,7 +17,7 @@ use super::{Api, Done, Failure};
 use crate::args::{UserFormat, UsersExportArgs, UsersImportArgs};
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// The node must hash these within the time limit of one request.
+/// The maximum number of passwords in a request. The node must hash them within the time limit of one request.
 const PASSWORDS_PER_CALL: usize = 32;
 /// Problems or updated users that are listed as text.
 const LINES_MAX: usize = 20;

@@ -12,7 +12,7 @@ const TOPIC_RULES: &str = "Topic rules were not imported: the built-in ACL appli
 
 pub(super) struct Report {
     origin: Origin,
-    /// The userids of the new users whose names are no valid userids.
+    /// The userids of the new users whose names are not valid userids.
     derived: BTreeMap<String, String>,
     has_superusers: bool,
 }
