@@ -117,7 +117,7 @@ impl Certificates {
         reloaded
     }
 
-    /// Returns whether the files are in use.
+    /// Loads a group of files again. Returns whether the new files are in use.
     fn refresh(&self, watched: &mut Watched) -> bool {
         watched.tried = fingerprint(&watched.paths);
         let key = watched.group.keys()[0];
@@ -196,7 +196,7 @@ impl Group {
     }
 }
 
-/// Polling also notices replaced symbolic links, which certbot and Kubernetes use.
+/// Reloads files that have changed. Polling also notices replaced symbolic links, which certbot and Kubernetes use.
 fn watch(certificates: &Weak<Certificates>) {
     loop {
         std::thread::sleep(POLL);
@@ -215,7 +215,7 @@ fn watch(certificates: &Weak<Certificates>) {
     }
 }
 
-/// Includes the permissions, because `chmod` is the remedy for an exposed key.
+/// A hash of the files. It includes their permissions, because `chmod` is the remedy for an exposed key.
 fn fingerprint(paths: &[PathBuf]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for path in paths {

@@ -1,4 +1,4 @@
-//! The orderly end: no new clients, goodbye to the old ones, everything on disk.
+//! The orderly shutdown: stops accepting clients, disconnects the existing ones, and writes all data to disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use tracing::{info, warn};
 use crate::certificates::Certificates;
 use crate::limits::monitor::MonitorGuard;
 
-/// How long clients may take to go.
+/// How long clients may take to disconnect.
 const CLIENTS: Duration = Duration::from_secs(5);
-/// Each connection adds this much, up to [`CLIENTS_MAX`].
+/// Each connection extends that time by this much, up to [`CLIENTS_MAX`].
 const PER_CLIENT: Duration = Duration::from_micros(50);
 /// Leaves time to close the logs within the 90 s that the files in `deploy/` allow.
 const CLIENTS_MAX: Duration = Duration::from_secs(60);
 /// How long bridges may take to finish what they have sent, and to leave their consumer groups.
 const BRIDGES: Duration = Duration::from_secs(5);
-/// How long the gate may take to forward what is on its way.
+/// How long the gate may take to forward the data that it still holds.
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.
 const RETAINER_FLUSH: Duration = Duration::from_millis(600);
 
-/// What runs, and must end in order.
+/// The parts of a running node, which must be stopped in a certain order.
 pub struct Running {
     pub health: Arc<Health>,
     pub connections: Arc<Connections>,
@@ -53,9 +53,9 @@ pub struct Running {
 }
 
 impl Running {
-    /// Ends everything; bounded by the deadlines above.
+    /// Stops all parts. The constants above limit the waits.
     pub async fn drain(self) -> anyhow::Result<()> {
-        // `/ready` says no from here on; a load balancer sends nobody any more.
+        // `/ready` fails from now on, so that a load balancer sends no more clients.
         self.health.set("running", Condition::Unmet("shutting down".into()));
         if !self.bridges.drain(BRIDGES).await {
             warn!("a bridge did not stop in time, and may repeat messages");
@@ -67,7 +67,7 @@ impl Running {
         if let Some(gate) = &self.gate {
             gate.stop_accepting();
         }
-        let limit: Duration = CLIENTS + PER_CLIENT.mul_f64(self.connections.count() as f64);
+        let limit = CLIENTS + PER_CLIENT.mul_f64(self.connections.count() as f64);
         if !self.connections.drain(limit.min(CLIENTS_MAX)).await {
             warn!("some clients did not disconnect in time");
         }

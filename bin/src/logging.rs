@@ -1,9 +1,9 @@
 //! Log lines: what is logged, and how it looks.
 //!
-//! The engine and its plugins write `log` records; they go the same way as our own. Two things about them are set
-//! right here. They tell much about every connection at `info`, so they start at `warn` unless the operator names
-//! them. And some write their whole configuration, tokens and passwords included, when they start: those records are
-//! suppressed at every level.
+//! The engine and its plugins write `log` records, which go to the same output as our own, with two corrections. They
+//! log a lot about every connection at `info`, so their level is `warn` unless the operator's filter names them. Some
+//! also log their whole configuration when they start, including tokens and passwords. Those records are suppressed at
+//! every level.
 
 mod journal;
 mod jwt;
@@ -24,11 +24,11 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use self::journal::Output;
 
-/// Libraries that say much at `info`: quieter, unless the operator's filter names them.
+/// Libraries that log a lot at `info`. Their level is `warn`, unless the operator's filter names them.
 const CHATTY: &[&str] =
     &["rmqtt", "sled", "salvo", "ntex", "h2", "hyper", "reqwest", "rustify", "vaultrs", "backoff", "openraft"];
 
-/// Texts in records of the engine's crates that come with a configuration or a credential.
+/// A record of the engine's crates that contains one of these texts may show a configuration or a credential.
 const TELLTALE: &[&str] = &[
     "cfg:",
     "config:",
@@ -43,9 +43,9 @@ const TELLTALE: &[&str] = &[
     "secret\"",
 ];
 
-/// What both rafts say of each message to a node that does not answer, and of each answer for which nobody waits any more, by target and
-/// words: a dozen lines a second while a node is away, and some at each start. Once it is said by our plugins (`node is not
-/// reachable`, `held for dead`, `the routing cluster does not work`, and when it is over).
+/// The records that are suppressed as repetitions, by target and text. The raft libraries write one for each message to
+/// a node that does not respond, and for each response that is no longer awaited. That is a dozen lines a second while
+/// a node is down, and some at each start. Our plugins log such a problem once when it begins, and once when it ends.
 const REPEATED: &[(&str, &str)] = &[
     ("handy_grpc::client", "transfer failure"),
     ("handy_grpc::client", "response stream recv failure"),
@@ -109,7 +109,7 @@ fn parse(filter: &LogFilter) -> anyhow::Result<EnvFilter> {
         .map_err(|error| anyhow::anyhow!("log filter `{}`: {error}", filter.0))
 }
 
-/// On a terminal, unless `NO_COLOR` says otherwise.
+/// Whether to use colours: only on a terminal, and only if `NO_COLOR` is not set.
 fn coloured() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
@@ -121,10 +121,11 @@ fn directives(operator: &str) -> String {
     quiet.fold(operator.to_owned(), |all, one| all + &one)
 }
 
-/// Suppresses records of the engine's crates that would show a secret or are said elsewhere, and bounds those that clients bring about.
+/// Suppresses records of the engine's crates that would show a secret or that repeat one of our own, and rate-limits
+/// those that clients can cause.
 #[derive(Default)]
 struct Fit {
-    // warnings and errors of the engine: a client can have one written for each of its packets
+    // Limits the engine's warnings and errors, because a client can cause one with each of its packets.
     engine: LineBudgets,
 }
 
@@ -144,11 +145,11 @@ impl<S: Subscriber> Filter<S> for Fit {
     }
 }
 
-/// Keeps each record on one line, and that line short: the engine writes what clients chose as it is, and a line break in it
-/// would begin a line of the client's own. A record is written in one go.
+/// Keeps each record on one line of limited length. The engine logs a client's text unescaped, so a line break in it
+/// would let the client forge a log line. Each record must arrive in a single write.
 struct OneLine<W>(W);
 
-/// Bytes of a line.
+/// The maximum length of a line, in bytes.
 const LINE_MAX: usize = 8 * 1024;
 
 impl<W: Write> Write for OneLine<W> {
@@ -158,7 +159,8 @@ impl<W: Write> Write for OneLine<W> {
         if is_fine {
             self.0.write_all(record)?;
         } else {
-            // Twice: what is escaped becomes longer, and what is far too long need not be escaped.
+            // The text is cut before escaping, which saves work, and again afterwards, because escaping makes it
+            // longer.
             let text = String::from_utf8_lossy(text);
             let line = text[..text.floor_char_boundary(LINE_MAX)].replace('\r', "\\r").replace('\n', "\\n");
             let (line, mark) = match line.len() > LINE_MAX || text.len() > LINE_MAX {
@@ -175,12 +177,13 @@ impl<W: Write> Write for OneLine<W> {
     }
 }
 
-/// Whether clients can have records of this target written: what nodes say of each other must not be lost among those.
+/// Whether clients can cause records with this target. The cluster's records are exempt from the rate limit, so that
+/// clients cannot crowd them out.
 fn clients_cause(target: &str) -> bool {
     target.starts_with("rmqtt") && !["rmqtt_raft", "rmqtt_cluster_raft"].iter().any(|nodes| target.starts_with(nodes))
 }
 
-/// Whether somebody else says it, once.
+/// Whether the record is listed in [`REPEATED`].
 fn is_repeated(target: &str, message: &str) -> bool {
     REPEATED.iter().any(|(of, text)| target == *of && message.contains(text))
 }
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_act_on_is_left_out_whomever_it_is_about() {
+    fn repeated_raft_records_are_recognised_by_target_and_text() {
         assert!(is_repeated("rmqtt_cluster_raft", "cluster node unavailable(3), node status"));
         assert!(is_repeated("openraft::replication", "RPCError err=Timeout"));
         assert!(!is_repeated("rmqtt::session", "phone Message::Subscribes, subscribe failed"));
@@ -243,7 +246,7 @@ mod tests {
 
     /// The engine has a `debug` record at every step of a message: each must cost one comparison and no more.
     #[test]
-    fn what_nobody_wants_to_see_is_not_even_asked_about() {
+    fn debug_records_are_disabled_by_the_global_maximum_level() {
         init(&LogFilter("info".into()), LogFormat::Human).unwrap();
         assert_eq!(log::max_level(), log::LevelFilter::Info);
         assert_eq!(LevelFilter::current(), LevelFilter::INFO);
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_chose_neither_begins_a_line_nor_fills_the_log() {
+    fn a_client_can_neither_forge_a_line_nor_flood_the_log() {
         let lines = Lines::default();
         let writer = lines.clone();
         let layer = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(move || OneLine(writer.clone()));

@@ -1,4 +1,4 @@
-//! The life of the broker: started, run, drained.
+//! Starts the broker, runs it, and drains it.
 
 use ciqadamq_cli::Global;
 use ciqadamq_config::Config;
@@ -12,11 +12,11 @@ use crate::{reload, signals, start};
 pub enum End {
     /// A signal asked for it.
     Asked,
-    /// Only a new process helps.
+    /// The process must restart, for this reason.
     Restart(String),
 }
 
-/// Runs the broker until a signal asks for a drain, or the cluster for a new process.
+/// Runs the broker until a signal asks for a drain, or the cluster requires a restart.
 pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
     let mut shutdown = signals::listen()?;
     // A node may wait for its cluster for a long time.

@@ -17,7 +17,7 @@ const INTERRUPTED: i32 = 130;
 /// Signals within this time are one request.
 const ONE_REQUEST: Duration = Duration::from_millis(500);
 
-/// Notified at SIGHUP. A signal during start-up or during a reload waits its turn.
+/// Notified at SIGHUP. A signal that arrives during start-up or during a reload is handled afterwards.
 pub static RELOAD: Notify = Notify::const_new();
 
 /// Resolves once a shutdown was asked for. Cheap to clone; every part that stops by itself holds one.

@@ -10,14 +10,14 @@ use crate::network::{LINK_BYTES, Network};
 use crate::packets::{self, KEEP_ALIVE_SECS, PINGREQ, Packet, SERVER_UNAVAILABLE};
 use crate::site::{BACKEND, BYSTANDER, DEVICES_PER_USER, Site, private_topic, username};
 
-/// The clients with the first numbers.
+/// The number of publishers. They are the clients with the lowest numbers.
 pub const PUBLISHERS: usize = 40;
 const CHAT_SENDER: usize = PUBLISHERS;
 const CHAT_READER: usize = CHAT_SENDER + 1;
 pub const FIRST_DEVICE: usize = CHAT_READER + 1;
 /// Logins in progress. They fit into the node's queue of password hashes.
 const LOGINS_AT_ONCE: usize = 768;
-/// From the arrival of a chat message to the next one.
+/// The pause between the arrival of a chat message and the sending of the next one.
 const CHAT_PAUSE: Duration = Duration::from_millis(5);
 /// The pause after each step, which lets the next one handle a batch.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// Their memory while nothing is in transit.
+    /// The memory of all clients while nothing is in transit.
     pub fn bytes(&self) -> usize {
         self.all.len() * (size_of::<ClientState>() + LINK_BYTES)
     }

@@ -24,7 +24,7 @@ const CREATIONS_AT_ONCE: usize = 512;
 pub struct Site {
     pub node: EmbeddedNode,
     pub api: Api,
-    /// All users share it.
+    /// The password of all users.
     pub password: String,
     dir: TempDir,
 }
@@ -106,7 +106,7 @@ impl Api {
     }
 }
 
-/// It is also the userid.
+/// The name of a user, which is also its userid.
 pub fn username(user: usize) -> String {
     format!("user-{user}")
 }

@@ -10,7 +10,7 @@ const TICKS_PER_SEC: f64 = 100.0;
 
 pub struct Usage {
     pub at: Instant,
-    /// All threads but the clients'.
+    /// The CPU time of all threads except the clients' thread.
     pub node_cpu_secs: f64,
     pub clients_cpu_secs: f64,
     pub resident_bytes: f64,

@@ -33,7 +33,8 @@ impl Dates {
         Self(files.iter().filter_map(read).collect())
     }
 
-    /// A file that peers would reject does not replace one that they accept.
+    /// Returns why the new files must wait, if they must. A certificate that is not valid now does not replace one that
+    /// is.
     pub(super) fn defers(&self, new: &Self, now: SystemTime) -> Option<Deferral> {
         new.0.iter().filter(|new| !new.validity.contains(now)).find_map(|new| {
             let old = self.0.iter().find(|old| old.file.key == new.file.key && old.validity.contains(now))?;
@@ -52,7 +53,7 @@ impl Dates {
         }
     }
 
-    /// Logs each file once when it nears its end, and once when it is past it.
+    /// Logs each file once when it is about to expire, and once when it has expired.
     pub(super) fn report(&mut self, now: SystemTime) {
         for Dated { file, validity, reported } in &mut self.0 {
             let standing = validity.standing(now);

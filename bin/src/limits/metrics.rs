@@ -3,7 +3,7 @@
 use ciqadamq_resources::Usage;
 use prometheus::{IntCounter, PullingGauge, Registry};
 
-/// Registers all of them, and returns the counter of shed queues.
+/// Registers the metrics, and returns the counter of shed queues.
 pub(super) fn register(registry: &Registry) -> prometheus::Result<IntCounter> {
     let gauge = |name: &str, help: &str, read: fn(Usage) -> u64| {
         let value = move || read(Usage::current()) as f64;
@@ -16,7 +16,7 @@ pub(super) fn register(registry: &Registry) -> prometheus::Result<IntCounter> {
     })?;
     gauge("ciqadamq_open_files", "Open file descriptors", |usage| usage.open_files)?;
     gauge("ciqadamq_open_files_limit", "The limit of open file descriptors", |usage| usage.open_files_max)?;
-    let shed: IntCounter = IntCounter::new("ciqadamq_queues_shed_total", "Connections closed to free memory")?;
+    let shed = IntCounter::new("ciqadamq_queues_shed_total", "Connections closed to free memory")?;
     registry.register(Box::new(shed.clone()))?;
     Ok(shed)
 }

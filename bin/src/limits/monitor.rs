@@ -46,7 +46,7 @@ pub fn start(
     health: Arc<Health>,
     registry: &Registry,
 ) -> anyhow::Result<MonitorGuard> {
-    let mut monitor: Monitor = Monitor {
+    let mut monitor = Monitor {
         connections,
         health,
         store: settings::session_log(config),
@@ -56,7 +56,7 @@ pub fn start(
         shed: super::metrics::register(registry)?,
         next_survey: Instant::now(),
     };
-    let mut pause: Duration = monitor.step();
+    let mut pause = monitor.step();
     info!(limit = Usage::current().memory_bytes_max, "memory");
     let (stop, stopped) = mpsc::channel::<()>();
     thread::Builder::new().name("limits".into()).spawn(move || {
@@ -70,9 +70,9 @@ pub fn start(
 impl Monitor {
     /// Returns the time until the next step.
     fn step(&mut self) -> Duration {
-        let now: Instant = Instant::now();
-        let before: Usage = Usage::current();
-        let mut usage: Usage = before;
+        let now = Instant::now();
+        let before = Usage::current();
+        let mut usage = before;
         if now >= self.next_survey {
             self.survey(&mut usage);
             self.next_survey = now + (now.elapsed() * SURVEY_COST_RATIO).clamp(SURVEY_EVERY, SURVEY_EVERY_MAX);
@@ -106,7 +106,7 @@ impl Monitor {
         verdict.pause
     }
 
-    /// A figure that cannot be read keeps its value.
+    /// Measures the limits, the open files and the free disk space. A figure that cannot be read keeps its value.
     fn survey(&mut self, usage: &mut Usage) {
         self.limits = self.memory_limit.read();
         usage.memory_bytes_max = self.limits.lowest_bytes().unwrap_or(usage.memory_bytes_max);
@@ -119,7 +119,7 @@ impl Monitor {
         }
     }
 
-    /// The node stays ready, because its consumers must reach it.
+    /// Reports the start or the end of the memory alarm. The node stays ready, because its consumers must reach it.
     fn report_alarm(&self, usage: Usage) {
         let (used, limit) = (usage.memory_bytes, usage.memory_bytes_max);
         if usage.has_memory_alarm {
@@ -131,7 +131,8 @@ impl Monitor {
         }
     }
 
-    /// The node stays ready, because a load balancer would close the connections that it has.
+    /// Reports the start or the end of a shortage. The node stays ready, because a load balancer would close the
+    /// connections that it has.
     fn report(&self, resource: &'static str, is_short: bool, used: u64, limit: u64) {
         if is_short {
             warn!(resource, used, limit, "the node is near a limit and refuses new clients");

@@ -6,7 +6,8 @@ use ciqadamq_resources::memory::CONNECTION_BYTES;
 
 const SHED_FROM_PERCENT: u64 = 75;
 const SHED_TO_PERCENT: u64 = 60;
-/// Queues may always take this much. Memory that something else holds must not cost every client its connection.
+/// Queues may always take this much. Otherwise every client would be disconnected when something other than the queues
+/// fills the memory.
 const KEPT_PERCENT: u64 = 6;
 /// The connections' buffers may fill the memory up to here, within the next two limits on their own size.
 const BUFFER_TO_PERCENT: u64 = 80;
@@ -17,7 +18,8 @@ const BUFFERS_MAX_PERCENT: u64 = 25;
 const CAP_CLIENTS_FROM_PERCENT: u64 = 85;
 const LATE_CLIENTS_PERCENT: u64 = 1;
 const ALARM_FROM_PERCENT: u64 = 90;
-/// Above the memory that connections alone can take, so that they cannot keep the alarm on.
+/// The alarm ends at this level. It is above the memory that connections alone can take, so that they cannot keep the
+/// alarm on.
 const ALARM_TO_PERCENT: u64 = 88;
 const REFUSE_ALL_FROM_PERCENT: u64 = 97;
 /// The allocator takes this long to return freed memory. Until then, only further growth is a reason to shed again.

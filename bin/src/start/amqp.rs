@@ -11,7 +11,7 @@ use ciqadamq_gate::Gate;
 use super::{Node, has_acl};
 
 impl Node<'_> {
-    /// Registers it and gives it its listeners, if there are any.
+    /// Registers the AMQP plugin and gives it its listeners, if any are configured.
     pub(super) async fn register_amqp(&self, connections: &Arc<Connections>, gate: &mut Gate) -> anyhow::Result<()> {
         let rabbitmq = &self.config.rabbitmq;
         if rabbitmq.amqp_listeners().next().is_none() {

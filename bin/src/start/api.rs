@@ -11,7 +11,7 @@ use tracing::warn;
 use super::{Node, has_acl, secrets};
 
 impl Node<'_> {
-    /// Opens it and RabbitMQ's management API, unless they are switched off.
+    /// Opens the REST API and RabbitMQ's management API, unless they are switched off.
     pub(super) async fn open_api(&self, sessions: Arc<dyn SessionControl>) -> anyhow::Result<Option<RestHandle>> {
         self.register_rabbitmq(sessions.clone()).await.context("ciqadamq-rabbitmq")?;
         if !self.starts("ciqadamq-rest") {
@@ -41,7 +41,8 @@ impl Node<'_> {
         Ok(Some(rest))
     }
 
-    /// `ciqadamq health` must find this process whatever happens to the configuration file.
+    /// Writes the API's URL to a file, because `ciqadamq health` must find this process whatever happens to the
+    /// configuration file.
     fn record_api_url(&self) {
         let path = self.config.db.api_url_file();
         if let Err(error) = std::fs::write(&path, ciqadamq_cli::local_url(self.config, self.config.api.addr) + "\n") {

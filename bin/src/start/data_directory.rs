@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::anyhow;
 use ciqadamq_config::Config;
 
-/// What the node and the official plugins keep beside the user store.
+/// The files and directories that the node and the official plugins keep beside the user store.
 const ENTRIES: &[&str] =
     &["sessions", "verifiers", "api-token", "api-url", "http-api-token", "vault-refusal", "retain", "session"];
 

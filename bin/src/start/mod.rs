@@ -1,4 +1,4 @@
-//! From a configuration to a broker that takes clients: [`start`] is the order, and each step has a file.
+//! Starts a broker from its configuration. [`start`] gives the order of the steps, and each step has its own file.
 
 mod amqp;
 mod api;
@@ -37,16 +37,16 @@ use crate::lost::{lost, unless};
 /// The condition of readiness that stands for the MQTT listeners.
 const LISTENERS: &str = "listeners";
 
-/// What the parts of a broker need of each other while it starts.
+/// The parts of a broker that the steps of its start share.
 struct Node<'a> {
     config: &'a Config,
     metrics: Registry,
     health: Arc<Health>,
     principals: Arc<Principals>,
     rules: Arc<AccessRules>,
-    /// what other nodes may ask of this one; parts enter themselves
+    /// The services that other nodes can call. Each part adds its own.
     internal: Arc<InternalServices>,
-    /// what it shows of the cluster; the same
+    /// The replicated parts, for the cluster status. Each is added when it is created.
     parts: Arc<ClusterParts>,
     secrets: Arc<Secrets>,
     peers: Arc<dyn Peers>,
@@ -63,7 +63,7 @@ struct Node<'a> {
 /// Starts the broker. A node of a cluster waits for the others, for as long as it takes.
 pub async fn start(config: &Config) -> anyhow::Result<Running> {
     ciqadamq_core::set_mqtt_exchange(&config.rabbitmq.mqtt_exchange);
-    // What can be refused is opened before anything runs.
+    // Everything that can fail to open is opened before anything runs.
     let (mut node, mut gate, old_store) = Node::open(config).await?;
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;
     let connections = node.register_connections().await.context("ciqadamq-connection")?;

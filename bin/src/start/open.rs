@@ -20,7 +20,8 @@ use crate::certificates::Certificates;
 use crate::engine;
 
 impl<'a> Node<'a> {
-    /// Also returns the unreplicated session store, if it has not been imported yet.
+    /// Opens the node's parts and binds its listeners. Also returns the unreplicated session store, if it has not been
+    /// imported yet.
     pub(super) async fn open(config: &'a Config) -> anyhow::Result<(Self, Option<Gate>, Option<OldStore>)> {
         let metrics = Registry::new();
         let health = Arc::new(Health::new());

@@ -23,7 +23,7 @@ pub(super) struct Plugins {
 }
 
 impl Node<'_> {
-    /// Also starts the session log.
+    /// Registers the connection plugin, which also starts the session log.
     pub(super) async fn register_connections(&self) -> anyhow::Result<Arc<Connections>> {
         let cluster = self.config.cluster.enabled.then(|| ClusterDeps {
             peers: self.peers.clone(),
@@ -47,7 +47,7 @@ impl Node<'_> {
         Ok(connections)
     }
 
-    /// Registers all others but the API and the cluster's plugins, which run already.
+    /// Registers the remaining plugins. The connection plugin, the APIs and the cluster's plugins are already running.
     pub(super) async fn register_plugins(&self, connections: &Arc<Connections>) -> anyhow::Result<Plugins> {
         let (scx, metrics) = (&self.scx, &self.metrics);
         if self.starts("ciqadamq-delivery") {
@@ -126,7 +126,7 @@ impl Node<'_> {
         Ok(Some(auth))
     }
 
-    /// The plugin wraps rmqtt-retainer, so that must be in place.
+    /// Registers ciqadamq-retain. It wraps rmqtt-retainer, which must therefore be registered first.
     async fn register_retain(&self) -> anyhow::Result<Option<Arc<Keeper>>> {
         if !self.starts("ciqadamq-retain") {
             return Ok(None);

@@ -11,7 +11,7 @@ use ciqadamq_rabbitmq::{ManagementListener, NodeFacts, RabbitmqConfig, RabbitmqD
 use super::{Node, has_acl};
 
 impl Node<'_> {
-    /// Registers it, unless it is disabled.
+    /// Registers the RabbitMQ plugin, unless it is disabled.
     pub(super) async fn register_rabbitmq(&self, sessions: Arc<dyn SessionControl>) -> anyhow::Result<()> {
         if !self.starts("ciqadamq-rabbitmq") {
             return Ok(());
