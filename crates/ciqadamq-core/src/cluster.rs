@@ -142,7 +142,7 @@ pub trait ClusterPart: Send + Sync {
     async fn remove_member(&self, node: NodeId) -> Result<(), MembersError>;
 }
 
-/// The replicated parts by name (`users`, `routes`).
+/// The replicated parts by name (`users`, `sessions`, `routes`).
 #[derive(Default)]
 pub struct ClusterParts(RwLock<BTreeMap<&'static str, Arc<dyn ClusterPart>>>);
 

@@ -40,7 +40,8 @@ pub struct SessionLog {
 }
 
 impl SessionLog {
-    /// Locks the directory, verifies all files and loads the checkpoint. Blocks for the disk.
+    /// Locks the directory, and loads the checkpoint and the log. Large payload files are verified later, in the
+    /// background. Blocks for the disk.
     ///
     /// In a cluster, a store with a damaged log or checkpoint is renamed to `NAME.corrupt-TIME`, reported as
     /// `session-store-damage` and replaced by an empty one. On a single node it is an error; see [`crate::inspect`].

@@ -4,7 +4,6 @@
 //! quorum, nothing could then commit, not even a purge. Such nodes therefore stay, and all nodes refuse new messages.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -13,7 +12,6 @@ use ciqadamq_core::NodeId;
 use super::Group;
 use super::contacts::Contacts;
 use crate::Fault;
-use crate::store::Store;
 
 /// Both fields depend only on the other nodes, so they are already right when this node's disk fills.
 #[derive(Default)]

@@ -19,7 +19,7 @@ use super::install::ABANDONED_AFTER;
 use super::proposer::{Queue, SizedChanges};
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
-use crate::status::{Load, Status, split};
+use crate::status::split;
 use crate::store::Store;
 use crate::types::{GROUP, Lineage, Raft, Types, Vote};
 
