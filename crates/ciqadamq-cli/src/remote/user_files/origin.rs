@@ -14,7 +14,7 @@ const TOPIC_RULES: &str = "Topic rules were not imported. The built-in ACL allow
 
 pub(super) struct Report {
     origin: Origin,
-    /// The userids of the new users whose names are no valid userids.
+    /// The userids of the new users whose names are not valid userids.
     derived: BTreeMap<String, String>,
     has_superusers: bool,
 }
