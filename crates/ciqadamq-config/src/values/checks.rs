@@ -214,7 +214,7 @@ fn authentication(reading: &mut Reading) {
     let memory = config.auth.argon2.m_cost;
     let least = 8 * config.auth.argon2.p_cost;
     let remote = config.mqtt.listeners().find(|(_, addr)| !addr.ip().is_loopback());
-    let open = config.auth.disabled && own_plugin_starts(config, "ciqadamq-auth");
+    let open = config.auth.disabled && config.plugins.starts_own("ciqadamq-auth");
     let allowed = config.auth.disabled_allow_remote;
 
     if memory < least {
@@ -233,7 +233,7 @@ fn authentication(reading: &mut Reading) {
 fn anonymous_user(reading: &mut Reading) {
     let config = &reading.config;
     let Some(name) = &config.auth.anonymous_user else { return };
-    if !own_plugin_starts(config, "ciqadamq-auth") {
+    if !config.plugins.starts_own("ciqadamq-auth") {
         reading.complain("auth.anonymous_user", "needs the plugin ciqadamq-auth; enable it or remove this key");
     } else if config.limits.trusted_users.contains(name) {
         reading.complain(
@@ -267,10 +267,6 @@ fn automatic_subscription(reading: &mut Reading) {
     }
 }
 
-fn own_plugin_starts(config: &Config, name: &str) -> bool {
-    config.plugins.starts_own(name)
-}
-
 fn plugins(reading: &mut Reading, official: &[&str]) {
     let known: BTreeSet<&str> = OWN_PLUGINS.iter().map(|(name, _)| *name).chain(official.iter().copied()).collect();
     let mut found: Vec<(&str, String)> = Vec::new();
@@ -283,8 +279,8 @@ fn plugins(reading: &mut Reading, official: &[&str]) {
     for name in plugins.enable.iter().filter(|name| plugins.disable.contains(name)) {
         found.push(("plugins.disable", format!("`{name}` is in plugins.enable too; remove it from one of them")));
     }
-    for (name, needs) in OWN_PLUGINS.iter().filter(|(name, _)| own_plugin_starts(&reading.config, name)) {
-        for needed in needs.iter().filter(|needed| !own_plugin_starts(&reading.config, needed)) {
+    for (name, needs) in OWN_PLUGINS.iter().filter(|(name, _)| reading.config.plugins.starts_own(name)) {
+        for needed in needs.iter().filter(|needed| !reading.config.plugins.starts_own(needed)) {
             let other =
                 OTHER_AUTHENTICATION.iter().find(|other| *needed == "ciqadamq-auth" && plugins.starts(other, false));
             let remedy =
@@ -292,14 +288,14 @@ fn plugins(reading: &mut Reading, official: &[&str]) {
             found.push(("plugins.disable", format!("`{name}` needs `{needed}`; {remedy}")));
         }
     }
-    if !own_plugin_starts(&reading.config, "ciqadamq-connection") {
+    if !reading.config.plugins.starts_own("ciqadamq-connection") {
         found.push(("plugins.disable", "`ciqadamq-connection` serves all MQTT clients and cannot be disabled".into()));
     }
     if reading.config.keeps_sessions() && plugins.enable.iter().any(|name| name == "rmqtt-session-storage") {
         let text = "`rmqtt-session-storage` and mqtt.persist_messages both keep sessions; disable one of them";
         found.push(("plugins.enable", text.into()));
     }
-    if reading.config.fanout.auto_subscribe && !own_plugin_starts(&reading.config, "ciqadamq-topic-acl") {
+    if reading.config.fanout.auto_subscribe && !reading.config.plugins.starts_own("ciqadamq-topic-acl") {
         found.push(("fanout.auto_subscribe", "needs the plugin `ciqadamq-topic-acl`; enable it".into()));
     }
     for (key, text) in found {
