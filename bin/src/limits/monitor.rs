@@ -124,7 +124,8 @@ impl Monitor {
         let (used, limit) = (usage.memory_bytes, usage.memory_bytes_max);
         if usage.has_memory_alarm {
             warn!(used, limit, "memory alarm: publishers are paused; consume or purge queues, or add memory");
-            self.health.set("memory-alarm", Condition::Degraded("near the limit; publishers are paused".into()));
+            let text = format!("near the limit of {} MB; publishers are paused", limit >> 20);
+            self.health.set("memory-alarm", Condition::Degraded(text));
         } else {
             info!(used, limit, "the memory alarm has ended; publishers continue");
             self.health.remove("memory-alarm");

@@ -72,10 +72,20 @@ fn of_node(node: &ClusterNode) -> Vec<ProblemView> {
         return vec![problem(cause, "Start the node, or check its network. If it is gone for good, remove it.")];
     };
     let unmet = state.conditions.iter().filter(|(_, condition)| *condition != "met");
-    let describe = |(name, condition)| {
-        problem(format!("Node {} reports {name}: {condition}.", node.id), "Read the node's log and its /ready.")
+    let describe = |(name, condition): (&String, _)| {
+        problem(format!("Node {} reports {name}: {condition}.", node.id), remedy_of(name))
     };
     unmet.map(describe).collect()
+}
+
+fn remedy_of(condition: &str) -> &'static str {
+    match condition {
+        "memory" | "memory-alarm" => {
+            "Start the consumers, or purge queues. To allow more, raise the container's limit or limits.memory_bytes, \
+             which needs a restart."
+        }
+        _ => "Read the node's log and its /ready.",
+    }
 }
 
 impl From<Problem> for ProblemView {

@@ -1,6 +1,5 @@
 //! `ciqadamq publish`
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +11,7 @@ use serde_json::json;
 
 use super::api::Api;
 use super::output::bad_file;
-use super::{Done, Failure};
+use super::{Done, Failure, input};
 
 /// In base64, this and the longest topic fit the API's limit of 4 MiB.
 const PAYLOAD_BYTES_MAX: u64 = 3_000_000;
@@ -72,7 +71,7 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
 
 fn read_payload(file: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> =
-        if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+        if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(input::open(file)?) };
     let mut payload = Vec::new();
     source.take(PAYLOAD_BYTES_MAX + 1).read_to_end(&mut payload)?;
     if payload.len() as u64 > PAYLOAD_BYTES_MAX {

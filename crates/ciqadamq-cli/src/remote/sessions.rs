@@ -130,6 +130,7 @@ fn counted(count: u64, noun: &str) -> String {
 async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, Value), Failure> {
     let path = session_path(clientid)?;
     let before = api.call(Method::GET, &path, None).await?;
+    let own_groups = groups_of_sole_member(api, &before).await?;
     api.call(Method::DELETE, &format!("{path}?keep_session={keep_session}"), None).await?;
     let count = |key: &str| before["session"][key].as_u64().unwrap_or(0);
     let queued = count("queued") + count("inflight");
@@ -137,7 +138,7 @@ async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, 
     let contents = format!("{} and {}", messages(queued), counted(subscriptions, "subscription"));
     let is_kept = keep_session && before["session"]["session_expiry_secs"] != 0;
     let is_amqp = before["session"]["protocol"] == AMQP_PROTOCOL;
-    let text = if is_amqp {
+    let mut text = if is_amqp {
         format!("disconnected {clientid}; its queues take back {}", messages(count("inflight")))
     } else if is_kept && before["session"]["online"] == false {
         format!("{clientid} is offline, so nothing changed; its session keeps {contents}")
@@ -151,8 +152,31 @@ async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, 
              to disconnect a client and keep its session, use --keep-session"
         )
     };
+    let ended_groups = if is_kept { Vec::new() } else { own_groups };
+    for group in &ended_groups {
+        let backlog = messages(group["backlog"].as_u64().unwrap_or(0));
+        let (name, filter) = (cell(&group["name"]), cell(&group["filter"]));
+        text += &format!("\nthe group {name}/{filter} has ended too, and discarded {backlog}");
+    }
     let discarded = (!is_kept && !is_amqp).then(|| json!({"messages": queued, "subscriptions": subscriptions}));
-    Ok((text, json!({"kicked": clientid, "keep_session": keep_session, "discarded": discarded})))
+    let report =
+        json!({"kicked": clientid, "keep_session": keep_session, "discarded": discarded, "ended_groups": ended_groups});
+    Ok((text, report))
+}
+
+/// The groups that end with a session, because it is their only member.
+async fn groups_of_sole_member(api: &Api, session: &Value) -> Result<Vec<Value>, Failure> {
+    let filters = items(&session["filters"]).iter().filter_map(|subscription| subscription["filter"].as_str());
+    let shared: Vec<_> = filters.filter_map(|filter| filter.strip_prefix("$share/")?.split_once('/')).collect();
+    if shared.is_empty() {
+        return Ok(Vec::new());
+    }
+    let all = read_pages(api, "/api/v1/groups", &[], "groups", None, None).await?;
+    let is_own = |group: &&Value| {
+        group["members"] == 1
+            && shared.iter().any(|(name, filter)| group["name"] == *name && group["filter"] == *filter)
+    };
+    Ok(items(&all["groups"]).iter().filter(is_own).cloned().collect())
 }
 
 /// A value for the terminal. Clients choose these texts, so control characters are escaped.

@@ -1,6 +1,6 @@
 //! Names the limit behind a refusal or a loss, and the setting that raises it.
 
-use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
+use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State, Thresholds};
 use serde::{Deserialize, Serialize};
 
 use super::Holder;
@@ -31,6 +31,11 @@ impl Limit {
                 let fullest = state.fullest_queue_of(&holder.name).and_then(|id| state.shared_queue(id));
                 limit.queue = fullest.map(|queue| Holder::of(queue.holder)).or_else(|| longest_backend_queue(state));
             }
+            DiscardCause::QueueFull if is_limited_by_store(state, limits, holder) => {
+                limit.text =
+                    limit.text.map(|own| format!("the room that a crowded store leaves for a queue, or {own}"));
+                limit.setting = Some("mqtt.msg_max_bytes, mqtt.msg_max_msgs".into());
+            }
             DiscardCause::LengthLimit => limit.add_length(state, &holder.name),
             _ => {}
         }
@@ -57,6 +62,16 @@ impl Limit {
 pub(crate) fn longest_backend_queue(state: &State) -> Option<Holder> {
     let waiting = state.backend_queues().filter(|queue| queue.load.messages > 0);
     waiting.max_by_key(|queue| queue.load.messages).map(|queue| Holder::of(queue.holder))
+}
+
+/// Whether the store is so crowded that a large queue, or this session's, stops growing before its own limit.
+pub(crate) fn is_limited_by_store(state: &State, limits: &Limits, holder: &Holder) -> bool {
+    let Thresholds { large_queue, crowded, .. } = limits.thresholds();
+    let session = holder.is(HolderKind::Session).then(|| state.session(&holder.name)).flatten();
+    let messages = large_queue.messages.max(session.map_or(0, |session| session.queued() as u64));
+    let used = state.charged();
+    let reaches = |amount: u64, threshold: u64| threshold > 0 && amount >= threshold;
+    reaches(used.messages + messages, crowded.messages) || reaches(used.bytes + large_queue.bytes, crowded.bytes)
 }
 
 pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {

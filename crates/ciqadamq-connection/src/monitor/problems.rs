@@ -177,6 +177,8 @@ fn describe_incident(Incident { severity, holder, reason, limit, count, age_secs
         "Check what the user has subscribed, declared or delayed."
     } else if *about == Holder::store() {
         "Serve or purge the largest queues."
+    } else if limit.text.is_some() && about.is(HolderKind::Group) {
+        "Start or add workers, or run `ciqadamq sessions purge --group`."
     } else if limit.text.is_some() {
         "Start or add consumers, or purge it."
     } else {

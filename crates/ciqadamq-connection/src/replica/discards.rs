@@ -9,7 +9,7 @@ use prometheus::{IntCounterVec, Opts};
 use tracing::{info, warn};
 
 use crate::monitor::incidents::{Incidents, Severity};
-use crate::monitor::limits::Limit;
+use crate::monitor::limits::{Limit, is_limited_by_store};
 use crate::monitor::{Holder, NEAR_LIMIT};
 use crate::sessions::session::Session;
 
@@ -58,8 +58,9 @@ impl Discards {
             }
             return;
         }
+        let holder = Holder::new(discard.holder, name);
         let limit = self.lines.spend_about((kind, reason), name).map(|suppressed| {
-            let limit = Limit::describe(state, &self.limits, &Holder::new(discard.holder, name), *cause);
+            let limit = Limit::describe(state, &self.limits, &holder, *cause);
             warn!(
                 holder = kind,
                 name = excerpt(&limit.known_name),
@@ -73,7 +74,11 @@ impl Discards {
             limit
         });
         if matches!(discard.holder, HolderKind::Group | HolderKind::Queue) && !is_declared(*cause) {
-            self.incidents.note(Severity::Loss, &Holder::new(discard.holder, name), reason, *count, limit);
+            self.incidents.note(Severity::Loss, &holder, reason, *count, limit);
+        } else if *cause == DiscardCause::QueueFull && is_limited_by_store(state, &self.limits, &holder) {
+            // One entry stands for all devices, which would otherwise fill the list.
+            let limit = limit.map(|limit| Limit { known_name: String::new(), ..limit });
+            self.incidents.note(Severity::Loss, &Holder::store(), reason, *count, limit);
         }
     }
 

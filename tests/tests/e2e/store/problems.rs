@@ -137,3 +137,28 @@ fn messages_that_expire_are_a_problem_only_in_the_backends_group() {
     wait_for_line(&broker, &["INFO", "messages discarded", "phones/chat/ann/#"]);
     assert_eq!(problems(&broker).len(), 1);
 }
+
+#[test]
+fn the_losses_of_devices_in_a_crowded_store_name_the_stores_limit() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100));
+    let mut backend = super::backend(&broker);
+    for name in ["ann", "bob"] {
+        leave_session(&broker, &broker.user(name), name, &[&format!("chat/{name}/#")]);
+        backend.publish_burst(vec![Publish::new(format!("chat/{name}/inbox"), "private", 1); 50]);
+    }
+    wait_for_line(&broker, &["messages discarded", "bob", "crowded store", "mqtt.msg_max_msgs"]);
+    expect_problem(&broker, "discarded", "", &["The store has discarded", "crowded store", "mqtt.msg_max_msgs"]);
+}
+
+#[test]
+fn the_kick_of_a_groups_last_member_reports_the_groups_messages() {
+    let broker = Broker::start(BrokerOptions::new());
+    let root = broker.superuser("root");
+    for worker in ["first", "last"] {
+        leave_session(&broker, &root, worker, &["$share/workers/chatsync"]);
+    }
+    super::backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 3]);
+    assert!(!run(&broker, "sessions kick first", 0).contains("group"));
+    let report = run(&broker, "sessions kick last", 0);
+    assert!(report.contains("the group workers/chatsync has ended too, and discarded 3 messages"), "{report}");
+}
