@@ -4,7 +4,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ciqadamq_core::{Address, Death, DeathReason};
 
@@ -54,7 +53,7 @@ pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reaso
         sessions::trace_shared(cx, id, cause_of_death(reason), 1);
         return discard_dead(cx, delivery, reason);
     };
-    let letter = delivery.with(delivery.qos, false, &[]).with_trail(Some(Arc::new(trail)));
+    let letter = delivery.with(delivery.qos, false, &[]).with_trail(trail);
     let cost = Cost::of_waiting_dead_letter(&letter);
     let giver = cx.data.giver(id);
     if giver.payer.as_ref().is_some_and(|payer| !may_keep_dead_letter(cx, payer.key, &cost)) {
@@ -193,7 +192,7 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         discard_dead(cx, letter.delivery, death.reason);
     } else {
         trail.place = Some((PayloadId(cx.data.next_id()), 0));
-        enqueue_dead_letter(cx, letter.delivery.with_trail(Some(Arc::new(trail))), &death.queue, &queues);
+        enqueue_dead_letter(cx, letter.delivery.with_trail(trail), &death.queue, &queues);
     }
     false
 }

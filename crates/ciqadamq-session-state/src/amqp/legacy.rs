@@ -1,7 +1,6 @@
 //! Dead-lettering without `Rules::budgets_dead_letters`: all in the change that removes the messages.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use ciqadamq_core::DeathReason;
 
@@ -68,7 +67,7 @@ fn publish_dead_letter(cx: &mut Apply<'_>, LegacyLetter { delivery, mut trail, r
         }
     }
     trail.place = Some((PayloadId(cx.data.next_id()), 0));
-    let letter = delivery.with_trail(Some(Arc::new(trail)));
+    let letter = delivery.with_trail(trail);
     let room = store::room(cx, Quota::Stored);
     for id in queues {
         enqueue_named(cx, id, &letter, None, &room);

@@ -2,8 +2,6 @@
 //!
 //! `dispatch` hands them out, as it does a group's.
 
-use std::sync::Arc;
-
 use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX, QueueTraffic};
 
 use super::commands::delete_queue;
@@ -74,10 +72,7 @@ pub(crate) fn enqueue_all(
     }
     for id in queues {
         match entering.route.and_then(|route| first_trail(cx, *id, route)) {
-            Some(trail) => {
-                let traced = delivery.clone().with_trail(Some(Arc::new(trail)));
-                enqueue_named(cx, *id, &traced, entering.expiry_millis, room);
-            }
+            Some(trail) => enqueue_named(cx, *id, &delivery.clone().with_trail(trail), entering.expiry_millis, room),
             None => enqueue_named(cx, *id, delivery, entering.expiry_millis, room),
         }
     }

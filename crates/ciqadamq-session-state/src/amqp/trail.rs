@@ -2,8 +2,6 @@
 //!
 //! The state cannot read a message's content, so it keeps here what it needs to route the message again.
 
-use std::sync::Arc;
-
 use ciqadamq_core::{Address, DeadLettering, Death, DeathReason, ExchangeName, Provenance};
 use serde::{Deserialize, Serialize};
 
@@ -185,7 +183,7 @@ impl Delivery {
     pub(crate) fn with_changed_trail(self, change: impl FnOnce(&mut Trail)) -> Self {
         let mut trail: Trail = self.trail().cloned().unwrap_or_default();
         change(&mut trail);
-        self.with_trail(Some(Arc::new(trail)))
+        self.with_trail(trail)
     }
 
     /// The part of its size that does not count against `x-max-length-bytes`.

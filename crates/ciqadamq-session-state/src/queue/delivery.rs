@@ -128,10 +128,8 @@ impl Delivery {
         self.extra.as_ref()?.trail.as_deref()
     }
 
-    pub(crate) fn with_trail(mut self, trail: Option<Arc<Trail>>) -> Self {
-        if trail.is_some() {
-            self.extra.get_or_insert_default().trail = trail;
-        }
+    pub(crate) fn with_trail(mut self, trail: Trail) -> Self {
+        self.extra.get_or_insert_default().trail = Some(Arc::new(trail));
         self
     }
 

@@ -1,11 +1,9 @@
 //! What the owner of the named queues may do with the groups that they are built on.
 
-use std::sync::Arc;
-
 use super::delivery::offer_shared;
 use super::service::service_clock;
 use super::share::Share;
-use crate::amqp::{NamedQueue, Trail};
+use crate::amqp::NamedQueue;
 use crate::apply::Apply;
 use crate::collections::Owned;
 use crate::types::after_millis;
@@ -58,12 +56,11 @@ pub(crate) fn restore_queued(cx: &mut Apply<'_>, id: ShareId, messages: Vec<Deli
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
     for mut delivery in messages {
         cx.index.payloads.hold(delivery.payload, delivery.size);
-        if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
+        if delivery.trail().is_some_and(|trail| trail.place.is_some()) {
             // Its old place means nothing among the new identifiers.
             let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
             let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
-            let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
-            delivery = delivery.with_trail(Some(Arc::new(trail)));
+            delivery = delivery.with_changed_trail(|trail| trail.place = Some((anchor, offset + 1)));
         }
         share.backlog.insert_in_order(delivery);
     }
