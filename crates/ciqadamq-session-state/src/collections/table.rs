@@ -5,13 +5,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdSet;
-use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::exact::Exact;
 use super::paged::PagedMap;
 
 /// Copies share each value until one of them changes it. The encoding is that of a `BTreeMap`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent, bound(deserialize = "K: Clone + Deserialize<'de>, V: Deserialize<'de>"))]
 pub(crate) struct Table<K: Ord, V>(PagedMap<K, Arc<V>>);
 
 impl<K: Ord, V> Default for Table<K, V> {
@@ -100,27 +101,13 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 }
 
-impl<K: Ord + Serialize, V: Serialize> Serialize for Table<K, V> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for Table<K, V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        PagedMap::deserialize(deserializer).map(Self)
-    }
-}
-
 /// The same for a set of small values. The encoding is that of a sequence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Set<T: Ord>(pub(crate) OrdSet<T>);
 
 impl<T: Ord + Serialize> Serialize for Set<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut all = serializer.serialize_seq(Some(self.0.len()))?;
-        self.0.iter().try_for_each(|value| all.serialize_element(value))?;
-        all.end()
+        serializer.collect_seq(Exact::new(self.0.iter(), self.0.len()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Deref;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::table::Table;
 use crate::Millis;
@@ -22,9 +22,11 @@ pub(crate) trait Counted: Clone {
 }
 
 /// The encoding is that of the table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent, bound(deserialize = "K: Clone + Deserialize<'de>, V: Deserialize<'de>"))]
 pub(crate) struct Tracked<K: Ord, V: Counted> {
     table: Table<K, V>,
+    #[serde(skip)]
     changed: Changed<K, (V::Tally, Millis)>,
 }
 
@@ -139,17 +141,5 @@ impl<K: Ord, V: Counted> Deref for Tracked<K, V> {
 
     fn deref(&self) -> &Self::Target {
         &self.table
-    }
-}
-
-impl<K: Ord + Serialize, V: Counted + Serialize> Serialize for Tracked<K, V> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.table.serialize(serializer)
-    }
-}
-
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Counted + Deserialize<'de>> Deserialize<'de> for Tracked<K, V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Table::deserialize(deserializer).map(|table| Self { table, changed: Changed::default() })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use serde::de::DeserializeOwned;
-use serde::ser::{SerializeSeq as _, SerializeTuple as _};
+use serde::ser::SerializeTuple as _;
 use serde::{Serialize, Serializer};
 
 use super::encoding::{SNAPSHOT, Tag, check_header};
@@ -187,8 +187,7 @@ fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     data.purged = reader.next()?;
     data.deferred_senders = reader.next()?;
     for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
-        let queue = parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?;
-        queue.extension = extension;
+        parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?.extension = extension;
     }
     data.referred = reader.next()?;
     data.queue_policies = reader.next()?;
@@ -213,9 +212,7 @@ fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 impl<T: Serialize> Serialize for EachSession<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(data, value) = self;
-        let mut all = serializer.serialize_seq(Some(data.sessions.len()))?;
-        data.sessions.values().try_for_each(|session| all.serialize_element(&value(session)))?;
-        all.end()
+        serializer.collect_seq(data.sessions.iter().map(|(_, session)| value(session)))
     }
 }
 
