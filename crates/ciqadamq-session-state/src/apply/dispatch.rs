@@ -67,7 +67,7 @@ impl Apply<'_> {
         match *record {
             Record::Join { process, replaces } => sessions::join(self, process, replaces),
             Record::Proposal { process, sequence, ref command } => self.proposal(process, sequence, |apply| {
-                apply.check_identities(command, identities)?;
+                apply.check_command(command, identities)?;
                 apply.command(sequence, command)
             }),
             Record::NodeDown(process) => sessions::node_down(self, process),
@@ -120,11 +120,8 @@ impl Apply<'_> {
             Request::Bind(position) => sessions::bind(self, id, *position)?,
             Request::Widen(window) => sessions::widen(self, id, *window)?,
             Request::Detach(detach, unsent) => {
-                sessions::detach(
-                    self,
-                    id,
-                    Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 },
-                );
+                let leave = Leave { detach: *detach, unsent: *unsent, has_successor: false, idle_millis: 0 };
+                sessions::detach(self, id, leave);
             }
         }
         Ok(Reply::Done)

@@ -2,66 +2,55 @@
 
 use super::Apply;
 use crate::{
-    Attach, Audience, Command, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity, sessions,
+    Attach, Audience, Command, Handle, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity,
+    sessions,
 };
 
 impl Apply<'_> {
-    pub(super) fn check_identities(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
-        let is_mismatch = differs(meant.session, || self.named_session(command))
-            || differs(meant.addressee, || self.named_addressee(command));
-        self.refuse_if(is_mismatch, matches!(command, Command::Attach(_)))
+    pub(super) fn check_command(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
+        match command {
+            Command::Attach(attach) => self.check_claim(attach, meant),
+            Command::Session(handle, Request::Publish(message, _)) => self.check(Some(*handle), Some(message), meant),
+            Command::Session(handle, _) => self.check(Some(*handle), None, meant),
+            Command::Publish(message) => self.check(None, Some(message), meant),
+            Command::PublishWill { message, .. } => self.check(None, message.as_deref(), meant),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
-        let is_mismatch = differs(meant.session, || match operation {
-            Operation::Attach(attach, _) | Operation::Connect(attach, _) => self.claimed_session(attach),
-            other => sessions::current(self, other.handle()?),
-        });
-        let is_mismatch = is_mismatch
-            || differs(meant.addressee, || match operation {
-                Operation::PublishRouted(_, routed) | Operation::PublishWithPriority(_, routed, _) => {
-                    self.addressee_of(&routed.message)
-                }
-                Operation::Publish(_, publication) => self.addressee_of(&publication.message),
-                _ => None,
-            });
-        self.refuse_if(is_mismatch, matches!(operation, Operation::Attach(..) | Operation::Connect(..)))
-    }
-
-    fn refuse_if(&mut self, is_mismatch: bool, is_login: bool) -> Result<(), Refusal> {
-        if !is_mismatch {
-            return Ok(());
-        }
-        self.out.mismatches.push(self.out.origin);
-        Err(if is_login { Refusal::Conflict } else { Refusal::Stale })
-    }
-
-    fn claimed_session(&self, attach: &Attach) -> Option<&Session> {
-        let (epoch, _) = attach.claim?;
-        sessions::holder(self, &attach.client_id).filter(|holder| holder.attach_epoch == epoch)
-    }
-
-    /// The session that the command would change or take over.
-    fn named_session(&self, command: &Command) -> Option<&Session> {
-        match command {
-            Command::Session(handle, _) => sessions::current(self, *handle),
-            Command::Attach(attach) => self.claimed_session(attach),
+        let message = match operation {
+            Operation::Attach(attach, _) | Operation::Connect(attach, _) => return self.check_claim(attach, meant),
+            Operation::PublishRouted(_, routed) | Operation::PublishWithPriority(_, routed, _) => Some(&routed.message),
+            Operation::Publish(_, publication) => Some(&publication.message),
             _ => None,
-        }
-    }
-
-    fn named_addressee(&self, command: &Command) -> Option<&Session> {
-        let message = match command {
-            Command::Publish(message) | Command::Session(_, Request::Publish(message, _)) => message,
-            Command::PublishWill { message, .. } => message.as_deref()?,
-            _ => return None,
         };
-        self.addressee_of(message)
+        self.check(operation.handle(), message, meant)
     }
 
-    fn addressee_of(&self, message: &Message) -> Option<&Session> {
-        let Audience::Direct(session, _) = &message.audience else { return None };
-        self.data.sessions.get(session)
+    /// Checks the session that a login would take over.
+    fn check_claim(&mut self, attach: &Attach, meant: Identities) -> Result<(), Refusal> {
+        let is_mismatch = differs(meant.session, || {
+            let (epoch, _) = attach.claim?;
+            sessions::holder(self, &attach.client_id).filter(|holder| holder.attach_epoch == epoch)
+        });
+        if is_mismatch { self.refuse(Refusal::Conflict) } else { Ok(()) }
+    }
+
+    /// Checks the session that makes a request, and the one that its message is addressed to.
+    fn check(&mut self, handle: Option<Handle>, message: Option<&Message>, meant: Identities) -> Result<(), Refusal> {
+        let requester = || sessions::current(self, handle?);
+        let addressee = || match &message?.audience {
+            Audience::Direct(session, _) => self.data.sessions.get(session),
+            _ => None,
+        };
+        let is_mismatch = differs(meant.session, requester) || differs(meant.addressee, addressee);
+        if is_mismatch { self.refuse(Refusal::Stale) } else { Ok(()) }
+    }
+
+    fn refuse(&mut self, refusal: Refusal) -> Result<(), Refusal> {
+        self.out.mismatches.push(self.out.origin);
+        Err(refusal)
     }
 }
 
