@@ -14,6 +14,7 @@ use hashbrown::HashTable;
 use self::estimator::Path;
 pub use self::estimator::{Estimate, Estimator};
 use self::subscribers::Subscribers;
+use crate::collections::subtract;
 use crate::{EVENT_PREFIX, Options, QoS, SessionId, ShareId};
 
 /// The persistent sessions and the groups that match a topic.
@@ -157,13 +158,8 @@ impl Routes {
         }
         entry.remove();
         trie.remove_filter(filter);
-        if let Some(level) = event_level(filter)
-            && let Some(count) = self.event_filters.get_mut(level)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.event_filters.remove(level);
-            }
+        if let Some(level) = event_level(filter) {
+            subtract(&mut self.event_filters, level, 1);
         }
     }
 

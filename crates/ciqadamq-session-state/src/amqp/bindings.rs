@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use self::positions::Positions;
 use crate::ShareId;
+use crate::collections::subtract;
 
 /// `D` is what a binding leads to.
 #[derive(Debug, PartialEq, Eq)]
@@ -112,11 +113,7 @@ impl<D: Ord + Clone> Word<D> {
     }
 
     fn remove(&mut self, words: &[&str], destination: D) -> bool {
-        let Some((word, rest)) = words.split_first() else {
-            let count = self.ends.remove(&destination);
-            self.ends.extend(count.filter(|count| *count > 1).map(|count| (destination, count - 1)));
-            return count.is_some();
-        };
+        let Some((word, rest)) = words.split_first() else { return subtract(&mut self.ends, &destination, 1) };
         let Some(next) = self.next.get_mut(*word) else { return false };
         let existed = next.remove(rest, destination);
         if next.next.is_empty() && next.ends.is_empty() {

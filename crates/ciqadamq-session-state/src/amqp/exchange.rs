@@ -134,13 +134,13 @@ impl State {
 
     /// Whether a binding of a headers exchange looks at this header.
     pub fn is_routing_header(&self, name: &str) -> bool {
-        self.index.exchanges.is_routing_header(name)
+        self.index.exchanges.header_names.contains_key(name)
     }
 
     /// Whether a message would arrive at the MQTT exchange.
     pub fn leads_to_mqtt(&self, address: &Address) -> bool {
         address.exchange == ExchangeName::Mqtt
-            || self.index.exchanges.has_links_to_mqtt() && self.index.reach(address, true).has_entered_mqtt
+            || self.index.exchanges.links_to_mqtt > 0 && self.index.reach(address, true).has_entered_mqtt
     }
 
     /// The queues, exchanges and header bindings that a message would visit.

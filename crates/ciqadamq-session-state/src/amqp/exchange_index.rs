@@ -6,19 +6,20 @@ use ciqadamq_core::{Address, Binding, Destination, ExchangeKind, ExchangeName, E
 
 use super::bindings::Bindings;
 use super::exchange::Exchanges;
+use crate::collections::subtract;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExchangeIndex {
     /// Only the exchanges that have a binding or an alternate exchange.
     routers: BTreeMap<ExchangeName, Router>,
-    /// The arguments of the headers exchanges' bindings.
-    header_names: Counter<Box<str>>,
+    /// The arguments of the headers exchanges' bindings, each with the number of bindings that have it.
+    pub(super) header_names: BTreeMap<Box<str>, u32>,
     pub(crate) bindings: usize,
     /// The bindings of headers exchanges.
     pub(crate) header_bindings: usize,
     /// The bindings between exchanges, and the alternate exchanges.
     pub(crate) links: usize,
-    links_to_mqtt: usize,
+    pub(super) links_to_mqtt: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,15 +29,11 @@ struct Router {
     /// It applies if `alternate` is `None`. The limit on exchanges limits these, so they do not count as links.
     policy_alternate: Option<ExchangeName>,
     all: BTreeSet<(Destination, Binding)>,
-    /// For a direct exchange. A fanout exchange has everything under the empty key.
-    by_key: BTreeMap<Box<str>, Counter<Destination>>,
+    /// The number of bindings to each destination, for a direct exchange. A fanout exchange has all under the empty key.
+    by_key: BTreeMap<Box<str>, BTreeMap<Destination, u32>>,
     /// For a topic exchange.
     by_words: Bindings<Destination>,
 }
-
-/// A set that counts how often it has each value.
-#[derive(Debug, PartialEq, Eq)]
-struct Counter<T>(BTreeMap<T, u32>);
 
 impl ExchangeIndex {
     pub(crate) fn of(exchanges: &Exchanges) -> Self {
@@ -91,9 +88,12 @@ impl ExchangeIndex {
             ExchangeKind::Topic => router.by_words.insert(&binding.key, destination.clone()),
             ExchangeKind::Headers => {
                 self.header_bindings += 1;
-                binding.arguments.keys().for_each(|name| self.header_names.add(name));
+                binding.arguments.keys().for_each(|name| *self.header_names.entry(name.clone()).or_default() += 1);
             }
-            _ => router.by_key.entry(lookup_key(kind, &binding.key).into()).or_default().add(destination),
+            _ => {
+                let destinations = router.by_key.entry(lookup_key(kind, &binding.key).into()).or_default();
+                *destinations.entry(destination.clone()).or_default() += 1;
+            }
         }
         self.bindings += 1;
         self.links += usize::from(matches!(destination, Destination::Exchange(_)));
@@ -108,7 +108,7 @@ impl ExchangeIndex {
             ExchangeKind::Topic => router.by_words.remove(&binding.key, destination.clone()),
             ExchangeKind::Headers => {
                 self.header_bindings -= 1;
-                binding.arguments.keys().for_each(|name| self.header_names.remove(name));
+                binding.arguments.keys().for_each(|name| _ = subtract(&mut self.header_names, name, 1));
             }
             kind => router.remove_key(lookup_key(kind, &binding.key), destination),
         }
@@ -137,14 +137,6 @@ impl ExchangeIndex {
         router.map_or(0, |router| router.all.len())
     }
 
-    pub(super) fn has_links_to_mqtt(&self) -> bool {
-        self.links_to_mqtt > 0
-    }
-
-    pub(super) fn is_routing_header(&self, name: &str) -> bool {
-        self.header_names.0.contains_key(name)
-    }
-
     /// Where one exchange sends a message, apart from the plain bindings. A destination may occur several times.
     pub(super) fn destinations(&self, exchange: &ExchangeName, address: &Address) -> Vec<Destination> {
         let Some(router) = self.routers.get(exchange) else { return Vec::new() };
@@ -156,13 +148,12 @@ impl ExchangeIndex {
             }
             kind => {
                 let destinations = router.by_key.get(lookup_key(kind, &address.key));
-                destinations.into_iter().flat_map(|counter| counter.0.keys().cloned()).collect()
+                destinations.into_iter().flat_map(|counts| counts.keys().cloned()).collect()
             }
         };
         if found.is_empty() {
-            found.extend(
-                router.alternate.as_ref().or(router.policy_alternate.as_ref()).cloned().map(Destination::Exchange),
-            );
+            let alternate = router.alternate.as_ref().or(router.policy_alternate.as_ref());
+            found.extend(alternate.cloned().map(Destination::Exchange));
         }
         found
     }
@@ -186,28 +177,9 @@ impl Router {
 
     fn remove_key(&mut self, key: &str, destination: &Destination) {
         let Some(destinations) = self.by_key.get_mut(key) else { return };
-        destinations.remove(destination);
-        if destinations.0.is_empty() {
+        subtract(destinations, destination, 1);
+        if destinations.is_empty() {
             self.by_key.remove(key);
-        }
-    }
-}
-
-impl<T> Default for Counter<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<T: Ord + Clone> Counter<T> {
-    fn add(&mut self, value: &T) {
-        *self.0.entry(value.clone()).or_default() += 1;
-    }
-
-    fn remove(&mut self, value: &T) {
-        match self.0.get_mut(value) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.0.remove(value)),
         }
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::cost::{Cost, Object, Objects};
+use crate::collections::subtract;
 use crate::state::{Data, Index};
 use crate::{Session, Usage};
 
@@ -132,12 +133,8 @@ impl Accounts {
     }
 
     pub(crate) fn remove_owned(&mut self, username: &str, size: u32) {
-        debug_assert!(self.owned.contains_key(username), "a message is removed from an account that lacks it");
-        let Some(owned) = self.owned.get_mut(username) else { return };
-        *owned -= Usage::of(size);
-        if owned.messages == 0 {
-            self.owned.remove(username);
-        }
+        let was_owned = subtract(&mut self.owned, username, Usage::of(size));
+        debug_assert!(was_owned, "a message is removed from an account that lacks it");
     }
 
     pub(super) fn owned(&self, username: &str) -> Option<Usage> {
