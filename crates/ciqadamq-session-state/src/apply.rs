@@ -186,7 +186,8 @@ impl Apply<'_> {
     /// Applies one change, and completes the work that it leaves.
     fn change(&mut self, change: impl FnOnce(&mut Self)) {
         self.out.origin = self.leader;
-        self.out.losses = self.reports_losses().then(Losses::default);
+        let reports_losses = self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped);
+        self.out.losses = reports_losses.then(Losses::default);
         change(self);
         self.requester = None;
         self.deferred_sender = None;
@@ -208,13 +209,9 @@ impl Apply<'_> {
             events::publish_pending(self, event);
         }
         self.sender = None;
-        self.legacy_dead_letters.end_change();
+        self.legacy_dead_letters.overflow_work = 0;
         events::note_losses(self);
         self.settle();
-    }
-
-    fn reports_losses(&self) -> bool {
-        self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped)
     }
 
     /// Brings the use of the store and the counts up to date.

@@ -114,18 +114,16 @@ impl Connection {
 impl Node {
     /// A process without connections. It registers itself through [`Node::poll_records`].
     pub fn new(process: Process, config: NodeConfig) -> Self {
-        let (attaching, connections, due_wills, proposed_wills) = Default::default();
         let (note_unflushed, unflushed) = mpsc::channel();
-        let proposer = Proposer::new(process, config);
         Self {
             process,
-            proposer,
-            attaching,
-            connections,
+            proposer: Proposer::new(process, config),
+            attaching: BTreeSet::new(),
+            connections: BTreeMap::new(),
             unflushed: Mutex::new(unflushed),
             note_unflushed,
-            due_wills,
-            proposed_wills,
+            due_wills: BTreeSet::new(),
+            proposed_wills: BTreeSet::new(),
             is_rejoining: false,
             has_urgent_acks: false,
         }
@@ -249,7 +247,7 @@ impl Node {
         secs: u32,
         inbound: Option<Inbound>,
     ) -> Result<u64, ProposeError> {
-        self.operate(id, |handle| {
+        self.operate(id, None, |handle| {
             Operation::Delay(Box::new(Delay { message, secs, publisher: Some((handle, inbound)) }))
         })
     }
@@ -308,8 +306,7 @@ impl Node {
         detach: Detach,
         message: Option<Box<crate::Message>>,
     ) {
-        let handle = self.connections.get(&id).map(|connection| connection.handle);
-        let session = handle.and_then(|handle| state.data.attached(handle, (self.process, id)));
+        let session = self.session(state, id);
         self.detach(id, detach);
         if let Some(session) = session {
             let (client_id, epoch) = (session.client_id.clone(), session.attach_epoch);

@@ -45,7 +45,7 @@ impl State {
 
     /// The unexpired Retained Messages that match a valid filter, in topic order.
     pub fn retained<'a>(&'a self, filter: &str, now: Millis) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-        matching(&self.data.retained, filter).filter(move |(_, retained)| retained.delivery.expires_at > now)
+        self.retained_after(filter, "", now)
     }
 
     /// All Retained Messages, including those under `$` topics.
@@ -60,8 +60,7 @@ impl State {
         after: &str,
         now: Millis,
     ) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-        let all = matching_after(&self.data.retained, filter, after);
-        all.filter(move |(_, retained)| retained.delivery.expires_at > now)
+        self.retained_visits(filter, after, now).filter_map(|(topic, retained)| Some((topic, retained?)))
     }
 
     /// Like [`Self::retained_after`], but also yields the topics that it rejects, so that a caller can limit the work.
@@ -76,24 +75,9 @@ impl State {
     }
 }
 
-/// The matches in topic order. The search skips each subtree that a literal level of the filter rules out.
-pub(crate) fn matching<'a>(
-    all: &'a Table<Box<str>, Retained>,
-    filter: &str,
-) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-    matching_after(all, filter, "")
-}
-
-/// The same for the topics that sort after this one.
-pub(crate) fn matching_after<'a>(
-    all: &'a Table<Box<str>, Retained>,
-    filter: &str,
-    after: &str,
-) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-    visits_after(all, filter, after).filter_map(|(topic, retained)| Some((topic, retained?)))
-}
-
-/// Every topic that the search looks at, with its message if it matches.
+/// Every topic after `after` that the search looks at, in order, with its message if it matches.
+///
+/// The search skips each subtree that a literal level of the filter rules out.
 pub(crate) fn visits_after<'a>(
     all: &'a Table<Box<str>, Retained>,
     filter: &str,

@@ -139,7 +139,7 @@ impl Routes {
         } else {
             let new = Filter { path, text: filter.into(), subscribers: Subscribers::of(subscriber, options) };
             self.all.insert_unique(path.0, new, |known| known.path.0);
-            trie.add_filter(filter);
+            trie.change_branches(filter, |count| *count += 1);
             event_level(filter).inspect(|level| *self.event_filters.entry((*level).into()).or_default() += 1);
         }
         trie.change_estimate(path, replaced.unwrap_or_default(), subscriber.estimate(&options));
@@ -157,7 +157,7 @@ impl Routes {
             return;
         }
         entry.remove();
-        trie.remove_filter(filter);
+        trie.change_branches(filter, |count| *count -= 1);
         if let Some(level) = event_level(filter) {
             subtract(&mut self.event_filters, level, 1);
         }
@@ -181,11 +181,6 @@ impl Routes {
 
     pub(crate) fn filter_count(&self) -> usize {
         self.all.len()
-    }
-
-    /// The filters that have at least this many persistent subscribers, and no stream.
-    pub(crate) fn filters_with(&self, subscribers: usize) -> Vec<Box<str>> {
-        self.filters().filter(|filter| self.persistent(filter).nth(subscribers - 1).is_some()).map(Into::into).collect()
     }
 
     pub(crate) fn has_event_filters(&self) -> bool {

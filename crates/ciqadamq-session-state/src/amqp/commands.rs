@@ -11,7 +11,6 @@ use super::queue::{Consumption, NamedQueue};
 use super::review::{govern_queue, start_review};
 use super::topology::{add_binding, exchange_command, remove_binding, remove_bindings_to};
 use crate::apply::{Apply, Outcome};
-use crate::sessions::Share;
 use crate::store::{Cost, Object, Resource};
 use crate::{
     Creator, DiscardCause, Management, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, TopologyChange,
@@ -69,7 +68,8 @@ pub(crate) fn queue_command(
         (QueueRequest::Inspect, _) => {}
         (QueueRequest::Bind(key), _) => bind_queue(cx, id, key)?,
         (QueueRequest::Unbind(key), _) => unbind_queue(cx, id, name, key),
-        (QueueRequest::BindTo(binding), _) => bind_queue_to(cx, id, name, binding)?,
+        (QueueRequest::BindTo(binding), _) if binding.is_plain() => bind_queue(cx, id, &binding.key)?,
+        (QueueRequest::BindTo(binding), _) => add_binding(cx, &Destination::Queue(name.clone()), binding)?,
         (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => unbind_queue(cx, id, name, &binding.key),
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
         (QueueRequest::Purge, _) => {
@@ -142,13 +142,6 @@ pub(crate) fn declare_queue(
     record_creation(cx, Resource::Queue(name.into()), cost);
     govern_queue(cx, id, declaration.clone());
     Ok(id)
-}
-
-fn bind_queue_to(cx: &mut Apply<'_>, id: ShareId, name: &str, binding: &Binding) -> Result<(), Refusal> {
-    if binding.is_plain() {
-        return bind_queue(cx, id, &binding.key);
-    }
-    add_binding(cx, &Destination::Queue(name.into()), binding)
 }
 
 pub(crate) fn create_queue(
@@ -227,10 +220,9 @@ pub(crate) fn leave_queues(cx: &mut Apply<'_>, session: SessionId) {
 
 /// No client could use the queues while the cluster was down, so their times start again.
 pub(crate) fn renew_queues_after_start(cx: &mut Apply<'_>) {
-    let is_due =
-        |(id, share): (&ShareId, &Share)| (share.queue.is_some() && share.ends_at < Millis::MAX).then_some(*id);
     if cx.data.rules.renews_queues_at_start {
-        let ids: Vec<_> = cx.data.shares.iter().filter_map(is_due).collect();
+        let expiring = cx.data.shares.iter().filter(|(_, share)| share.queue.is_some() && share.ends_at < Millis::MAX);
+        let ids: Vec<_> = expiring.map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| sessions::renew_queue(cx, id));
     }
 }

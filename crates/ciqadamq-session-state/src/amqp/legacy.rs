@@ -23,7 +23,7 @@ const OVERFLOW_WORK_MAX: usize = 100_000;
 #[derive(Default)]
 pub(crate) struct LegacyDeadLetters {
     waiting: VecDeque<LegacyLetter>,
-    overflow_work: usize,
+    pub(crate) overflow_work: usize,
 }
 
 struct LegacyLetter {
@@ -31,12 +31,6 @@ struct LegacyLetter {
     delivery: Delivery,
     trail: Trail,
     reason: DeathReason,
-}
-
-impl LegacyDeadLetters {
-    pub(crate) fn end_change(&mut self) {
-        self.overflow_work = 0;
-    }
 }
 
 pub(super) fn give_up_within_change(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {

@@ -81,7 +81,8 @@ impl Data {
 
     /// The number of a queue's dead letters that wait for the budget or for the driver.
     pub(crate) fn unrouted_letters(&self, id: ShareId) -> usize {
-        self.dead_letters.iter().chain([&*self.referred]).map(|outgoing| outgoing.len_of(id)).sum()
+        let own = self.dead_letters.iter().chain([&*self.referred]).filter_map(|outgoing| outgoing.by_queue.get(&id));
+        own.map(|letters| letters.waiting.items().len()).sum()
     }
 
     /// All dead letters that are in no queue's backlog, with their payers.
@@ -114,22 +115,15 @@ impl Data {
 
     /// Whether dead letters wait for an entry's budget.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty()) && !self.are_letters_paused()
-    }
-
-    /// During a restore, the older messages of their targets may be missing still.
-    pub(super) fn are_letters_paused(&self) -> bool {
-        self.rules.holds_letters_during_restore && self.is_restoring()
+        // During a restore, the older messages of their targets may still be missing.
+        let is_paused = || self.rules.holds_letters_during_restore && self.is_restoring();
+        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty()) && !is_paused()
     }
 }
 
 impl Outgoing {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_queue.is_empty()
-    }
-
-    pub(crate) fn len_of(&self, queue: ShareId) -> usize {
-        self.by_queue.get(&queue).map_or(0, |letters| letters.waiting.items().len())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<&Payer>, Delivery)> {

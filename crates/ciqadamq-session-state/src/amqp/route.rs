@@ -82,6 +82,11 @@ impl Index {
             Some(_) => self.reach(&address_of(topic), true).queues.into_keys().collect(),
         }
     }
+
+    /// Tells the [`crate::Estimator`] whether a named queue may get a message that is published to a topic.
+    pub(crate) fn announce_bindings(&self) {
+        self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
+    }
 }
 
 /// The address of a message from MQTT.
@@ -122,12 +127,5 @@ impl Walk<'_> {
         if let Some(id) = self.index.queues.get(queue) {
             self.reach.queues.entry(*id).or_insert(via);
         }
-    }
-}
-
-impl Index {
-    /// Tells the [`crate::Estimator`] whether a named queue may get a message that is published to a topic.
-    pub(crate) fn announce_bindings(&self) {
-        self.routes.estimator().set_has_bindings(self.bindings.len() > 0 || self.exchanges.of_mqtt().is_some());
     }
 }

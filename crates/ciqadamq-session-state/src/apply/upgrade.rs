@@ -27,7 +27,10 @@ impl Apply<'_> {
     pub(super) fn upgrade_from(&mut self, superseded: Rules) {
         if self.data.rules.has_streams && !superseded.has_streams {
             self.prepare_restored_cursors();
-            self.open_all_streams();
+            // These filters may have become wide under an earlier version.
+            for filter in self.index.routes.filters().map(String::from).collect::<Vec<_>>() {
+                streams::open_stream_if_wide(self, &filter);
+            }
         }
         if self.data.rules.abandons_queues && !superseded.abandons_queues {
             sessions::note_start(self);
@@ -48,14 +51,6 @@ impl Apply<'_> {
         let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
         for id in restored.copied().collect::<Vec<_>>() {
             sessions::set_cursor(self, id, PayloadId(id.0));
-        }
-    }
-
-    /// Gives streams to the filters that became wide under an earlier version.
-    fn open_all_streams(&mut self) {
-        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
-        for filter in self.index.routes.filters_with(threshold) {
-            streams::open_stream(self, &filter);
         }
     }
 }

@@ -47,14 +47,13 @@ pub(super) struct Proposer {
 
 impl Proposer {
     pub(super) fn new(process: Process, config: NodeConfig) -> Self {
-        let (applied, pending, bytes, sent) = Default::default();
         Self {
             process,
             config,
-            applied,
-            pending,
-            bytes,
-            sent,
+            applied: 0,
+            pending: VecDeque::new(),
+            bytes: 0,
+            sent: 0,
             sent_join: None,
             sent_gap: 0,
             has_joined: false,

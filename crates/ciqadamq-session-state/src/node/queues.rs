@@ -13,13 +13,13 @@ impl Node {
     /// Proposes a request after the connection's settlements, and returns its sequence number. Needs version 3.
     pub fn request_queue(&mut self, id: ConnectionId, name: &str, request: QueueRequest) -> Result<u64, ProposeError> {
         self.flush(id);
-        let name = name.into();
-        self.operate(id, |handle| Operation::Queue(Box::new(QueueCommand { session: Some(handle), name, request })))
+        let command = |handle| QueueCommand { session: Some(handle), name: name.into(), request };
+        self.operate(id, None, |handle| Operation::Queue(Box::new(command(handle))))
     }
 
     /// Proposes a connection's message, and returns its sequence number. Needs version 3.
     pub fn publish_keyed(&mut self, id: ConnectionId, message: KeyedMessage) -> Result<u64, ProposeError> {
-        self.operate(id, |handle| Operation::PublishKeyed(handle, Box::new(message)))
+        self.operate(id, None, |handle| Operation::PublishKeyed(handle, Box::new(message)))
     }
 
     /// The same through any exchange, with the identity of the message's [`crate::Audience::Direct`]. Needs version 4.
@@ -29,7 +29,7 @@ impl Node {
         message: RoutedMessage,
         addressee: Option<SessionIdentity>,
     ) -> Result<u64, ProposeError> {
-        self.operate_for(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
+        self.operate(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
     }
 
     /// [`Self::publish_routed`] for a message with a priority. Needs version 5.
@@ -40,7 +40,7 @@ impl Node {
         addressee: Option<SessionIdentity>,
         priority: u8,
     ) -> Result<u64, ProposeError> {
-        self.operate_for(id, addressee, |handle| Operation::PublishWithPriority(handle, Box::new(message), priority))
+        self.operate(id, addressee, |handle| Operation::PublishWithPriority(handle, Box::new(message), priority))
     }
 
     /// Proposes a connection's message with a list of users or other details. Needs version 6.
@@ -50,7 +50,7 @@ impl Node {
         publication: Publication,
         addressee: Option<SessionIdentity>,
     ) -> Result<u64, ProposeError> {
-        self.operate_for(id, addressee, |handle| Operation::Publish(Some(handle), Box::new(publication)))
+        self.operate(id, addressee, |handle| Operation::Publish(Some(handle), Box::new(publication)))
     }
 
     /// [`Self::request_queue`] for a queue whose creator has this name, and is disabled or deleted. Needs version 6.
@@ -62,12 +62,10 @@ impl Node {
         retired_creator: &str,
     ) -> Result<u64, ProposeError> {
         self.flush(id);
-        self.operate(id, |handle| {
+        self.operate(id, None, |handle| {
             let change = TopologyChange::Queue(QueueCommand { session: Some(handle), name: name.into(), request });
-            Operation::Manage(Box::new(Management {
-                retired_creator: Some(retired_creator.into()),
-                ..Management::new(change)
-            }))
+            let retired_creator = Some(retired_creator.into());
+            Operation::Manage(Box::new(Management { change, author: None, retired_creator }))
         })
     }
 
@@ -80,7 +78,7 @@ impl Node {
     ) -> Result<u64, ProposeError> {
         self.flush(id);
         let command = |handle| ExchangeCommand { session: Some(handle), name, request };
-        self.operate(id, |handle| Operation::Exchange(Box::new(command(handle))))
+        self.operate(id, None, |handle| Operation::Exchange(Box::new(command(handle))))
     }
 
     /// The next message in the window, its position, and the queue or group that it came from.
@@ -139,14 +137,6 @@ impl Node {
     }
 
     pub(super) fn operate(
-        &mut self,
-        id: ConnectionId,
-        operation: impl FnOnce(Handle) -> Operation,
-    ) -> Result<u64, ProposeError> {
-        self.operate_for(id, None, operation)
-    }
-
-    fn operate_for(
         &mut self,
         id: ConnectionId,
         addressee: Option<SessionIdentity>,

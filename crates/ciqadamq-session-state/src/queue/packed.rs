@@ -88,7 +88,7 @@ impl Packed {
 
     /// The position and the payload of the first push event or receipt.
     pub(crate) fn first_event(&self) -> Option<(usize, PayloadId)> {
-        let at = self.position(Chunk::may_have_event, |delivery| delivery.event().is_some())?;
+        let at = self.position(|chunk| chunk.has_had_event, |delivery| delivery.event().is_some())?;
         Some((at, self.iter_from(at).next()?.payload))
     }
 
@@ -112,7 +112,7 @@ impl Packed {
         if place > self.newest {
             return self.len();
         }
-        self.position(|chunk| chunk.newest() >= place, |delivery| delivery.order() >= place).unwrap_or(self.len())
+        self.position(|chunk| chunk.newest >= place, |delivery| delivery.order() >= place).unwrap_or(self.len())
     }
 
     /// A position beyond the end appends.

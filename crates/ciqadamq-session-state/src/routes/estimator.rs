@@ -116,14 +116,6 @@ impl Estimator {
 }
 
 impl Trie {
-    pub(super) fn add_filter(&mut self, filter: &str) {
-        self.change_branches(filter, |count| *count += 1);
-    }
-
-    pub(super) fn remove_filter(&mut self, filter: &str) {
-        self.change_branches(filter, |count| *count -= 1);
-    }
-
     pub(super) fn change_estimate(&mut self, path: Path, removed: Estimate, added: Estimate) {
         if removed == added {
             return;
@@ -164,7 +156,8 @@ impl Trie {
         }
     }
 
-    fn change_branches(&mut self, filter: &str, change: impl Fn(&mut u32)) {
+    /// Counts a new filter in each branch on its path, or stops counting a removed one.
+    pub(super) fn change_branches(&mut self, filter: &str, change: impl Fn(&mut u32)) {
         let mut path = Path::ROOT;
         for level in levels(filter) {
             let mut entry = match self.branches.entry(path) {

@@ -26,7 +26,9 @@ pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, roo
         return cx.out.offer(session, delivery, cx.now);
     }
     if session.link.is_none() {
-        cx.out.note_offline(session, &delivery);
+        if cx.out.offline_notices == OfflineNotices::Report {
+            cx.out.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
+        }
     } else if session.backlog.items().is_empty() {
         // The node may widen the window.
         cx.out.wake(session);
@@ -214,12 +216,6 @@ pub(super) fn is_behind(streams: &Streams, session: &Session) -> bool {
 }
 
 impl Output {
-    pub(crate) fn note_offline(&mut self, session: &Session, delivery: &Delivery) {
-        if self.offline_notices == OfflineNotices::Report {
-            self.tell(Effect::Notice(Notice::QueuedOffline(session.client_id.clone(), delivery.clone())));
-        }
-    }
-
     pub(crate) fn offer(&mut self, session: &mut Session, delivery: Delivery, now: Millis) {
         if delivery.expires_at <= now {
             return self.discard(Some(&session.client_id), [delivery], DropReason::Expired);

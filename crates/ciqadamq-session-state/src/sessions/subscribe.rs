@@ -12,7 +12,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
-    SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
+    Session, SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -42,12 +42,9 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
 
 pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
     let Subscription { key, options } = subscription;
-    let is_unchanged = cx
-        .data
-        .sessions
-        .get(&id)
-        .is_some_and(|session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options));
-    if key.share.is_none() && !is_unchanged {
+    let is_unchanged =
+        |session: &Session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options);
+    if key.share.is_none() && !cx.data.sessions.get(&id).is_some_and(is_unchanged) {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
     let clock = service_clock(cx);
@@ -160,7 +157,8 @@ fn replay(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
         return;
     }
     let recipient = Recipient { retain_as_published: true, ..Recipient::new(id, &subscription.options) };
-    let copies = retained::matching(&cx.data.retained, &subscription.key.filter).map(|(_, retained)| Delivery {
+    let visited = retained::visits_after(&cx.data.retained, &subscription.key.filter, "");
+    let copies = visited.filter_map(|(_, retained)| retained).map(|retained| Delivery {
         expires_at: retained.delivery.expires_at.min(after(cx.now, retained.queue_expiry_secs)),
         ..retained.delivery.copy_for(&recipient)
     });

@@ -123,7 +123,7 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
     let has_dead_lettering = queue.is_some_and(|queue| queue.dead_lettering.is_some());
     SharedQueue {
         id,
-        holder: if queue.is_some() { QueueHolder::Queue(&share.key.filter) } else { QueueHolder::Group(&share.key) },
+        holder: share.holder(),
         load: share.backlog.load(),
         first,
         consumers: queue.map_or(share.online.len(), |queue| queue.consumers() as usize),

@@ -4,7 +4,7 @@
 
 use std::ops::Index;
 
-use ciqadamq_core::{Binding, Destination, ExchangeKind, ExchangeSettings, Headers, QueueDeclaration};
+use ciqadamq_core::{Binding, Destination, ExchangeKind, ExchangeName, ExchangeSettings, Headers, QueueDeclaration};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::Backlog;
@@ -87,12 +87,12 @@ impl Cost {
 
     pub(crate) fn of_queue(name: &str, declaration: &QueueDeclaration) -> Self {
         let target = declaration.dead_lettering.as_ref();
-        let target_len = target.map_or(0, |to| to.exchange.stored_len() + to.key.as_deref().map_or(0, str::len));
+        let target_len = target.map_or(0, |to| stored_len(&to.exchange) + to.key.as_deref().map_or(0, str::len));
         Self::of_bytes(QUEUE_BYTES + (3 * name.len() + target_len) as u64).with(Object::Queue, true)
     }
 
     pub(crate) fn of_exchange(name: &str, settings: &ExchangeSettings) -> Self {
-        let alternate_len = settings.alternate.as_ref().map_or(0, StoredLen::stored_len);
+        let alternate_len = settings.alternate.as_ref().map_or(0, stored_len);
         let cost = Self::of_bytes(EXCHANGE_BYTES + (3 * name.len() + 2 * alternate_len) as u64);
         cost.with(Object::Exchange, true).with(Object::Link, settings.alternate.is_some())
     }
@@ -102,9 +102,9 @@ impl Cost {
         let words = if kind == ExchangeKind::Topic { binding.key.split('.').count() } else { 0 };
         let destination_len = match destination {
             Destination::Queue(name) => name.len(),
-            Destination::Exchange(name) => name.stored_len(),
+            Destination::Exchange(name) => stored_len(name),
         };
-        let text_len = binding.key.len() + binding.source.stored_len() + destination_len;
+        let text_len = binding.key.len() + stored_len(&binding.source) + destination_len;
         let text_bytes = 4 * (text_len as u64 + header_bytes(&binding.arguments));
         Self::of_bytes(BINDING_BYTES + words as u64 * KEY_WORD_BYTES + text_bytes)
             .with(Object::Binding, true)
@@ -146,22 +146,16 @@ impl Delivery {
     /// The memory of what a dead letter remembers. 0 for any other message.
     pub(crate) fn history_bytes(&self) -> u64 {
         let Some(trail) = self.trail().filter(|trail| !trail.deaths.is_empty()) else { return 0 };
-        let deaths = trail.deaths.iter().map(|death| death.queue.len() + death.exchange.stored_len() + death.key.len());
-        let address = trail.address.iter().map(|to| to.exchange.stored_len() + to.key.len());
+        let deaths = trail.deaths.iter().map(|death| death.queue.len() + stored_len(&death.exchange) + death.key.len());
+        let address = trail.address.iter().map(|to| stored_len(&to.exchange) + to.key.len());
         let text_len: usize = deaths.chain(address).chain(trail.marks.mqtt_key.as_deref().map(str::len)).sum();
         DEAD_LETTER_BYTES + trail.deaths.len() as u64 * DEATH_BYTES + text_len as u64
     }
 }
 
 /// The length of a name that does not depend on a node's configuration.
-trait StoredLen {
-    fn stored_len(&self) -> usize;
-}
-
-impl StoredLen for ciqadamq_core::ExchangeName {
-    fn stored_len(&self) -> usize {
-        if let Self::Named(name) = self { name.len() } else { 0 }
-    }
+fn stored_len(exchange: &ExchangeName) -> usize {
+    if let ExchangeName::Named(name) = exchange { name.len() } else { 0 }
 }
 
 fn header_bytes(headers: &Headers) -> u64 {

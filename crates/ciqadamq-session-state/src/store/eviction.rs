@@ -1,4 +1,4 @@
-//! Makes room in a full store, in the order of [`super::ranking::Ranking::victim`].
+//! Makes room in a full store, first from the queue that [`super::ranking::Ranking::too_large`] names, and then by age.
 
 use super::admission::{Demand, fits};
 use super::event_eviction::oldest_event;

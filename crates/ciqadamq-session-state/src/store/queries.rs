@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use super::payloads::COPY_BYTES;
 use super::ranking::QueueId;
+use crate::sessions::Share;
 use crate::state::{Data, Index};
 use crate::{Delivery, Limits, NodeId, PayloadId, Session, State, SubscriptionKey, Totals, Usage};
 
@@ -85,7 +86,7 @@ impl State {
         let usage = self.charged();
         let ranking = &self.index.counts.ranking;
         let can_drop = || match self.data.rules.has_one_admission {
-            true => ranking.victim().is_some() || !ranking.event_queues.is_empty(),
+            true => ranking.too_large().is_some() || !ranking.by_age.is_empty() || !ranking.event_queues.is_empty(),
             false => !ranking.offline_queues.is_empty(),
         };
         (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
@@ -130,13 +131,8 @@ impl State {
             }
             QueueId::Share(id) => {
                 let share = self.data.shares.get(id)?;
-                let is_named = share.queue.is_some();
                 QueueSummary {
-                    holder: if is_named {
-                        QueueHolder::Queue(&share.key.filter)
-                    } else {
-                        QueueHolder::Group(&share.key)
-                    },
+                    holder: share.holder(),
                     load: share.backlog.load(),
                     oldest: share.backlog.items().front()?,
                     is_online: !share.online.is_empty(),
@@ -155,6 +151,12 @@ impl State {
                 }
             }
         })
+    }
+}
+
+impl Share {
+    pub(crate) fn holder(&self) -> QueueHolder<'_> {
+        if self.queue.is_some() { QueueHolder::Queue(&self.key.filter) } else { QueueHolder::Group(&self.key) }
     }
 }
 

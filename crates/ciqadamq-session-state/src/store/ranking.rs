@@ -203,12 +203,8 @@ impl Ranking {
                 relocate(&mut self.offline_queues, before.offline_queues, after.offline_queues, |weight| (weight, *id));
             }
             QueueId::Share(id) => {
-                relocate(
-                    &mut self.event_queues,
-                    (before.events.messages > 0).then_some(*id),
-                    (after.events.messages > 0).then_some(*id),
-                    |id| id,
-                );
+                let listed = |places: &Places| (places.events.messages > 0).then_some(*id);
+                relocate(&mut self.event_queues, listed(&before), listed(&after), |id| id);
                 self.change_history(before.history_bytes, after.history_bytes);
             }
             QueueId::Lane(_) => {}
@@ -226,11 +222,6 @@ impl Ranking {
                 after.inspect(|(user, added)| self.change_user(*user, Usage::default(), *added));
             }
         }
-    }
-
-    /// The queue that gives up the next message. `None` if nothing may be dropped.
-    pub(crate) fn victim(&self) -> Option<QueueId> {
-        self.too_large().or_else(|| self.by_age.first().map(|(_, id)| id.clone()))
     }
 
     /// The queue that gives way before all others, because it or its user holds too much.

@@ -52,7 +52,7 @@ pub(crate) fn open_stream_if_wide(cx: &mut Apply<'_>, filter: &str) {
 }
 
 /// A new stream is empty, so every cursor is at its end.
-pub(crate) fn open_stream(cx: &mut Apply<'_>, filter: &str) {
+fn open_stream(cx: &mut Apply<'_>, filter: &str) {
     let ids: Vec<SessionId> = cx.index.routes.persistent(filter).collect();
     if ids.is_empty() {
         return;

@@ -35,8 +35,9 @@ pub(super) struct Chunk {
     pushed: u8,
     /// One bit for each class.
     classes: u8,
-    has_had_event: bool,
-    newest: Order,
+    pub(super) has_had_event: bool,
+    /// No message comes later.
+    pub(super) newest: Order,
     before_first: Base,
     last: Base,
     /// Those that hold more than Subscription Identifiers and a userid, in order.
@@ -73,15 +74,6 @@ impl Chunk {
 
     pub(super) fn may_have(&self, class: Class) -> bool {
         self.classes & 1 << class as u8 != 0
-    }
-
-    pub(super) fn may_have_event(&self) -> bool {
-        self.has_had_event
-    }
-
-    /// No message comes later.
-    pub(super) fn newest(&self) -> Order {
-        self.newest
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Delivery> + use<'_> {
