@@ -165,14 +165,14 @@ impl State {
         let data = &self.data;
         let mut extras = Vec::new();
         for (filter, stream) in data.streams.by_filter.iter() {
-            let all: Vec<Broadcast> = stream.broadcasts().cloned().collect();
-            extras.extend(all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stream(filter.clone(), part.to_vec())));
+            let item = |part| SavedExtra::Stream(filter.clone(), part);
+            extras.extend(in_parts(stream.broadcasts().cloned(), EXTRA_LEN_MAX).map(item));
         }
         let cursors = self.sessions().filter_map(|session| {
             let next = next_in(&data.streams.unread_lanes(session), session.cursor)?;
             Some((session.client_id.clone(), next.delivery.payload, session.keeps_backlog))
         });
-        extras.extend(cursors.collect::<Vec<_>>().chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Cursors(part.to_vec())));
+        extras.extend(in_parts(cursors, EXTRA_LEN_MAX).map(SavedExtra::Cursors));
         extras.extend(data.delayed.iter().map(|(delayed, message)| {
             let delivery = Delivery {
                 payload: delayed.payload,
@@ -197,12 +197,14 @@ impl State {
         extras.extend(self.data.shares.values().flat_map(save_queue));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
-        let members: Vec<_> = members.map(|session| session.client_id.clone()).collect();
-        extras.extend(members.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::OrdinaryMembers(part.to_vec())));
-        let receipts: Vec<_> = data.reports.receipts.0.iter().copied().collect();
-        extras.extend(receipts.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Receipts(part.to_vec())));
-        extras.extend(save_stubs(data));
-        extras.extend(save_creations(data));
+        let members = members.map(|session| session.client_id.clone());
+        extras.extend(in_parts(members, EXTRA_LEN_MAX).map(SavedExtra::OrdinaryMembers));
+        extras.extend(in_parts(data.reports.receipts.0.iter().copied(), EXTRA_LEN_MAX).map(SavedExtra::Receipts));
+        let stubs =
+            data.stubs.iter().map(|(id, &(payload, size))| (*id, Delivery { payload, size, ..Delivery::default() }));
+        extras.extend(in_parts(stubs, EXTRA_LEN_MAX).map(SavedExtra::Stubs));
+        let creations = data.creations.iter().map(|(resource, by)| SavedCreation(resource.clone(), by.clone()));
+        extras.extend(in_parts(creations, LARGE_EXTRA_LEN_MAX).map(SavedExtra::Creations));
         extras.extend(letters);
         (SavedItems(self.data), extras)
     }
@@ -316,13 +318,6 @@ impl SavedExtra {
     }
 }
 
-impl NamedQueue {
-    fn needs_full_declaration(&self) -> bool {
-        // Only version 5 has options, and it knows the creator of every queue that it has declared.
-        self.extension.creator != Creator::Unknown
-    }
-}
-
 /// These topics describe the running cluster.
 fn is_system(topic: &str) -> bool {
     topic.starts_with("$SYS/")
@@ -330,7 +325,9 @@ fn is_system(topic: &str) -> bool {
 
 /// It precedes the queues' messages, which may expire during the restore and must then find their way.
 fn save_topology(data: &Data) -> Vec<SavedExtra> {
-    let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !queue.needs_full_declaration();
+    // Options need version 5, which knows the creator of every queue that it has declared.
+    let needs_full_declaration = |queue: &NamedQueue| queue.extension.creator != Creator::Unknown;
+    let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !needs_full_declaration(queue);
     if data.exchanges.is_empty()
         && data.queue_policies.all.is_empty()
         && data.queues().all(|(_, queue)| is_plain(queue))
@@ -346,30 +343,21 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
         let name = share.key.filter.clone();
         let declaration = queue.declaration();
         let options = declaration.options;
-        items.push(match queue.needs_full_declaration() {
+        items.push(match needs_full_declaration(queue) {
             true => SavedExtra::FullDeclaration(name, declaration, options, queue.extension.creator.clone()),
             false => SavedExtra::Declaration(name, declaration),
         });
     }
     for (destination, bindings) in data.exchanges.bindings.iter() {
-        let all: Vec<_> = bindings.iter().cloned().collect();
-        items.extend(
-            all.chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Bindings(destination.clone(), part.to_vec())),
-        );
+        let item = |part| SavedExtra::Bindings(destination.clone(), part);
+        items.extend(in_parts(bindings.iter().cloned(), LARGE_EXTRA_LEN_MAX).map(item));
     }
     items
 }
 
-fn save_stubs(data: &Data) -> Vec<SavedExtra> {
-    let save =
-        |(message, &(payload, size)): (&PayloadId, &_)| (*message, Delivery { payload, size, ..Delivery::default() });
-    let all: Vec<_> = data.stubs.iter().map(save).collect();
-    all.chunks(EXTRA_LEN_MAX).map(|part| SavedExtra::Stubs(part.to_vec())).collect()
-}
-
-fn save_creations(data: &Data) -> Vec<SavedExtra> {
-    let all = data.creations.iter().map(|(resource, creation)| SavedCreation(resource.clone(), creation.clone()));
-    all.collect::<Vec<_>>().chunks(LARGE_EXTRA_LEN_MAX).map(|part| SavedExtra::Creations(part.to_vec())).collect()
+/// Divides items into lists of at most `len_max`.
+fn in_parts<T>(mut all: impl Iterator<Item = T>, len_max: usize) -> impl Iterator<Item = Vec<T>> {
+    std::iter::repeat_with(move || Vec::from_iter(all.by_ref().take(len_max))).take_while(|part| !part.is_empty())
 }
 
 fn save_queue(share: &Share) -> Vec<SavedExtra> {
@@ -388,23 +376,19 @@ fn save_queue(share: &Share) -> Vec<SavedExtra> {
     (0..parts).map(part).collect()
 }
 
-fn save(mut session: Session) -> SavedSession {
-    let in_flight =
-        session.window.slots().iter().map(|slot| (slot.packet_id(), slot.is_received, slot.delivery.clone())).collect();
-    let queue = session.backlog.truncate(0);
-    let Session { client_id, owner, node, details, expiry_secs, created_at, since, subscriptions, inbound, .. } =
-        session;
+fn save(session: Session) -> SavedSession {
+    let slots = session.window.slots().iter();
     SavedSession {
-        client_id,
-        owner,
-        node,
-        details,
-        expiry_secs,
-        created_at,
-        since,
-        subscriptions,
-        in_flight,
-        queue,
-        inbound: inbound.into_inner(),
+        client_id: session.client_id,
+        owner: session.owner,
+        node: session.node,
+        details: session.details,
+        expiry_secs: session.expiry_secs,
+        created_at: session.created_at,
+        since: session.since,
+        subscriptions: session.subscriptions,
+        in_flight: slots.map(|slot| (slot.packet_id(), slot.is_received, slot.delivery.clone())).collect(),
+        queue: session.backlog.items().iter().collect(),
+        inbound: session.inbound.into_inner(),
     }
 }
