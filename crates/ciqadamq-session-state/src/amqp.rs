@@ -13,10 +13,7 @@ mod messages;
 mod policies;
 mod queue;
 mod referral;
-mod resolution;
-mod review;
 mod route;
-mod topology;
 mod trail;
 mod turns;
 
@@ -28,8 +25,8 @@ pub(crate) use self::creators::{
     add_creation, check_routing_headers, forget_routing_headers, keep_routing_headers, set_creator, trust_own_queues,
 };
 pub(crate) use self::dead_letters::{drop_unreadable_letters, give_up, route_dead_letters, send_dead_letter};
-pub(crate) use self::exchange::Exchanges;
 pub use self::exchange::{ExchangeCommand, RoutedMessage, exchange_result};
+pub(crate) use self::exchange::{Exchanges, add_binding, create_exchange, exchange_command};
 pub(crate) use self::exchange_index::ExchangeIndex;
 pub(crate) use self::held_letters::{drop_unreadable_held, holds_too_much, purge_held};
 pub(crate) use self::legacy::{LegacyDeadLetters, publish_legacy_dead_letters, queues_without_exchanges};
@@ -39,14 +36,12 @@ pub(crate) use self::messages::{
     Entering, ExchangeRoute, apply_flow, apply_queue_flow, dispatch_by_rank, enqueue_all, expire_queue,
     routing_headers_to_keep, trim_queue,
 };
-pub(crate) use self::policies::Policies;
+pub(crate) use self::policies::{Policies, change_policy, review_policies};
 pub(crate) use self::queue::{Extension, NamedQueue, QueuePart, index_amqp};
 pub use self::queue::{Flow, KeyedMessage, QueueCommand, QueueFlow, queue_result};
+pub(crate) use self::referral::resolve;
 pub use self::referral::{Creator, Referral, Resolution, Ticket};
-pub(crate) use self::resolution::resolve;
-pub(crate) use self::review::{change_policy, review_policies};
 pub(crate) use self::route::Reach;
-pub(crate) use self::topology::{add_binding, create_exchange, exchange_command};
 pub(crate) use self::trail::{Marks, Order, Trail};
 use crate::collections::{Owned, owner};
 

@@ -6,7 +6,6 @@ mod effect;
 mod identity;
 mod operation;
 mod policy;
-mod publication;
 mod versioned;
 
 pub use self::command::{
@@ -15,8 +14,9 @@ pub use self::command::{
 pub use self::discard::{Discard, DiscardCause, HolderKind};
 pub use self::effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
 pub use self::identity::{Identities, SessionIdentity};
-pub use self::operation::{Client, Decline, Delay, Leave, Operation};
+pub use self::operation::{
+    Author, Client, Decline, Delay, FromAmqp, Leave, ListedUser, Management, Operation, Publication, TopologyChange,
+};
 pub use self::policy::{AccountPolicy, Affinity, BackendPolicy, DeliveryPolicy, Overflow, Policy};
-pub use self::publication::{Author, FromAmqp, ListedUser, Management, Publication, TopologyChange};
 pub(crate) use self::versioned::History;
 pub use self::versioned::{Applied, Change, LATEST_VERSION, OfflineNotices, VersionedEntry};

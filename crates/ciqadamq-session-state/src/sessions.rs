@@ -4,7 +4,6 @@ mod adoption;
 mod attach;
 mod delivery;
 mod discards;
-mod eviction;
 mod groups;
 mod index;
 mod lifecycle;
@@ -24,11 +23,8 @@ pub(crate) use self::delivery::{
     acknowledge, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
 };
 pub(crate) use self::discards::{
-    discard_shared, drop_unreadable_of_sessions, drop_unreadable_shared, purge, purge_share, trace_session,
-    trace_shared,
-};
-pub(crate) use self::eviction::{
-    drop_events, drop_oldest, evict_from_session, evict_from_share, may_hold, set_event_cursor,
+    discard_shared, drop_events, drop_oldest, drop_unreadable_of_sessions, drop_unreadable_shared, evict_from_session,
+    evict_from_share, may_hold, purge, purge_share, set_event_cursor, trace_session, trace_shared,
 };
 pub(crate) use self::groups::{
     append_shared, assign, dispatch, enqueue_shared, give_back, may_consume, purge_group, with_affinity,

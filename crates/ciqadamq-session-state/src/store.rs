@@ -4,7 +4,6 @@ mod account_listing;
 mod accounts;
 mod admission;
 mod cost;
-mod event_eviction;
 mod eviction;
 mod input;
 mod legacy;
@@ -14,28 +13,25 @@ mod purged;
 mod queries;
 mod ranking;
 mod room;
-mod senders;
-mod thresholds;
 mod totals;
 
 pub use self::account_listing::Account;
 pub(crate) use self::accounts::{Accounts, Creation, Payer, Resource, user_key};
 pub use self::accounts::{RoutingHeaders, SavedCreation};
+pub use self::admission::Thresholds;
 pub(crate) use self::admission::{Demand, Quota, admit, fits, fits_beside, owns_too_much, room, store, with_reserve};
 pub(crate) use self::cost::{Cost, Object};
-pub(crate) use self::event_eviction::drop_events_of_dropped;
-pub(crate) use self::input::Input;
+pub(crate) use self::eviction::drop_events_of_dropped;
+pub(crate) use self::input::{
+    Input, Sender, as_sender, charge_input, defer_sender, forget_deferred_sender, forget_input, forget_taken_input,
+    is_over_quota_in, sender_of,
+};
 pub use self::payloads::Usage;
 pub(crate) use self::payloads::{COPY_BYTES, Payloads, WHOLE};
 pub(crate) use self::purged::{drop_unreadable_purged, release_later, release_purged};
 pub use self::queries::{QueueHolder, QueueSummary};
 pub(crate) use self::ranking::{Holding, Ranking};
 pub(crate) use self::room::{FAIR_SHARE, QueueKind, Room, window_max};
-pub(crate) use self::senders::{
-    Sender, as_sender, charge_input, defer_sender, forget_deferred_sender, forget_input, forget_taken_input,
-    is_over_quota_in, sender_of,
-};
-pub use self::thresholds::Thresholds;
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};
 use crate::collections::{Owned, owner};

@@ -5,11 +5,11 @@ use ciqadamq_core::{
 };
 
 use super::creators::{adopt_queue, check_account, forget_creation, record_creation, renew_creation};
+use super::exchange::{add_binding, exchange_command, remove_binding, remove_bindings_to};
 use super::held_letters::purge_retried;
 use super::messages::assign_next;
+use super::policies::{govern_queue, start_review};
 use super::queue::{Consumption, NamedQueue};
-use super::review::{govern_queue, start_review};
-use super::topology::{add_binding, exchange_command, remove_binding, remove_bindings_to};
 use crate::apply::{Apply, Outcome};
 use crate::store::{Cost, Object, Resource};
 use crate::{

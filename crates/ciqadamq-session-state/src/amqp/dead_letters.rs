@@ -12,7 +12,7 @@ use super::legacy::give_up_within_change;
 use super::letters::DeadLetter;
 use super::messages::enqueue_named;
 use super::queue::NamedQueue;
-use super::resolution::refer;
+use super::referral::refer;
 use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;

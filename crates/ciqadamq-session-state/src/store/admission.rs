@@ -1,4 +1,4 @@
-//! Decides whether the store takes something.
+//! Decides whether the store takes something, and defines the thresholds at which its rules change.
 
 use super::eviction::evict_for;
 use super::legacy::{LegacyRoom, admit_by_size};
@@ -6,12 +6,12 @@ use super::outlived::drop_outlived_events;
 use super::payloads::{COPY_BYTES, WHOLE};
 use super::room::{Budget, Closed, FAIR_SHARE, Room};
 use crate::apply::Apply;
-use crate::{Blob, Overflow, PayloadId, QoS, Refusal, Usage};
+use crate::{Blob, Limits, Overflow, PayloadId, QoS, Refusal, Usage};
 
 /// From this part of the store on, the backend's queues are held to their share.
-pub(super) const CROWDED: u64 = WHOLE / 4 * 3;
+const CROWDED: u64 = WHOLE / 4 * 3;
 /// From this part on, that includes the small ones.
-pub(super) const NEARLY_FULL: u64 = WHOLE / 8 * 7;
+const NEARLY_FULL: u64 = WHOLE / 8 * 7;
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,4 +143,38 @@ pub(crate) fn store(cx: &mut Apply<'_>, content: &Blob, size: u32) -> PayloadId 
 
 pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
     limit.saturating_add(limit / 10 * tenths)
+}
+
+/// Each is reached by its messages or by its bytes. An amount is 0 if the store has no such limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Thresholds {
+    /// A queue of this size is large.
+    pub large_queue: Usage,
+    /// What the backend's queues may hold together in a crowded store.
+    pub backend_share: Usage,
+    /// From here on, large queues stop growing.
+    pub crowded: Usage,
+    /// If the backend's queues hold this much, its small ones refuse too.
+    pub nearly_full: Usage,
+    /// The end of the reserve for messages without a publisher.
+    pub reserve: Usage,
+    /// The end of the reserve for online recipients.
+    pub online_reserve: Usage,
+}
+
+impl Limits {
+    /// The thresholds of a store with these limits.
+    pub fn thresholds(&self) -> Thresholds {
+        let each = |of: &dyn Fn(u64) -> u64| Usage { messages: of(self.store_messages), bytes: of(self.store_bytes) };
+        let part = |part: u64| each(&|limit| (u128::from(limit) * u128::from(part)).div_ceil(WHOLE.into()) as u64);
+        Thresholds {
+            large_queue: part(FAIR_SHARE),
+            backend_share: part(WHOLE / 2),
+            crowded: part(CROWDED),
+            nearly_full: part(NEARLY_FULL),
+            reserve: each(&|limit| with_reserve(limit, 1)),
+            online_reserve: each(&|limit| with_reserve(limit, 2)),
+        }
+    }
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::admission::{Demand, could_fit, fits};
-use super::event_eviction::MESSAGES_PER_SEARCH_STEP;
-use super::eviction::DROPS_MAX;
+use super::eviction::{DROPS_MAX, MESSAGES_PER_SEARCH_STEP};
 use super::payloads::WHOLE;
 use super::room::FAIR_SHARE;
 use crate::apply::Apply;
