@@ -19,3 +19,8 @@ pub(crate) use self::restore::{restore, restore_extra};
 use crate::collections::{Owned, owner};
 
 owner!(ByTransfer);
+
+/// Gives a table of a snapshot to its owner.
+fn owned<T, K>(table: T) -> Owned<T, K> {
+    Owned::decoded(table, ByTransfer(()))
+}

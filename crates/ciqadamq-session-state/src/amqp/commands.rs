@@ -9,7 +9,7 @@ use super::exchange::{add_binding, exchange_command, remove_binding, remove_bind
 use super::held_letters::purge_retried;
 use super::messages::assign_next;
 use super::policies::{govern_queue, start_review};
-use super::queue::{Consumption, NamedQueue};
+use super::queue::{Consumption, NamedQueue, QueuePart};
 use crate::apply::{Apply, Outcome};
 use crate::store::{Cost, Object, Resource};
 use crate::{
@@ -157,7 +157,9 @@ pub(crate) fn create_queue(
     if cx.index.queues.len() >= Object::Queue.cluster_max() {
         return Err(Refusal::TooManySubscribers);
     }
-    let id = sessions::add_named(cx, name, NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() });
+    let mut queue = QueuePart::default();
+    *queue.edit() = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
+    let id = sessions::add_named(cx, name, queue);
     cx.index.queues.edit().insert(name.into(), id);
     if let Some(owner) = owner {
         join_queue(cx, id, owner);

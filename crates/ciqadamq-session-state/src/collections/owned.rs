@@ -5,6 +5,8 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::transfer::ByTransfer;
+
 /// A table, and in `K` the key that only its owner can make. The encoding is that of the table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -26,8 +28,8 @@ macro_rules! owner {
 pub(crate) use owner;
 
 impl<T, K> Owned<T, K> {
-    /// For the decoder of snapshots.
-    pub(crate) fn new(table: T) -> Self {
+    /// Only the decoder of snapshots may wrap a table. Other code could otherwise replace one with a changed copy.
+    pub(crate) fn decoded(table: T, _key: ByTransfer) -> Self {
         Self(table, PhantomData)
     }
 
@@ -38,7 +40,7 @@ impl<T, K> Owned<T, K> {
 
 impl<T: Default, K> Default for Owned<T, K> {
     fn default() -> Self {
-        Self::new(T::default())
+        Self(T::default(), PhantomData)
     }
 }
 

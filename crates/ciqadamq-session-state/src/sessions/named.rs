@@ -3,17 +3,16 @@
 use super::delivery::offer_shared;
 use super::service::service_clock;
 use super::share::Share;
-use crate::amqp::NamedQueue;
+use crate::amqp::QueuePart;
 use crate::apply::Apply;
-use crate::collections::Owned;
 use crate::types::after_millis;
 use crate::{Delivery, SessionId, ShareId, SubscriptionKey};
 
-pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: NamedQueue) -> ShareId {
+pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: QueuePart) -> ShareId {
     let id = ShareId(cx.data.next_id());
     let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None }, service_clock(cx));
-    queue.owner.and_then(|owner| cx.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
-    share.queue = Owned::new(Some(Box::new(queue)));
+    queue.as_ref().and_then(|queue| cx.data.sessions.get(&queue.owner?)).inspect(|owner| share.note_role(owner));
+    share.queue = queue;
     cx.data.shares.edit().insert(id, share);
     id
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::owned;
 use crate::amqp::NamedQueue;
-use crate::collections::{Owned, Table, Tracked};
+use crate::collections::{Table, Tracked};
 use crate::delayed::DelayedMessage;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
@@ -33,7 +34,7 @@ impl Parts {
                 queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
                 let consuming = queue.members.iter().filter(|(_, member)| member.consumers > 0);
                 share.online.extend(consuming.map(|(session, _)| *session));
-                share.queue = Owned::new(Some(Box::new(queue)));
+                share.queue = owned(Some(Box::new(queue)));
             } else {
                 groups.insert(share.key.clone(), *id);
             }
@@ -68,10 +69,10 @@ impl Parts {
         });
         let Self { sessions, shares, streams, delayed, .. } = self;
         is_whole.then(|| Data {
-            sessions: Owned::new(sessions),
-            shares: Owned::new(shares),
-            streams: Owned::new(streams),
-            delayed: Owned::new(delayed),
+            sessions: owned(sessions),
+            shares: owned(shares),
+            streams: owned(streams),
+            delayed: owned(delayed),
             ..data
         })
     }

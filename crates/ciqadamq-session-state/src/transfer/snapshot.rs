@@ -9,9 +9,9 @@ use serde::{Serialize, Serializer};
 
 use super::encoding::{SNAPSHOT, Tag, check_header};
 use super::io::ReadFlavor;
+use super::owned;
 use super::rebuild::Parts;
 use crate::amqp::Extension;
-use crate::collections::Owned;
 use crate::rules::Rules;
 use crate::sessions::Standing;
 use crate::state::Data;
@@ -180,7 +180,7 @@ fn version_5(data: &Data) -> impl Serialize {
 fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     data.account_policy = reader.next()?;
     data.creations = reader.next()?;
-    data.input = Owned::new(reader.next::<Input>()?.with_sums());
+    data.input = owned(reader.next::<Input>()?.with_sums());
     data.routing_headers = reader.next()?;
     data.stubs = reader.next()?;
     data.dead_letters = reader.next()?;
