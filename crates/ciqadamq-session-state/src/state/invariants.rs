@@ -61,14 +61,10 @@ impl State {
             }
         }
         let reports = &self.data.reports;
-        let mut awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| *payload);
-        let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys()).copied();
-        awaited
-            .by_ref()
-            .chain(annotated)
-            .chain(self.data.deferred_senders.keys().copied())
-            .find(|payload| !self.index.payloads.contains(*payload))
-            .map_or(Ok(()), |id| Err(Violation::Dangling(id)))
+        let awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| payload);
+        let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys());
+        let mut all = awaited.chain(annotated).chain(self.data.deferred_senders.keys());
+        all.find(|payload| !self.has_payload(**payload)).map_or(Ok(()), |id| Err(Violation::Dangling(*id)))
     }
 
     /// Decoding a snapshot derives every index and counter from the queues.
@@ -182,8 +178,7 @@ fn check_share(share: &Share, limits: &Limits, rules: Rules) -> Result<(), Viola
     if !share.backlog.items().iter().is_sorted_by_key(|queued| Reverse(queued.level())) {
         return Err(Violation::Disordered(share.key.filter.to_string()));
     }
-    let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
-    ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;
+    ensure_within(!share.must_drop_head(), name, load)?;
     ensure_within(share.queue.is_none() || share.kind().is_backend || leaves_room(&share.backlog, limits), name, load)
 }
 

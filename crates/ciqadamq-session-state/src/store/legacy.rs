@@ -2,17 +2,11 @@
 
 use super::admission::{Demand, Quota, could_fit, fits};
 use super::eviction::DROPS_MAX;
+use super::ranking::QueueId;
 use super::room::{Budget, QueueKind};
 use crate::apply::Apply;
 use crate::queue::MESSAGE_OVERHEAD;
-use crate::{DropReason, Limits, Overflow, Refusal, SessionId, ShareId, Usage, sessions, streams};
-
-/// A queue that no connected client waits for.
-enum Victim {
-    Session(SessionId),
-    Share(ShareId),
-    Lane(Box<str>, usize),
-}
+use crate::{DropReason, Limits, Overflow, Refusal, Usage, sessions, streams};
 
 /// Without `Rules::has_one_admission`, a full store drops from the largest queue that nobody reads.
 pub(super) fn admit_by_size(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> {
@@ -33,12 +27,12 @@ fn drop_from_largest(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) {
         }
         let own = cx.index.counts.ranking.offline_queues.last().copied();
         let largest_shared = shared.get_or_insert_with(|| largest_shared_queue(cx));
-        let is_larger = |(weight, _): &mut (u64, Victim)| own.is_none_or(|(own, _)| own < *weight);
+        let is_larger = |(weight, _): &mut (u64, QueueId)| own.is_none_or(|(own, _)| own < *weight);
         if let Some((_, victim)) = largest_shared.take_if(is_larger) {
             shared = None;
             drop_from(cx, victim);
         } else if let Some((_, id)) = own {
-            drop_from(cx, Victim::Session(id));
+            drop_from(cx, QueueId::Session(id));
         } else {
             return;
         }
@@ -46,25 +40,25 @@ fn drop_from_largest(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) {
     }
 }
 
-fn largest_shared_queue(cx: &Apply<'_>) -> Option<(u64, Victim)> {
+fn largest_shared_queue(cx: &Apply<'_>) -> Option<(u64, QueueId)> {
     let shares = cx.data.shares.iter().filter(|(_, share)| share.online.is_empty());
     let share = shares.map(|(id, share)| (share.backlog.load().weight(), *id)).max().filter(|(weight, _)| *weight > 0);
     let lanes = cx.data.streams.by_filter.iter().flat_map(|(filter, stream)| {
         let unprotected = stream.lanes.iter().enumerate().filter(|(_, lane)| lane.is_front_unprotected());
         unprotected.map(move |(at, lane)| (lane.load().weight(), filter, at))
     });
-    let lane = lanes.max().map(|(weight, filter, at)| (weight, Victim::Lane(filter.clone(), at)));
-    share.map(|(weight, id)| (weight, Victim::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
+    let lane = lanes.max().map(|(weight, filter, at)| (weight, QueueId::Lane(Box::new((filter.clone(), at)))));
+    share.map(|(weight, id)| (weight, QueueId::Share(id))).into_iter().chain(lane).max_by_key(|(weight, _)| *weight)
 }
 
-fn drop_from(cx: &mut Apply<'_>, victim: Victim) {
+fn drop_from(cx: &mut Apply<'_>, victim: QueueId) {
     match victim {
-        Victim::Session(id) => sessions::drop_oldest(cx, id),
-        Victim::Share(id) => {
+        QueueId::Session(id) => sessions::drop_oldest(cx, id),
+        QueueId::Share(id) => {
             let oldest = sessions::pop_shared(cx, id);
             cx.out.discard(None, oldest, DropReason::QueueFull);
         }
-        Victim::Lane(filter, at) => streams::evict_from_stream(cx, &filter, Some(at)),
+        QueueId::Lane(lane) => streams::evict_from_stream(cx, &lane.0, Some(lane.1)),
     }
 }
 

@@ -161,8 +161,7 @@ impl Payloads {
     }
 
     pub(crate) fn contains(&self, id: PayloadId) -> bool {
-        let (number, bit) = split(id);
-        self.blocks.get(&number).is_some_and(|block| block.present & bit != 0)
+        self.references(id) > 0
     }
 
     pub(crate) fn references(&self, id: PayloadId) -> usize {
