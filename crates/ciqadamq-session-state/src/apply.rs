@@ -21,7 +21,7 @@ use crate::{
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
-/// Freeing a message is so much cheaper than other work.
+/// Freeing this many messages counts as one unit of the work budget.
 const RELEASES_PER_WORK: usize = 16;
 
 impl State {
@@ -37,7 +37,7 @@ impl State {
         apply.finish().effects
     }
 
-    /// The same for an encoded entry of any version. It also updates [`Self::digest`].
+    /// Like [`Self::apply`], for an encoded entry of any version. It also updates [`Self::digest`].
     pub fn apply_encoded(
         &mut self,
         log_index: u64,
@@ -50,7 +50,7 @@ impl State {
         self.apply_prepared(log_index, group, &PreparedEntry::decode(group, bytes)?, OfflineNotices::Report)
     }
 
-    /// The same for an entry that was decoded before the state was locked.
+    /// Like [`Self::apply_encoded`], for an entry that was decoded before the state was locked.
     pub fn apply_prepared(
         &mut self,
         log_index: u64,
@@ -86,7 +86,7 @@ impl State {
         let applied = apply.finish();
         if let Some(history) = &mut self.data.history {
             history.absorb([log_index, (*checksum).into()]);
-            // These reveal a replica that got another result from the same entries.
+            // These values reveal a replica that got another result from the same entries.
             history.absorb([self.data.last_id, self.data.sessions.len() as u64, self.index.payloads.usage().bytes]);
         }
         Ok(applied)
@@ -151,7 +151,7 @@ pub(crate) struct Apply<'a> {
     pub(crate) leader: Process,
     pub(crate) now: Millis,
     pub(crate) limits: Limits,
-    /// What is left of [`crate::Policy::work_per_entry`]. Earlier versions ignore it.
+    /// The remainder of [`crate::Policy::work_per_entry`]. Versions without a budget ignore it.
     pub(crate) budget: usize,
     pub(crate) budgets: Budgets,
     /// The session whose request the current change is.
@@ -161,19 +161,22 @@ pub(crate) struct Apply<'a> {
     /// The user whose Will or delayed message the current change publishes.
     pub(crate) deferred_sender: Option<Payer>,
     pub(crate) sender: Option<Sender>,
-    /// Their events are published after the record, so that a takeover causes none.
+    /// The users whose last connection has ended. Their presence events are published after the record, so that a
+    /// takeover causes none.
     pub(crate) departed_users: Vec<Box<str>>,
-    /// The same for the push events of their unacknowledged messages.
+    /// The sessions whose connections have ended. The push events for their unacknowledged messages wait in the same
+    /// way.
     pub(crate) departed_sessions: Vec<SessionId>,
     /// From version 4 on an event may make room in the store, so it waits until its cause is complete.
     pub(crate) pending_events: VecDeque<PendingEvent>,
     pub(crate) legacy_dead_letters: LegacyDeadLetters,
-    /// Dispatched after the record, so that `NodeDown` does not pass work between members on the dead node.
+    /// The groups and queues to dispatch. That happens after the record, so that `NodeDown` does not pass work between
+    /// members on the dead node.
     pub(crate) changed_shares: BTreeSet<ShareId>,
     pub(crate) out: Output,
 }
 
-/// What is left for the kinds of work that do not share [`Apply::budget`].
+/// The remaining budgets for the kinds of work that do not share [`Apply::budget`].
 pub(crate) struct Budgets {
     /// For the backend's queues, and for those of users.
     pub(crate) dead_letters: [usize; 2],
@@ -232,7 +235,7 @@ impl Apply<'_> {
 
     fn release_unused(&mut self) {
         self.recount();
-        // Forgetting a message frees its stub.
+        // Freeing a message can release its stub, which needs another round.
         while !self.out.unused.is_empty() {
             let known = self.out.effects.released.len();
             let released = self.out.unused.drain(..).filter(|id| self.index.payloads.release(*id));

@@ -17,7 +17,7 @@ use crate::{
 
 owner!(ByDelayed);
 
-/// Names a delayed message. They are published in this order.
+/// Names a delayed message. Delayed messages are published in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Delayed {
     /// When its delay ends.
@@ -41,19 +41,19 @@ impl State {
         self.data.delayed.len()
     }
 
-    /// The number of those that count against a user name.
+    /// The number of delayed messages that count against a user name.
     pub fn delayed_count_of(&self, username: &str) -> usize {
         self.index.delayed_by_user.get(username).map_or(0, |owned| owned.len())
     }
 
-    /// Continues through those after one of them, with their topics.
+    /// The delayed messages of a user name that follow `after`, with their topics.
     pub fn delayed_of(&self, username: &str, after: Option<Delayed>) -> impl Iterator<Item = (Delayed, &str)> {
         let owned = self.index.delayed_by_user.get(username).into_iter();
         let later = owned.flat_map(move |owned| owned.range((after.map_or(Unbounded, Excluded), Unbounded)));
         later.filter_map(|delayed| Some((*delayed, &*self.data.delayed.get(delayed)?.topic)))
     }
 
-    /// The logins behind those.
+    /// The logins behind the delayed messages of a user name.
     pub fn delayed_logins(&self, username: &str) -> impl Iterator<Item = &Owner> {
         let owned = self.index.delayed_by_user.get(username).into_iter().flatten();
         owned.filter_map(|delayed| self.delayed_owner(*delayed))
@@ -120,7 +120,7 @@ pub(crate) fn publish_delayed(cx: &mut Apply<'_>, delayed: Delayed, message: Opt
         return Ok(Reply::Done);
     };
     if cx.data.rules.holds_delayed_during_restore && cx.data.is_restoring() {
-        // Its recipients may not be restored yet.
+        // The message's recipients may not be restored yet.
         return Err(Refusal::Restoring);
     }
     let quota = Quota::Delayed { size };

@@ -27,7 +27,7 @@ pub struct NodeConfig {
     /// New work is refused at this many encoded bytes. Acknowledgements wait at twice as many. Each connection may
     /// still detach.
     pub pending_bytes_max: usize,
-    /// All are sent again when none has been applied for this long.
+    /// All pending proposals are sent again when none has been applied for this long.
     pub retry_millis: u64,
 }
 
@@ -76,7 +76,7 @@ pub struct Node {
     connections: BTreeMap<ConnectionId, Connection>,
     /// Connections with acknowledgements that have not been proposed. The mutex only keeps the node `Sync`.
     unflushed: Mutex<mpsc::Receiver<ConnectionId>>,
-    /// Each outbox gets a copy.
+    /// The sending end of `unflushed`. Each outbox gets a copy.
     note_unflushed: mpsc::Sender<ConnectionId>,
     due_wills: BTreeSet<Box<str>>,
     proposed_wills: BTreeSet<Epoch>,
@@ -154,7 +154,7 @@ impl Node {
         self.attach_checked(attach, None)
     }
 
-    /// The same with the identity of the session that [`Attach::claim`] was decided against.
+    /// Like [`Self::attach`], with the identity of the session that [`Attach::claim`] was decided against.
     pub fn attach_checked(
         &mut self,
         attach: Attach,
@@ -163,7 +163,7 @@ impl Node {
         self.attach_limited(attach, holder, None)
     }
 
-    /// The same with the client's Receive Maximum. Pass one only once version 3 is in force.
+    /// Like [`Self::attach_checked`], with the client's Receive Maximum. Pass one only once version 3 is in force.
     pub fn attach_limited(
         &mut self,
         attach: Attach,
@@ -176,7 +176,7 @@ impl Node {
         }
     }
 
-    /// The same with as much about the client as the version in force takes.
+    /// Like [`Self::attach_checked`], with the facts about the client that the version in force can carry.
     pub fn connect(
         &mut self,
         version: u16,
@@ -268,7 +268,7 @@ impl Node {
         self.request_checked(id, request, None)
     }
 
-    /// The same with the identity of the message's [`crate::Audience::Direct`].
+    /// Like [`Self::request`], with the identity of the message's [`crate::Audience::Direct`].
     pub fn request_checked(
         &mut self,
         id: ConnectionId,
@@ -287,7 +287,7 @@ impl Node {
         self.propose_checked(command, Identities::default())
     }
 
-    /// The same with the identities of the sessions that the command names by number.
+    /// Like [`Self::propose`], with the identities of the sessions that the command names by number.
     pub fn propose_checked(&mut self, command: Command, identities: Identities) -> Result<u64, ProposeError> {
         self.check_room()?;
         let mut purpose = Purpose::Command;
@@ -339,7 +339,7 @@ impl Node {
         self.poll_changes(state, now_millis, bytes_max).iter().filter_map(Change::record).cloned().collect()
     }
 
-    /// The same with the identities of the sessions that the records name.
+    /// Like [`Self::poll_records`], with the identities of the sessions that the records name.
     pub fn poll_changes(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Change> {
         self.flush_all();
         self.has_urgent_acks = false;

@@ -38,7 +38,7 @@ impl State {
         &self.index.retained_by_user
     }
 
-    /// The number of those topics.
+    /// The number of topics in [`Self::retained_by_user`].
     pub fn retained_owned(&self) -> usize {
         *self.index.retained_owned
     }

@@ -26,7 +26,7 @@ pub struct Route {
     pub shares: Vec<ShareId>,
 }
 
-/// The same with streams in place of their subscribers. Finding it costs no more for many subscribers than for few.
+/// A [`Route`] with streams in place of their subscribers. Finding it costs no more for many subscribers than for few.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Matches {
@@ -34,7 +34,7 @@ pub struct Matches {
     pub route: Route,
     /// The filters of the matching streams.
     pub streams: Vec<Box<str>>,
-    /// Their subscribers, counted once for each stream.
+    /// The subscribers of those streams, counted once for each stream.
     pub readers: usize,
     /// The named queues.
     pub queues: Vec<ShareId>,
@@ -59,7 +59,7 @@ pub struct Recipient {
     pub session: SessionId,
     /// The highest QoS of the matching subscriptions.
     pub qos: QoS,
-    /// Whether any of them has Retain As Published.
+    /// Whether any of the matching subscriptions has Retain As Published.
     pub retain_as_published: bool,
     /// Their Subscription Identifiers.
     pub subscription_ids: Vec<u32>,
@@ -78,7 +78,7 @@ pub(crate) enum Subscriber {
     Share(ShareId),
     /// Stands for all persistent subscribers of the filter.
     Stream,
-    /// Counts against `$limit`, or asks for events. Its messages bypass the log.
+    /// A clean session whose subscription counts against `$limit`, or asks for events. Its messages bypass the log.
     Clean(SessionId),
 }
 
@@ -99,7 +99,7 @@ impl Subscriber {
 
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// None is without subscribers. The order differs between replicas.
+    /// Every filter has a subscriber. The order differs between replicas.
     all: HashTable<Filter>,
     estimator: Estimator,
     /// The number of filters that start with [`EVENT_PREFIX`], by their second level.
@@ -172,7 +172,7 @@ impl Routes {
         self.estimator.write().change_estimate(Path::of(filter), member_estimate(is_persistent), Estimate::default());
     }
 
-    /// Sorted.
+    /// All filters, sorted.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &str> {
         let mut filters: Vec<_> = self.all.iter().map(|filter| &*filter.text).collect();
         filters.sort_unstable();
@@ -215,7 +215,7 @@ impl Routes {
         self.get(filter).into_iter().flat_map(|filter| filter.subscribers.iter())
     }
 
-    /// The persistent ones among them.
+    /// The persistent subscribers of exactly this filter.
     pub(crate) fn persistent(&self, filter: &str) -> impl Iterator<Item = SessionId> + use<'_> {
         self.of(filter).map_while(|(subscriber, _)| match subscriber {
             Subscriber::Persistent(id) => Some(id),

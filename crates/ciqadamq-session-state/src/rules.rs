@@ -158,13 +158,14 @@ rules! {
         expires_messages_before_queue: 5..,
         /// A message with a lifetime of 0 expires at once in a queue without consumers.
         expires_unconsumed_at_once: 5..,
-        /// The driver judges a dead letter for the MQTT exchange by its queue's creator, and finds a missing address.
+        /// The driver checks a dead letter for the MQTT exchange against the rights of its queue's creator, and finds a
+        /// missing address.
         refers_dead_letters: 5..,
         /// A named queue counts the messages that pass it.
         counts_traffic: 5..,
         /// A sender's quota counts in each queue by itself, and only in those that are served best.
         limits_senders_per_queue: 6..,
-        /// A queue is abandoned after some time without a consumer. It then refuses nothing that another one takes.
+        /// A queue is abandoned after some time without a consumer. It then refuses no message that another queue takes.
         abandons_queues: 6..,
         /// Events that have outlived their messages are dropped at the backend's share, and in a full store.
         drops_outlived_events: 6..,

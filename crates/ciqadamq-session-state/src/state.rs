@@ -64,7 +64,7 @@ pub(crate) struct Data {
     pub(crate) queue_messages: u32,
     pub(crate) streams: Owned<Streams, ByStreams>,
     pub(crate) departures: Owned<VecDeque<Departure>, BySessions>,
-    /// Each holds one reference to its payload.
+    /// Each message holds one reference to its payload.
     pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
     /// By userid.
     pub(crate) absences: Owned<Table<Box<str>, Absence>, ByEvents>,
@@ -83,7 +83,7 @@ pub(crate) struct Data {
     pub(crate) input: Owned<Input, ByStore>,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.
     pub(crate) deferred_senders: Owned<Table<PayloadId, Payer>, ByStore>,
-    /// By message, for those that a queue may dead-letter.
+    /// The routing headers of the messages that a queue may dead-letter.
     pub(crate) routing_headers: Owned<Table<PayloadId, RoutingHeaders>, ByAmqp>,
     /// By message, while it may cause a receipt: its stub and the stub's size. Each holds a reference to the stub.
     pub(crate) stubs: Owned<Table<PayloadId, (PayloadId, u32)>, ByEvents>,
@@ -91,7 +91,7 @@ pub(crate) struct Data {
     /// The dead letters that wait for the driver.
     pub(crate) referred: Owned<Outgoing, ByAmqp>,
     pub(crate) queue_policies: Owned<Policies, ByAmqp>,
-    /// The backlogs of purges, whose references later entries release. None is empty.
+    /// The backlogs of purges, whose references later entries release. No backlog is empty.
     pub(crate) purged: Owned<VecDeque<Backlog>, ByStore>,
 }
 
@@ -144,17 +144,17 @@ impl State {
         &self.data.policy
     }
 
-    /// The same for version 4.
+    /// The settings in force that version 4 has added.
     pub fn delivery_policy(&self) -> &DeliveryPolicy {
         &self.data.delivery_policy
     }
 
-    /// The same for version 5.
+    /// The settings in force that version 5 has added.
     pub fn account_policy(&self) -> &AccountPolicy {
         &self.data.account_policy
     }
 
-    /// The same for version 6.
+    /// The settings in force that version 6 has added.
     pub fn backend_policy(&self) -> &BackendPolicy {
         &self.data.backend_policy
     }
@@ -195,7 +195,7 @@ impl State {
         self.index.routes.filters()
     }
 
-    /// Their number.
+    /// The number of [`Self::filters`].
     pub fn filter_count(&self) -> usize {
         self.index.routes.filter_count()
     }
@@ -212,7 +212,7 @@ impl State {
 
     /// The recipients that a message from this Client Identifier would have if it were applied now.
     ///
-    /// It visits every subscriber. [`Self::matches`] does not.
+    /// This visits every subscriber. [`Self::matches`] does not.
     pub fn route(&self, topic: &str, publisher: &str) -> Route {
         let Matches { mut route, streams, .. } = self.matches(topic, publisher);
         let offline = self.offline_readers(&streams, SessionId(0), usize::MAX);
@@ -222,7 +222,7 @@ impl State {
         route
     }
 
-    /// The same with streams in place of their subscribers.
+    /// Like [`Self::route`], with streams in place of their subscribers.
     pub fn matches(&self, topic: &str, publisher: &str) -> Matches {
         self.index.matches(&self.data, topic, publisher)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::events::WatchKey;
 use crate::{Millis, SessionId, ShareId};
 
-/// What has a deadline. The order of the variants decides between equal times, so it must not change.
+/// The subject of a deadline. The order of the variants decides between equal times, so it must not change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     Session(SessionId),
@@ -18,12 +18,12 @@ pub(crate) enum Timer {
     Watch(WatchKey),
 }
 
-/// Each owner registers its own deadlines. Those of sessions, groups and streams follow their tallies.
+/// Each owner registers its own deadlines. The deadlines of sessions, groups and streams are updated with their counts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Timers(BTreeSet<(Millis, Timer)>);
 
 impl Timers {
-    /// `Millis::MAX` never comes, and needs no entry.
+    /// `Millis::MAX` means never, and needs no entry.
     pub(crate) fn set(&mut self, timer: Timer, at: Millis) {
         let is_new = at == Millis::MAX || self.0.insert((at, timer));
         debug_assert!(is_new, "a timer is set twice");

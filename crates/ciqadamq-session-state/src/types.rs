@@ -40,7 +40,7 @@ identifiers! {
 pub struct Process {
     /// The node.
     pub node: NodeId,
-    /// Differs at every start. It need not rise, so a random number works after the loss of a disk.
+    /// A number that differs at every start. It need not rise, so a random number works after the loss of a disk.
     pub boot: u64,
 }
 

@@ -11,7 +11,7 @@ use self::positions::Positions;
 use crate::ShareId;
 use crate::collections::subtract;
 
-/// `D` is what a binding leads to.
+/// `D` is the destination of a binding.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Bindings<D = ShareId> {
     root: Word<D>,
@@ -29,7 +29,7 @@ struct Word<D> {
 /// The search for one routing key.
 struct Search<'a, D> {
     words: Vec<&'a str>,
-    /// Where each word occurs. Only a search that passes a `#` needs it.
+    /// The positions of each word. Only a search that passes a `#` needs them.
     occurrences: OnceCell<HashMap<&'a str, Positions>>,
     found: Vec<D>,
 }
@@ -92,7 +92,8 @@ impl<D: Ord + Clone> Bindings<D> {
         first.map_or_else(Vec::new, |first| first.search(words.collect()))
     }
 
-    /// The same for a routing key, from version 4 on. The empty key has no word, so `*` does not match it.
+    /// Like [`Self::matching`], for a routing key, from version 4 on. The empty key has no word, so `*` does not match
+    /// it.
     ///
     /// The rule for `$` holds only in the MQTT exchange.
     pub(crate) fn matching_key(&self, key: &str, is_mqtt: bool) -> Vec<D> {

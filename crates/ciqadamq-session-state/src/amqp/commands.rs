@@ -1,4 +1,4 @@
-//! The life of named queues: declarations, bindings, consumers and deletion.
+//! Declares, binds and deletes named queues, and adds and removes their consumers.
 
 use ciqadamq_core::{
     Binding, Destination, ExchangeKind, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings,
@@ -92,7 +92,7 @@ pub(crate) fn queue_command(
     Ok(Reply::Done)
 }
 
-/// Whose rights apply to the dead letters of a queue that the current request declares.
+/// The creator whose rights apply to the dead letters of a queue that the current request declares.
 fn rights_of(cx: &Apply<'_>, user: Option<&str>) -> Creator {
     match cx.requester.and_then(|session| cx.data.sessions.get(&session)) {
         Some(session) => Creator::of(&session.owner),
@@ -100,7 +100,7 @@ fn rights_of(cx: &Apply<'_>, user: Option<&str>) -> Creator {
     }
 }
 
-/// Records the creator of a new queue, and what a queue from an earlier version lacks.
+/// Records the creator of a new queue. A queue from an earlier version also gets the options that it lacks.
 fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclaration, creator: Creator) {
     if !cx.data.rules.refers_dead_letters {
         return;
@@ -189,7 +189,7 @@ pub(crate) fn bind_queue(cx: &mut Apply<'_>, id: ShareId, key: &str) -> Result<(
     Ok(())
 }
 
-/// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
+/// Returns the number of messages that waited. Messages in a session's window stay there until they are settled.
 pub(super) fn delete_queue(cx: &mut Apply<'_>, id: ShareId) -> usize {
     let count = sessions::purge_share(cx, id, DiscardCause::Ended);
     let Some(mut share) = sessions::remove_named(cx, id) else { return count };
@@ -220,7 +220,7 @@ pub(crate) fn leave_queues(cx: &mut Apply<'_>, session: SessionId) {
     }
 }
 
-/// No client could use the queues while the cluster was down, so their times start again.
+/// No client could use the queues while the cluster was down, so the time until an unused queue expires starts again.
 pub(crate) fn renew_queues_after_start(cx: &mut Apply<'_>) {
     if cx.data.rules.renews_queues_at_start {
         let expiring = cx.data.shares.iter().filter(|(_, share)| share.queue.is_some() && share.ends_at < Millis::MAX);

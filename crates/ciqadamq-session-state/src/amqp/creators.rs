@@ -54,7 +54,8 @@ pub(super) fn adopt_queue(cx: &mut Apply<'_>, id: ShareId, name: &str, creator: 
     }
 }
 
-/// Protects the queues that a trusted login has declared while it was not trusted. It need not declare them again.
+/// Protects the queues that a trusted login has declared while it was not trusted. The login need not declare them
+/// again.
 pub(crate) fn trust_own_queues(cx: &mut Apply<'_>, id: SessionId) {
     let session = cx.data.sessions.get(&id).filter(|session| session.standing.role == Role::Superuser);
     let has_queues = |session: &&Session| cx.index.accounts.has_queues(session.user_key);
@@ -109,7 +110,7 @@ pub(crate) fn check_routing_headers(cx: &mut Apply<'_>, headers: &Headers) -> Re
     Err(Refusal::StoreFull)
 }
 
-/// Keeps them until the message has left every queue.
+/// Keeps a message's routing headers until the message has left every queue.
 pub(crate) fn keep_routing_headers(cx: &mut Apply<'_>, payload: PayloadId, routing: RoutingHeaders) {
     forget_routing_headers(cx, payload);
     cx.index.accounts.add(routing.payer.as_ref(), &Cost::of_headers(&routing.headers));

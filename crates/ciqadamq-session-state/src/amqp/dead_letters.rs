@@ -1,6 +1,7 @@
 //! Moves the messages that a queue gives up to its dead-letter exchange, over as many entries as that needs.
 //!
-//! A dead letter shares the payload of its message. It enters the MQTT exchange only after the driver has judged it.
+//! A dead letter shares the payload of its message. It enters the MQTT exchange only after the driver has checked the
+//! rights of its queue's creator.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ const COPIES_MAX: usize = 1000;
 #[derive(Clone, Copy)]
 pub(super) enum Permit<'a> {
     Unknown,
-    /// With the message for the subscribers, if there are any.
+    /// The value is the message for the MQTT subscribers, if there are any.
     Granted(Option<&'a Message>),
     Denied,
 }
@@ -40,11 +41,11 @@ pub(super) enum Permit<'a> {
 /// The result of routing a dead letter.
 pub(super) struct Attempt {
     pub(super) work: usize,
-    /// It is held or referred.
+    /// Whether the letter was held by its queue, or referred to the driver.
     pub(super) still_waits: bool,
 }
 
-/// Dead-letters or discards a message that has left a queue. It takes over the message's reference.
+/// Dead-letters or discards a message that has left a queue. Takes over the message's reference.
 pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {
     if !cx.data.rules.budgets_dead_letters {
         return give_up_within_change(cx, id, delivery, reason);
@@ -63,7 +64,7 @@ pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reaso
     send_dead_letter(cx, DeadLetter { queue: id, giver, delivery: letter });
 }
 
-/// Lets it wait for the budget.
+/// Queues a dead letter, which is routed when an entry has budget left.
 pub(crate) fn send_dead_letter(cx: &mut Apply<'_>, DeadLetter { queue, giver, delivery }: DeadLetter) {
     let cost = Cost::of_waiting_dead_letter(&delivery);
     let payer = cx.data.dead_letters.edit()[usize::from(giver.payer.is_some())].push(queue, giver, delivery);
@@ -117,7 +118,7 @@ pub(super) fn discard_dead(cx: &mut Apply<'_>, delivery: Delivery, reason: Death
         DeathReason::Expired => cx.out.discard(None, [delivery], DropReason::Expired),
         DeathReason::Overflowed => cx.out.discard(None, [delivery], DropReason::QueueFull),
         DeathReason::DeliveryLimit => cx.out.discard(None, [delivery], DropReason::Ended),
-        // A consumer has had it, so no hook hears of it.
+        // A consumer has received the message, so no hook reports it as dropped.
         _ => cx.out.unused.push(delivery.payload),
     }
 }

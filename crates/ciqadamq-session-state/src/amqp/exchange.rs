@@ -36,16 +36,16 @@ pub struct RoutedMessage {
     pub message: Message,
     /// Whether it also goes to its MQTT recipients.
     pub reaches_sessions: bool,
-    /// Its way to the queues.
+    /// The message's route to the queues.
     pub routing: Routing,
-    /// How long it may wait in a queue.
+    /// How long the message may wait in a queue.
     pub expiry_millis: Option<u64>,
 }
 
-/// The stored part.
+/// The exchanges and bindings, as a snapshot holds them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Exchanges {
-    /// Those that are not built in.
+    /// The exchanges that are not built in.
     pub(crate) declared: Table<Box<str>, ExchangeSettings>,
     /// No set is empty.
     pub(crate) bindings: Table<Destination, BTreeSet<Binding>>,
@@ -245,13 +245,13 @@ pub(super) fn remove_binding(cx: &mut Apply<'_>, destination: &Destination, bind
     delete_exchanges(cx, unused.into_iter().collect());
 }
 
-/// For a queue that is deleted.
+/// Removes the bindings to a queue that is being deleted.
 pub(super) fn remove_bindings_to(cx: &mut Apply<'_>, destination: &Destination) {
     let unused = detach_bindings_to(cx, destination);
     delete_exchanges(cx, unused);
 }
 
-/// Also deletes the auto-delete exchanges that lose their last binding by that.
+/// Deletes these exchanges, and then the auto-delete exchanges that have lost their last binding with them.
 fn delete_exchanges(cx: &mut Apply<'_>, mut pending: Vec<ExchangeName>) {
     while let Some(name) = pending.pop() {
         let ExchangeName::Named(own) = &name else { continue };

@@ -26,7 +26,8 @@ pub(crate) struct ExchangeIndex {
 struct Router {
     kind: ExchangeKind,
     alternate: Option<ExchangeName>,
-    /// It applies if `alternate` is `None`. The limit on exchanges limits these, so they do not count as links.
+    /// The alternate exchange that a policy sets, which applies if `alternate` is `None`. It does not count as a link,
+    /// because the limit on exchanges already limits the number of these.
     policy_alternate: Option<ExchangeName>,
     all: BTreeSet<(Destination, Binding)>,
     /// The number of bindings to each destination, for a direct exchange. A fanout exchange has all under the empty key.
@@ -73,7 +74,7 @@ impl ExchangeIndex {
         }
     }
 
-    /// Its bindings and its policy must be gone.
+    /// The exchange's bindings and its policy must have been removed.
     pub(crate) fn remove_exchange(&mut self, name: &ExchangeName) {
         let Some(alternate) = self.routers.remove(name).and_then(|router| router.alternate) else { return };
         self.links -= 1;
@@ -137,7 +138,8 @@ impl ExchangeIndex {
         router.map_or(0, |router| router.all.len())
     }
 
-    /// Where one exchange sends a message, apart from the plain bindings. A destination may occur several times.
+    /// The destinations to which one exchange sends a message, apart from the plain bindings. A destination may occur
+    /// several times.
     pub(super) fn destinations(&self, exchange: &ExchangeName, address: &Address) -> Vec<Destination> {
         let Some(router) = self.routers.get(exchange) else { return Vec::new() };
         let mut found = match router.kind {

@@ -12,10 +12,12 @@ use crate::store::{Cost, Demand, Quota};
 use crate::{DiscardCause, Millis, PayloadId, ShareId, publish, sessions, store};
 
 const RETRY_MILLIS: Millis = 1000;
-/// A round ends when this many letters still wait. They go to the back, so the next round tries others.
+/// One retry ends when this many letters have been held or referred again. They go to the back, so the next retry tries
+/// others.
 const MISSES_MAX: usize = 256;
 
-/// Whether a target has no room. As for a publisher, another user's queue counts only if it is the only target.
+/// Whether a target has no room. Another user's queue blocks a letter only if it is the only target, which is also the
+/// rule for a published message.
 pub(super) fn is_blocked(
     cx: &Apply<'_>,
     letter: &DeadLetter,
@@ -34,7 +36,7 @@ pub(super) fn is_blocked(
     queues.iter().any(blocks) || !store::fits(cx, &copies, copies.reserve_tenths())
 }
 
-/// Whether a user's queue holds letters, and the account has no room for another. It then takes no new message.
+/// Whether a user's queue holds letters, and the account has no room for another. The queue then takes no new message.
 pub(crate) fn holds_too_much(cx: &Apply<'_>, share: &Share) -> bool {
     let first = share.queue.as_ref().and_then(|queue| queue.extension.held.letters.items().front());
     let Some((user, letter)) = share.creator().zip(first) else { return false };
@@ -89,7 +91,8 @@ pub(crate) fn purge_held(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) {
     }
 }
 
-/// Discards the letters of an `at-least-once` queue that are on their way, because a miss would bring them back.
+/// Discards the letters of an `at-least-once` queue that wait to be routed, because the queue would hold them again
+/// after a failed attempt.
 pub(super) fn purge_retried(cx: &mut Apply<'_>, id: ShareId) {
     if !cx.data.rules.purges_retried_letters || !cx.data.queue(id).is_some_and(NamedQueue::holds_dead_letters) {
         return;

@@ -27,7 +27,7 @@ pub(crate) struct LegacyDeadLetters {
 }
 
 struct LegacyLetter {
-    /// It holds a reference to its payload.
+    /// The delivery holds a reference to its payload.
     delivery: Delivery,
     trail: Trail,
     reason: DeathReason,
@@ -40,7 +40,7 @@ pub(super) fn give_up_within_change(cx: &mut Apply<'_>, id: ShareId, delivery: D
     }
 }
 
-/// Returns whether there were any.
+/// Publishes the dead letters of the current change. Returns whether there were any.
 pub(crate) fn publish_legacy_dead_letters(cx: &mut Apply<'_>) -> bool {
     let has_any = !cx.legacy_dead_letters.waiting.is_empty();
     while let Some(letter) = cx.legacy_dead_letters.waiting.pop_front() {
@@ -84,7 +84,7 @@ fn dead_letter_queues(cx: &mut Apply<'_>, trail: &Trail, reason: DeathReason) ->
     reach.queues.into_keys().filter(is_open).collect()
 }
 
-/// Without `Rules::routes_through_exchanges`.
+/// The queues that a routing key reaches without `Rules::routes_through_exchanges`.
 pub(crate) fn queues_without_exchanges(cx: &Apply<'_>, key: &str, is_direct: bool) -> Vec<ShareId> {
     match is_direct {
         true => cx.index.queues.get(key).copied().into_iter().collect(),

@@ -12,13 +12,13 @@ use crate::state::Data;
 use crate::store::{Payer, Resource};
 use crate::{Creator, Delivery, Millis, ShareId, Ticket};
 
-/// Those of the backend's queues, and those of users. Each kind has a budget of its own.
+/// The dead letters of the backend's queues, and then those of users' queues. Each kind has a budget of its own.
 pub(crate) type DeadLetters = [Outgoing; 2];
 
 /// The queues take turns, and each keeps its order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outgoing {
-    /// By the queue that has given them up, which may have ended. None is empty.
+    /// The letters by the queue that has given them up, which may have ended. No entry is empty.
     by_queue: Table<ShareId, Letters>,
     last_served: ShareId,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Outgoing {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Letters {
     pub(crate) giver: Giver,
-    /// Each holds a reference to its payload.
+    /// Each letter holds a reference to its payload.
     pub(crate) waiting: Backlog,
 }
 
@@ -38,7 +38,8 @@ pub(crate) struct DeadLetter {
     pub(crate) delivery: Delivery,
 }
 
-/// What a dead letter must know about its queue, which can end before it is routed.
+/// The creator and the payer of a dead letter's queue. The letter keeps them, because the queue can end before it is
+/// routed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Giver {
     pub(crate) creator: Creator,
@@ -50,7 +51,7 @@ pub(crate) struct Giver {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
     pub(crate) payer: Option<Payer>,
-    /// Each holds a reference to its payload.
+    /// Each letter holds a reference to its payload.
     pub(crate) letters: Backlog,
     pub(crate) retry_at: Millis,
 }
@@ -131,7 +132,7 @@ impl Outgoing {
         all.flat_map(|letters| letters.waiting.items().iter().map(|letter| (letters.giver.payer.as_ref(), letter)))
     }
 
-    /// Returns who pays for the letter. That is the same for all waiting letters of a queue.
+    /// Appends a letter, and returns its payer. All waiting letters of a queue have the same payer.
     pub(crate) fn push(&mut self, queue: ShareId, giver: Giver, letter: Delivery) -> Option<&Payer> {
         if !self.by_queue.contains_key(&queue) {
             self.by_queue.insert(queue, Letters { giver, waiting: Backlog::default() });
@@ -147,7 +148,7 @@ impl Outgoing {
         later.chain(self.by_queue.iter()).next().map(|(queue, letters)| (*queue, letters))
     }
 
-    /// Whose letter this is. `None` unless it is the first of its queue.
+    /// The giver of the letter with this ticket. `None` unless that letter is the first of its queue.
     pub(crate) fn giver_of(&self, ticket: Ticket) -> Option<&Giver> {
         let letters = self.by_queue.get(&ticket.queue)?;
         (letters.waiting.items().front()?.place().0 == ticket.number).then_some(&letters.giver)

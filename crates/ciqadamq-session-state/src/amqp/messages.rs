@@ -1,6 +1,6 @@
 //! The messages of named queues: their limits, their expiry, and what connections do with them.
 //!
-//! `dispatch` hands them out, as it does a group's.
+//! `sessions::dispatch` hands them to consumers, as it does for a group.
 
 use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX, QueueTraffic};
 
@@ -21,11 +21,11 @@ use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, S
 #[derive(Clone, Copy)]
 pub(crate) struct Entering<'a> {
     pub(crate) expiry_millis: Option<u64>,
-    /// Its publisher learns of a refusal. Otherwise a queue that rejects it drops its own copy.
+    /// Whether the publisher learns of a refusal. Otherwise a queue that rejects the message drops only its own copy.
     pub(crate) is_refusable: bool,
-    /// It goes to MQTT subscribers too.
+    /// Whether the message goes to MQTT subscribers too.
     pub(crate) reaches_sessions: bool,
-    /// See [`crate::Publication::has_direct_recipients`]. Other commands do not say.
+    /// See [`crate::Publication::has_direct_recipients`]. Other commands lack that field, so they count as `true`.
     pub(crate) may_have_direct_recipients: bool,
     /// `None` for a message from MQTT, and before version 4.
     pub(crate) route: Option<&'a ExchangeRoute<'a>>,
@@ -42,7 +42,7 @@ impl Entering<'_> {
     };
 }
 
-/// The way of a message through the exchanges.
+/// The route of a message through the exchanges.
 pub(crate) struct ExchangeRoute<'a> {
     pub(crate) address: &'a Address,
     pub(crate) reach: &'a Reach,
@@ -93,17 +93,19 @@ fn needs_mqtt_route(cx: &Apply<'_>, queues: &[ShareId]) -> bool {
     queues.iter().any(|id| cx.index.exchanges.of_mqtt().is_some() || has_dead_lettering(cx, *id))
 }
 
-/// `None` if the copy has nothing to remember.
+/// The trail of a new message in one queue. `None` if that copy needs none.
 fn first_trail(cx: &Apply<'_>, id: ShareId, route: &ExchangeRoute<'_>) -> Option<Trail> {
     let queue = cx.data.queue(id)?;
-    // A queue that the route does not know gets the way with the strictest check.
+    // If the route does not list this queue, assume `Via::Relay`, for which the driver checks the consumer most
+    // strictly.
     let via = route.reach.queues.get(&id).copied().unwrap_or(Via::Relay);
     let address = queue.dead_lettering.as_ref().map(|_| match cx.data.rules.shares_routing_headers {
         true => Address::new(route.address.exchange.clone(), &route.address.key),
         false => route.address.clone(),
     });
     let counts_bodies = queue.settings.bytes_max.is_some() && route.body_bytes.is_some();
-    // Version 3 cannot read the content of such a message. The trail keeps its backup from older brokers.
+    // Version 3 cannot read the content of a message for a named exchange. With a trail, a backup of the message needs
+    // version 4, so an older broker does not restore it.
     let names_exchange = matches!(route.address.exchange, ExchangeName::Named(_));
     let level = route.priority.min(queue.extension.options.priority_max);
     let marks = Marks { priority: route.priority, level, ..Marks::default() };
@@ -125,7 +127,7 @@ pub(super) fn enqueue_named(
 ) {
     let Some(share) = cx.data.shares.get(&id) else { return };
     let ttl = share.queue.as_ref().and_then(|queue| queue.settings.message_ttl_millis);
-    // With a limit of 0, a consumer that has credit now still gets it.
+    // With a lifetime of 0, a consumer that has credit now still gets the message.
     let lifetime_min = u64::from(!cx.data.rules.expires_unconsumed_at_once || !share.online.is_empty());
     let lifetime = ttl.into_iter().chain(expiry_millis).min().map(|millis| millis.max(lifetime_min));
     let copy = Delivery { expires_at: after_millis(cx.now, lifetime), ..delivery.with(QoS::AtLeastOnce, false, &[]) };
@@ -134,7 +136,7 @@ pub(super) fn enqueue_named(
     if let Some(cause) = publish::obstacle(cx, id, &copy, room) {
         return sessions::discard_shared(cx, id, [copy], cause);
     }
-    // `dispatch` applies the length limits of its own settings.
+    // `sessions::dispatch` applies the queue's own length limits later.
     sessions::append_shared(cx, id, copy, room);
     count_traffic(cx, id, |traffic| traffic.published += 1);
     cx.changed_shares.insert(id);
@@ -214,7 +216,7 @@ pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Qu
 
 pub(crate) fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
     if cx.data.sessions.get(&session).is_some_and(|session| !sessions::may_consume(cx, session)) {
-        // Its queues have waited for these settlements.
+        // The session's window was at its limit, so its queues have waited for these settlements.
         let memberships = cx.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));
         cx.changed_shares.extend(memberships.map(|(_, queue)| queue));
     }
@@ -291,7 +293,8 @@ impl Share {
         drops_head.is_some_and(|queue| queue.overflows(&self.backlog, 0, 0))
     }
 
-    /// Whether its first message must go to the dead-letter exchange before another is assigned. Its timer is then due.
+    /// Whether the first message has expired, and must be dead-lettered before another is assigned. The queue's timer
+    /// is then due.
     fn awaits_expiry(&self, now: Millis) -> bool {
         let has_dead_lettering = self.queue.as_ref().is_some_and(|queue| queue.dead_lettering.is_some());
         has_dead_lettering && self.backlog.items().front().is_some_and(|first| first.expires_at <= now)

@@ -22,7 +22,7 @@ use crate::apply::{Apply, Outcome};
 use crate::collections::Table;
 use crate::{Refusal, Reply, ShareId, State, sessions};
 
-/// The queues behind direct reply-to are no queues in RabbitMQ, so no policy is meant for them.
+/// RabbitMQ does not implement direct reply-to with queues, so no policy is meant for them.
 const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub(crate) struct Choice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Governed {
     pub(crate) choice: Choice,
-    /// Without its options, which it does not encode.
+    /// The declaration without its options, which its encoding leaves out.
     pub(crate) declared: QueueDeclaration,
     pub(crate) options: QueueOptions,
 }
@@ -228,7 +228,7 @@ pub(super) fn govern_queue(cx: &mut Apply<'_>, id: ShareId, declared: QueueDecla
         if keeps_declaration && queue.extension.governed.is_none() {
             queue.extension.governed = Some(Governed::new(Choice::default(), queue.declaration()));
         }
-        // Until then its present size is its limit.
+        // Until a later entry continues, the queue's present size is its limit.
         let settings = &mut queue.settings;
         settings.messages_max = settings.messages_max.map(|max| max.max(messages));
         settings.bytes_max = settings.bytes_max.map(|max| max.max(bytes));

@@ -44,15 +44,15 @@ pub struct KeyedMessage {
     pub key: Box<str>,
     /// The key is the name of a queue, and no binding applies.
     pub is_direct: bool,
-    /// How long it may wait in a queue.
+    /// How long the message may wait in a queue.
     pub expiry_millis: Option<u64>,
 }
 
-/// What a connection has done with the messages of its queues, by window position. [`crate::Node`] proposes this.
+/// A connection's settlements, by window position, and its credit. [`crate::Node`] proposes this.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {
     pub(crate) removed: Vec<u64>,
-    /// With whether the client may have seen the message.
+    /// Each position comes with whether the client may have seen the message.
     pub(crate) returned: Vec<(u64, bool)>,
     /// See [`Consumption::limit`].
     pub(crate) limits: BTreeMap<ShareId, u64>,
@@ -68,7 +68,7 @@ pub struct QueueFlow {
 }
 
 impl QueueFlow {
-    /// The operation of the lowest version that can carry it.
+    /// The operation of the lowest version that can carry this flow.
     pub(crate) fn into_operation(self: Box<Self>, handle: Handle) -> Operation {
         if self.given_up.is_empty() && self.ranks.is_empty() {
             Operation::Flow(handle, Box::new(self.basic))
@@ -121,13 +121,14 @@ pub(crate) struct Consumption {
     pub(crate) consumers: u32,
     /// All messages that the session has been given.
     pub(crate) assigned: u64,
-    /// It gets more while `assigned` is below this. A total stays right while messages are on their way.
+    /// The session gets more messages while `assigned` is below this. Unlike a remaining credit, a total stays right
+    /// while messages are on their way to the client.
     pub(crate) limit: u64,
     pub(crate) unsettled: u64,
 }
 
 impl NamedQueue {
-    /// What it was declared with.
+    /// The arguments that the queue was declared with, without its policies.
     pub(crate) fn declaration(&self) -> QueueDeclaration {
         match &self.extension.governed {
             Some(governed) => governed.declared.clone().with_options(governed.options),
@@ -136,7 +137,8 @@ impl NamedQueue {
         }
     }
 
-    /// Whether it keeps the dead letters that nothing takes. As in RabbitMQ, only a quorum queue that rejects at its limit does.
+    /// Whether the queue keeps the dead letters that nothing takes. As in RabbitMQ, only a quorum queue that rejects at
+    /// its limit does.
     pub(crate) fn holds_dead_letters(&self) -> bool {
         let QueueSettings { is_quorum, rejects_publish, is_exclusive, is_auto_delete, .. } = self.settings;
         let is_wanted = self.extension.options.is_at_least_once == Some(true) && self.dead_lettering.is_some();
@@ -160,7 +162,7 @@ impl NamedQueue {
         self.members.get(&session).is_some_and(|member| member.assigned < member.limit)
     }
 
-    /// Whether a backlog would be over its limits with so many further messages and bytes.
+    /// Whether a backlog would be over its limits with this many further messages and bytes.
     pub(crate) fn overflows(&self, backlog: &Backlog, messages: u64, bytes: u64) -> bool {
         self.settings.messages_max.is_some_and(|max| backlog.items().len() as u64 + messages > max)
             || self.settings.bytes_max.is_some_and(|max| backlog.body_bytes() + bytes > max)

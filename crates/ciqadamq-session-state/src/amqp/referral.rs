@@ -13,7 +13,7 @@ use crate::apply::Apply;
 use crate::store::Cost;
 use crate::{Delivery, Message, Owner, PayloadId, Reply, RoutingHeaders, ShareId, State};
 
-/// Whose rights apply to the dead letters of a queue.
+/// The creator of a queue, whose rights apply to the queue's dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Creator {
@@ -40,13 +40,13 @@ pub struct Ticket {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Referral {
-    /// Goes into [`crate::Operation::Resolve`].
+    /// The ticket to pass to [`crate::Operation::Resolve`].
     pub ticket: Ticket,
     /// The creator of its queue.
     pub creator: Creator,
     /// The dead letter.
     pub letter: Delivery,
-    /// The key with which it would enter the MQTT exchange. `None` asks for [`Resolution::Origin`].
+    /// The key with which the letter would enter the MQTT exchange. `None` asks for [`Resolution::Origin`].
     pub key: Option<Box<str>>,
 }
 
@@ -54,11 +54,12 @@ pub struct Referral {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Resolution {
-    /// Where the message was published to, and its priority. Its queue had no dead-letter exchange then.
+    /// The address that the message was published to, and its priority. The state lacks them, because the queue had no
+    /// dead-letter exchange then.
     Origin(Address, u8),
-    /// It may enter the MQTT exchange. The message is for the subscribers, if there are any.
+    /// The letter may enter the MQTT exchange. The message is for the subscribers, if there are any.
     Allowed(Option<Box<Message>>),
-    /// It may take only the ways that avoid the MQTT exchange.
+    /// The letter may take only the routes that avoid the MQTT exchange.
     Forbidden,
 }
 
@@ -93,7 +94,7 @@ impl State {
 }
 
 pub(super) fn refer(cx: &mut Apply<'_>, DeadLetter { queue, giver, delivery }: DeadLetter) {
-    // The new place is the number of its ticket.
+    // The letter gets a new place, which also serves as the number of its ticket.
     let number = PayloadId(cx.data.next_id());
     let letter = delivery.with_changed_trail(|trail| trail.place = Some((number, 0)));
     let cost = Cost::of_waiting_dead_letter(&letter);

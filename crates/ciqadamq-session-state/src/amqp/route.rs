@@ -1,6 +1,7 @@
 //! Follows a message from exchange to exchange.
 //!
-//! It visits each exchange once, so a cycle ends, and the limits on links and on header bindings limit its work.
+//! The search visits each exchange once, so a cycle ends, and the limits on links and on header bindings limit its
+//! work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,27 +11,28 @@ use serde::{Deserialize, Serialize};
 use crate::ShareId;
 use crate::state::Index;
 
-/// What the MQTT exchange has to do with a message's way to a queue. The order of the variants is part of the format.
+/// The part that the MQTT exchange has in a message's route to a queue. The order of the variants is part of the
+/// format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Via {
-    /// The way avoids it.
+    /// The route avoids the MQTT exchange.
     #[default]
     Other,
-    /// The queue is bound to it.
+    /// The queue is bound to the MQTT exchange.
     Mqtt,
-    /// Further exchanges follow it.
+    /// The route passes the MQTT exchange, and then further exchanges.
     Relay,
 }
 
-/// Where a message arrives.
+/// The queues that a message reaches, and the work of finding them.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
-    /// Of several ways to a queue, the lowest [`Via`] counts.
+    /// Of several routes to a queue, the lowest [`Via`] counts.
     pub(crate) queues: BTreeMap<ShareId, Via>,
     pub(crate) has_entered_mqtt: bool,
-    /// The number of other exchanges on its way.
+    /// The number of other exchanges on the message's route.
     pub(crate) exchanges: usize,
-    /// The bindings of headers exchanges that it was compared with.
+    /// The bindings of headers exchanges that the message was compared with.
     comparisons: usize,
 }
 
@@ -49,7 +51,7 @@ struct Walk<'a> {
 }
 
 impl Index {
-    /// Without `may_enter_mqtt`, every way ends before the MQTT exchange.
+    /// Without `may_enter_mqtt`, every route ends before the MQTT exchange.
     pub(crate) fn reach(&self, address: &Address, may_enter_mqtt: bool) -> Reach {
         let mut walk = Walk { index: self, address, visited: BTreeSet::new(), reach: Reach::default() };
         walk.spread(vec![address.exchange.clone()], Via::Other);
@@ -69,7 +71,7 @@ impl Index {
         self.bindings.has_first_word(first) || self.exchanges.of_mqtt().is_some_and(|all| all.has_first_word(first))
     }
 
-    /// The same for one that may also match `second` after it.
+    /// Like [`Self::has_binding_under`], for a key that may also match `second` as its second word.
     pub(crate) fn may_bind_under(&self, first: &str, second: &str) -> bool {
         self.bindings.may_start_with(first, second)
             || self.exchanges.of_mqtt().is_some_and(|all| all.may_start_with(first, second))

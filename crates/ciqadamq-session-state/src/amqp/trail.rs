@@ -1,4 +1,5 @@
-//! What a message in a named queue remembers of its way, from version 4 on. The order of fields is part of the format.
+//! The trail of a message in a named queue: its address and its deaths, from version 4 on. The order of fields is part
+//! of the format.
 //!
 //! The state cannot read a message's content, so it keeps here what it needs to route the message again.
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::route::Via;
 use crate::{Delivery, Millis, PayloadId};
 
-/// Orders the messages of one priority. A new message has its payload and 0.
+/// Orders the messages of one priority. The place of a new message is its payload's identifier and 0.
 pub(crate) type Place = (PayloadId, u32);
 
 /// Orders the messages of a queue: the highest priority first, and then by [`Place`].
@@ -35,7 +36,7 @@ pub(crate) struct Trail {
     pub(crate) body_bytes: Option<u32>,
     /// Set for a dead letter, and in a queue that has dead-lettering.
     pub(crate) address: Option<Address>,
-    /// The latest comes first.
+    /// The latest death comes first.
     pub(crate) deaths: Vec<Death>,
     /// Set for a dead letter, whose payload is older than its place.
     pub(crate) place: Option<Place>,
@@ -56,17 +57,18 @@ pub(crate) struct Marks {
     pub(crate) gap: Option<Gap>,
 }
 
-/// What a dead letter lacks, if a policy has given its queue a dead-letter exchange after it had entered.
+/// The fields that a dead letter lacks, if a policy has given its queue a dead-letter exchange after the message had
+/// entered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Gap {
     /// The exchange and the key in its [`Death`].
     Origin,
-    /// Also the key that it is routed with.
+    /// Both of those, and the key that the letter is routed with.
     OriginAndKey,
 }
 
 impl Trail {
-    /// Gives it an empty address, until [`Self::close_gap`] brings the real one.
+    /// Gives the trail an empty address, until [`Self::close_gap`] brings the real one.
     pub(crate) fn open_gap(&mut self, target: &DeadLettering) {
         self.address = Some(Address::new(ExchangeName::Default, ""));
         self.marks.gap = Some(if target.key.is_some() { Gap::Origin } else { Gap::OriginAndKey });
@@ -121,18 +123,19 @@ impl Trail {
 
     /// Whether the dead letter could circle for ever without a client's help, if it entered this queue.
     pub(crate) fn would_circle(&self, queue: &str, deaths_max: usize) -> bool {
-        // The first death is never forgotten, so it may be the only rejection among a full list.
+        // A full list keeps the first death. If that was a rejection, the list has room for only `deaths_max - 1`
+        // automatic deaths.
         self.automatic_deaths().count() >= deaths_max - 1 || self.automatic_deaths().any(|death| *death.queue == *queue)
     }
 
-    /// Its deaths since a client last rejected it.
+    /// The message's deaths since a client last rejected it.
     pub(crate) fn automatic_deaths(&self) -> impl Iterator<Item = &Death> {
         self.deaths.iter().take_while(|death| death.reason != DeathReason::Rejected)
     }
 }
 
 impl Delivery {
-    /// How a message of a named queue has reached it.
+    /// How a message has reached its named queue.
     pub fn provenance(&self) -> Provenance {
         let mut provenance = Provenance::default();
         if let Some(trail) = self.trail() {
@@ -169,7 +172,7 @@ impl Delivery {
         if level == self.level() { self } else { self.with_changed_trail(|trail| trail.marks.level = level) }
     }
 
-    /// A dead letter as it reaches a queue on this way.
+    /// A dead letter as it reaches a queue on this route.
     pub(crate) fn arriving(self, via: Via) -> Self {
         if via == Via::Other {
             return self;

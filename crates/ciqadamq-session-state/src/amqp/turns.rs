@@ -1,4 +1,5 @@
-//! Which connection gets a queue's next message, from version 4 on. The order of fields is part of the format.
+//! Chooses the connection that gets a queue's next message, from version 4 on. The order of fields is part of the
+//! format.
 //!
 //! The connections with the highest priority take turns. A turn has one message for each of a connection's consumers.
 
@@ -14,7 +15,7 @@ use crate::sessions::Share;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Turns {
-    /// Only the members that have reported one.
+    /// The ranks of the members that have reported one.
     pub(crate) ranks: BTreeMap<SessionId, ConsumerRank>,
     /// The messages that [`Share::last_served`] has had in its turn.
     pub(crate) served: u32,

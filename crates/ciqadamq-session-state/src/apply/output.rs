@@ -20,7 +20,7 @@ pub(crate) struct Output {
     pub(crate) unused: Vec<PayloadId>,
     pub(crate) mismatches: Vec<Process>,
     pub(crate) stream_notices: Vec<(Process, StreamNotice)>,
-    /// `None` while nobody subscribes to their events.
+    /// The losses of the current change. `None` while nobody subscribes to their events.
     pub(crate) losses: Option<Losses>,
     pub(crate) offline_notices: OfflineNotices,
     pub(crate) rules: Rules,

@@ -27,7 +27,7 @@ impl Apply<'_> {
     pub(super) fn upgrade_from(&mut self, superseded: Rules) {
         if self.data.rules.has_streams && !superseded.has_streams {
             self.prepare_restored_cursors();
-            // These filters may have become wide under an earlier version.
+            // A filter may have got enough subscribers for a stream under an earlier version.
             for filter in self.index.routes.filters().map(String::from).collect::<Vec<_>>() {
                 streams::open_stream_if_wide(self, &filter);
             }
@@ -46,7 +46,8 @@ impl Apply<'_> {
         }
     }
 
-    /// Gives the sessions that an earlier version has restored the cursors that version 3 would have given them.
+    /// Sets the cursors of the sessions that an unfinished restore has created under an earlier version, as version 3
+    /// would have.
     fn prepare_restored_cursors(&mut self) {
         let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
         for id in restored.copied().collect::<Vec<_>>() {

@@ -16,7 +16,7 @@ const PAGE_LEN: usize = 128;
 /// The encoding is that of a `BTreeMap`.
 #[derive(Clone)]
 pub(crate) struct PagedMap<K, V> {
-    /// Each is sorted, and none is empty.
+    /// Each page is sorted, and none is empty.
     pages: Vec<Arc<Vec<(K, V)>>>,
     /// The least key that each page after the first may hold.
     bounds: Vec<K>,
@@ -118,7 +118,7 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         if entries.len() < PAGE_LEN {
             return entries.insert(at, (key, value));
         }
-        // Most keys are new identifiers, which then leave full pages behind.
+        // Most keys are ascending identifiers. Starting a new page for them leaves the old one full.
         let split = if is_last_page && at == PAGE_LEN { PAGE_LEN } else { PAGE_LEN / 2 };
         let mut later = entries.split_off(split);
         match at.checked_sub(split) {

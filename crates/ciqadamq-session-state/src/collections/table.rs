@@ -101,7 +101,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 }
 
-/// The same for a set of small values. The encoding is that of a sequence.
+/// A set of small values, whose copies share their unchanged parts too. The encoding is that of a sequence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Set<T: Ord>(pub(crate) OrdSet<T>);
 

@@ -17,7 +17,7 @@ pub(crate) trait Counted: Clone {
 
     fn tally(&self) -> Self::Tally;
 
-    /// When its timer is due.
+    /// The time at which the value's timer is due.
     fn deadline(&self) -> Millis;
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Tracked<K: Ord, V: Counted> {
 /// A list of this many keys is searched without an index.
 const FEW_MAX: usize = 8;
 
-/// What each changed value was last counted as.
+/// The tally that each changed value had before its change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Changed<K, T> {
     tallies: Vec<(K, Option<T>)>,
@@ -99,7 +99,7 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Some(value)
     }
 
-    /// For a state whose counts are not built yet, or no longer needed.
+    /// Gives access that notes no change. Use it only for a state whose counts are not built yet, or no longer needed.
     pub(crate) fn uncounted(&mut self) -> &mut Table<K, V> {
         &mut self.table
     }

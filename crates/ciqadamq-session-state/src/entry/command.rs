@@ -33,7 +33,7 @@ pub struct Limits {
     pub queue_bytes: u64,
     /// Stored messages, Retained Messages included. 0 means no limit.
     pub store_messages: u64,
-    /// Their bytes. 0 means no limit.
+    /// The bytes of the stored messages. 0 means no limit.
     pub store_bytes: u64,
     /// Retained Messages of one user name. 0 means no limit.
     pub retained_per_user: u32,
@@ -169,7 +169,7 @@ pub enum Claim {
 pub struct Will {
     /// The Will Delay Interval.
     pub delay_secs: u32,
-    /// All that another node needs to publish it.
+    /// Everything that another node needs to publish the Will.
     pub content: Blob,
 }
 
@@ -195,7 +195,7 @@ pub struct Message {
     pub retain: Retain,
     /// The publisher's Client Identifier, for No Local.
     pub publisher: Box<str>,
-    /// How long it may wait in a queue. `u32::MAX` means no limit.
+    /// How long the message may wait in a queue. `u32::MAX` means no limit.
     pub expiry_secs: u32,
     /// Bytes that count against the limits.
     pub size: NonZeroU32,
@@ -208,7 +208,8 @@ pub struct Message {
 }
 
 impl Message {
-    /// Whether [`crate::Effects::wills`] has it from version 3 on, so that all subscribers see one order of a topic's states.
+    /// Whether [`crate::Effects::wills`] carries the message, from version 3 on. All subscribers then see the Retained
+    /// Messages of a topic in the same order.
     pub fn reaches_clean_sessions_through_log(&self) -> bool {
         matches!(self.retain, Retain::Set { .. } | Retain::Clear) && self.audience == Audience::All
     }
@@ -221,9 +222,9 @@ pub enum Retain {
     No,
     /// The flag is set, but another plugin keeps Retained Messages.
     FlagOnly,
-    /// Removes it.
+    /// Removes the Retained Message.
     Clear,
-    /// Replaces it.
+    /// Replaces the Retained Message.
     Set {
         /// How long it is kept. `u32::MAX` means no limit.
         expiry_secs: u32,
@@ -237,7 +238,8 @@ pub enum Retain {
 pub enum Audience {
     /// All matching persistent sessions and groups.
     All,
-    /// Only these among them. At QoS 0 the driver serves the connected ones directly and names the rest here.
+    /// Only these among the matching sessions and groups. At QoS 0 the driver serves the connected ones directly and
+    /// names the rest here.
     Only(BTreeSet<SessionId>, Vec<ShareId>),
     /// One session regardless of its subscriptions, with these Subscription Identifiers.
     Direct(SessionId, Vec<u32>),

@@ -14,7 +14,7 @@ pub struct Discard {
     pub count: u64,
 }
 
-/// What a [`Discard`] is about.
+/// The kind of queue or account that a [`Discard`] is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HolderKind {
@@ -34,41 +34,41 @@ pub enum HolderKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DiscardCause {
-    /// Its queue is full.
+    /// The message's queue is full.
     QueueFull,
     /// The store is full.
     StoreFull,
     /// The backend's queues have reached their share of the store.
     BackendFull,
-    /// Its sender has too much waiting in the backend's queues.
+    /// The sender has too much waiting in the backend's queues.
     InputQuota,
     /// A user's account or share of the store is full.
     AccountFull,
-    /// Its sender has too many delayed messages.
+    /// The sender has too many delayed messages.
     DelayedLimit,
     /// The queue has reached a limit of its declaration.
     LengthLimit,
-    /// It has come back more often than the queue's declaration allows.
+    /// The message has come back more often than the queue's declaration allows.
     DeliveryLimit,
-    /// It has expired.
+    /// The message has expired.
     Expired,
-    /// Its session, group or queue has ended.
+    /// The message's session, group or queue has ended.
     Ended,
-    /// Somebody has purged its queue.
+    /// Somebody has purged the message's queue.
     Purged,
     /// A consumer has rejected it.
     Rejected,
-    /// It is a dead letter that reaches no queue.
+    /// A dead letter reaches no queue.
     Unroutable,
-    /// It is a dead letter that would circle for ever.
+    /// A dead letter would circle for ever.
     Cycle,
-    /// It is an event about a message that was dropped.
+    /// An event is dropped, because its message was dropped.
     MessageDropped,
-    /// It is a dead letter that its queue's creator may not publish to the MQTT exchange.
+    /// The creator of a dead letter's queue may not publish it to the MQTT exchange.
     Forbidden,
-    /// Its queue is abandoned and has no room.
+    /// The queue is abandoned and has no room.
     Abandoned,
-    /// It is an event that has outlived its message, and the store needs the room.
+    /// An event has outlived its message, and the store needs the room.
     Outlived,
 }
 

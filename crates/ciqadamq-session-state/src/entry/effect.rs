@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use crate::{Blob, ConnectionId, Delivery, Handle, Message, Owner, PayloadId, Process};
 
-/// Every replica gets the same value. The driver handles the fields in order.
+/// The results of one entry. Every replica gets the same value. The driver handles the fields in order.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Effects {
@@ -41,7 +41,7 @@ pub enum Reply {
     Done,
     /// The connection has the session.
     Attached {
-        /// Goes into the connection's requests.
+        /// The handle for the connection's requests.
         handle: Handle,
         /// Session Present.
         is_present: bool,
@@ -145,7 +145,7 @@ pub enum EndReason {
     Expired,
     /// A new session has its Client Identifier.
     Replaced,
-    /// It made room under the session limit.
+    /// The session was ended to make room under the session limit.
     Evicted,
     /// Its login was revoked.
     Revoked,

@@ -34,7 +34,8 @@ pub enum Operation {
     Flow(Handle, Box<Flow>),
     /// [`Self::Attach`] with the role of the login. This and the following operations need version 4.
     Connect(Box<Attach>, Client),
-    /// [`crate::Request::Detach`] and [`Self::Yield`] with further facts. [`crate::Node`] proposes this.
+    /// [`crate::Request::Detach`] and [`Self::Yield`] with the time since the client's last packet. [`crate::Node`]
+    /// proposes this.
     Leave(Handle, Leave),
     /// Ends deliveries that the client has not taken, by window position. [`crate::Node`] proposes this.
     Decline(Handle, Vec<(u64, Decline)>),
@@ -66,13 +67,14 @@ pub enum Operation {
     Manage(Box<Management>),
 }
 
-/// What the state must know about a client, apart from [`Attach`].
+/// The facts about a client that [`Attach`] lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Client {
     /// Receive Maximum.
     pub receive_max: NonZeroU16,
-    /// It is trusted: its groups and queues hold the backend's input, and no limit for users applies to it.
+    /// Whether the login is trusted. Its groups and queues then hold the backend's input, and no limit for users
+    /// applies to it.
     pub is_superuser: bool,
 }
 
@@ -87,13 +89,13 @@ pub struct Leave {
     pub(crate) idle_millis: u32,
 }
 
-/// What becomes of a message that a client has not taken. It counts as no acknowledgement.
+/// The fate of a message that a client has not taken. It does not count as an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Decline {
-    /// It is discarded.
+    /// The message is discarded.
     Discard,
-    /// It returns to its group, if it has one, because the client may not read it.
+    /// The message returns to its group, if it has one, because the client may not read it.
     Return,
 }
 
@@ -155,7 +157,7 @@ impl Operation {
     }
 }
 
-/// A message with what the earlier commands cannot say about it.
+/// A message with the details that the commands of earlier versions cannot carry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Publication {
@@ -171,12 +173,12 @@ pub struct Publication {
     pub has_direct_recipients: bool,
 }
 
-/// The way of a [`Publication`] through the exchanges.
+/// The route of a [`Publication`] through the exchanges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FromAmqp {
     /// With a list of users, one word of its key is [`ciqadamq_core::USERID_LEVEL`].
     pub routing: Routing,
-    /// How long it may wait in a named queue.
+    /// How long the message may wait in a named queue.
     pub expiry_millis: Option<u64>,
     /// Its priority.
     pub priority: u8,
@@ -185,7 +187,7 @@ pub struct FromAmqp {
 /// One user in the list of a [`Publication`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedUser {
-    /// It takes the place of [`ciqadamq_core::USERID_LEVEL`]. A repeated one is ignored.
+    /// The userid takes the place of [`ciqadamq_core::USERID_LEVEL`]. A repeated one is ignored.
     pub userid: Box<str>,
     /// A clean session of this user gets the message from the driver, so the lack of a stored session causes no push event.
     pub is_reached_directly: bool,
@@ -193,7 +195,7 @@ pub struct ListedUser {
     pub members: Vec<(ShareId, SessionId)>,
 }
 
-/// A change to a queue or an exchange, with what the earlier commands cannot say about its author.
+/// A change to a queue or an exchange, with the details of its author that the commands of earlier versions cannot carry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Management {
@@ -205,7 +207,7 @@ pub struct Management {
     pub retired_creator: Option<Box<str>>,
 }
 
-/// What a [`Management`] changes.
+/// The command that a [`Management`] carries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopologyChange {
     /// A queue.
@@ -224,14 +226,14 @@ pub struct Author {
 }
 
 impl Publication {
-    /// The same as [`crate::Command::Publish`] with this message.
+    /// A publication that has the same effect as [`crate::Command::Publish`] with this message.
     pub fn new(message: Message) -> Self {
         Self { message, inbound: None, from_amqp: None, users: Vec::new(), has_direct_recipients: true }
     }
 }
 
 impl Management {
-    /// The same as the change's own operation.
+    /// A change without an author, which has the same effect as [`Operation::Queue`] or [`Operation::Exchange`].
     pub fn new(change: TopologyChange) -> Self {
         Self { change, author: None, retired_creator: None }
     }

@@ -8,7 +8,7 @@ use crate::{Limits, Usage};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Policy {
-    /// What a full store does with a new message.
+    /// The action of a full store when a new message arrives.
     pub overflow: Overflow,
     /// A filter gets a stream when it has this many persistent subscribers.
     pub stream_subscribers: u32,
@@ -22,11 +22,11 @@ pub struct Policy {
     pub fanout_prefixes: Vec<Box<str>>,
 }
 
-/// What a full store does with a new message.
+/// The action of a full store when a new message arrives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Overflow {
-    /// Refuses it, unless all its recipients are online.
+    /// Refuses the message, unless all its recipients are online.
     #[default]
     Refuse,
     /// Drops waiting messages to make room.
@@ -37,7 +37,7 @@ pub enum Overflow {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeliveryPolicy {
-    /// What keeps a group's messages with one member. With `None`, the members take turns.
+    /// The key that keeps a group's messages with one member. With `None`, the members take turns.
     pub affinity: Option<Affinity>,
     /// Delayed messages of one user who is not a superuser. 0 means no limit.
     pub delayed_per_user: u32,
@@ -58,7 +58,7 @@ pub struct AccountPolicy {
     /// One user's messages that wait in one of the backend's queues, or under version 5 in all of them. 0 means a quarter
     /// of [`Limits::store_messages`], and at least 10,000.
     pub input_messages: u64,
-    /// Their bytes. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
+    /// The bytes of those messages. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
     pub input_bytes: u64,
     /// The delivery limit of a quorum queue that has none from an argument or a policy.
     pub quorum_delivery_limit: Option<u64>,
@@ -95,11 +95,11 @@ impl Default for BackendPolicy {
     }
 }
 
-/// What the messages that a group gives to one member have in common.
+/// The key by which a group keeps messages with one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Affinity {
-    /// Their Topic Name.
+    /// The Topic Name of the messages.
     Topic,
     /// The Client Identifier of their publisher.
     Publisher,

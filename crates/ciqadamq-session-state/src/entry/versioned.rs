@@ -130,9 +130,9 @@ pub struct Applied {
 /// Whether applying an entry reports each [`crate::Notice::QueuedOffline`]. The state is the same either way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OfflineNotices {
-    /// It does.
+    /// The effects include these notices.
     Report,
-    /// It saves that work.
+    /// The effects leave these notices out, which saves work.
     Omit,
 }
 

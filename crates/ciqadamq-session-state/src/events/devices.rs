@@ -12,7 +12,7 @@ pub(super) struct Devices<'a> {
     pub(super) userid: &'a str,
     /// By the number of the session or the group.
     pub(super) all: BTreeMap<u64, Device<'a>>,
-    /// One of them gets it at QoS 1 or 2.
+    /// Whether one of the devices gets the message at QoS 1 or 2.
     pub(super) can_acknowledge: bool,
 }
 
@@ -23,7 +23,8 @@ pub(super) struct Device<'a> {
     pub(super) connected: Vec<SessionId>,
 }
 
-/// By user key. A connection that gets the message at QoS 0 is left out, because it acknowledges nothing.
+/// The devices that get a message, by user key. A connection that gets the message at QoS 0 is left out, because it
+/// acknowledges nothing.
 pub(super) fn devices_of<'a>(cx: &'a Apply<'_>, message: &Message, matches: &Matches) -> BTreeMap<u64, Devices<'a>> {
     let mut users = BTreeMap::<u64, Devices<'_>>::new();
     let mut add = |number: u64, id: SessionId, qos: QoS| {
@@ -64,7 +65,7 @@ pub(super) fn group_of_one_user<'a>(cx: &'a Apply<'_>, id: ShareId) -> Option<&'
     (has_only_users && group.users.values().all(|other| *other == Some(user))).then_some(group)
 }
 
-/// The matching subscriptions of the sessions that read one of these streams. It visits no other subscription.
+/// The matching subscriptions of the sessions that read one of these streams. The search visits no other subscription.
 fn subscriptions_of_readers(cx: &Apply<'_>, message: &Message, streams: &[Box<str>]) -> Vec<(SessionId, QoS)> {
     if streams.is_empty() {
         return Vec::new();

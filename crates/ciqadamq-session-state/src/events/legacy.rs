@@ -35,7 +35,7 @@ fn gets_copy(cx: &Apply<'_>, id: SessionId, message: &Message) -> bool {
     session.is_some_and(|session| !session.recipients(&message.topic, &message.publisher).is_empty())
 }
 
-/// Without `Rules::admits_events_with_messages`.
+/// Makes room for an event separately from its message, without `Rules::admits_events_with_messages`.
 pub(super) fn admit_event_by_itself(cx: &mut Apply<'_>, matches: &Matches) -> bool {
     let copies = matches.route.recipients.len() + matches.route.shares.len() + matches.queues.len();
     // The reference that the pending event holds is one of the copies.

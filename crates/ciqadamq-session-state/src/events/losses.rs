@@ -11,10 +11,10 @@ use crate::{
     sessions, store, streams,
 };
 
-/// Losses that wait beyond one for each session. They are those of sessions that have ended.
+/// The most waiting losses beyond one for each session. The surplus comes from sessions that have ended.
 const SURPLUS_MAX: usize = 100_000;
 
-/// What the current change has dropped at QoS 1 and 2.
+/// The messages that the current change has dropped at QoS 1 and 2.
 #[derive(Default)]
 pub(crate) struct Losses {
     /// By Client Identifier.

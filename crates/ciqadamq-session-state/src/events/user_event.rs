@@ -1,4 +1,4 @@
-//! Which users are online, and the events that tell a backend about them.
+//! The presence of users, and the events that tell a backend about them.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,9 +18,9 @@ const LAST_SEEN_SECS: u32 = 90 * 24 * 3600;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Presence {
-    /// Agrees with the latest event, so it stays `true` during the grace period.
+    /// Whether the user is online. This agrees with the latest event, so it stays `true` during the grace period.
     pub online: bool,
-    /// Connections.
+    /// The number of the user's connections.
     pub devices: u32,
     /// The time of the last packet of its devices. `None` while one is connected, and if none was seen in 90 days.
     pub last_seen: Option<Millis>,

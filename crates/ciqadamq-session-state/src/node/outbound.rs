@@ -52,7 +52,7 @@ impl Node {
         self.with_outbox(state, id, |outbox| outbox.declined(packet_id, qos, decline))?
     }
 
-    /// Flushes all connections or none, so that none starves.
+    /// Proposes the acknowledgements of all connections or of none, so that no connection starves.
     pub(super) fn flush_all(&mut self) {
         if self.proposer.has_room_for_acks() {
             let unflushed = self.unflushed.get_mut().unwrap_or_else(PoisonError::into_inner);

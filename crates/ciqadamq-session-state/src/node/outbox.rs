@@ -20,7 +20,8 @@ pub enum Outbound {
         delivery: Delivery,
         /// `None` at QoS 0.
         packet_id: Option<NonZeroU16>,
-        /// An earlier connection may have sent it. At QoS 2 it must then be sent even if it has expired.
+        /// Whether an earlier connection may have sent the message. At QoS 2 it must then be sent even if it has
+        /// expired.
         dup: bool,
     },
     /// PUBREL.
@@ -44,9 +45,9 @@ pub struct OutboxGuard<'a> {
 /// When the driver should poll the node for what an [`OutboxGuard`] has collected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// It can wait for other proposals.
+    /// The proposal can wait for other proposals.
     Soon,
-    /// Messages wait for its commit.
+    /// Messages wait for the proposal's commit.
     Now,
 }
 
@@ -59,7 +60,7 @@ struct Shared {
     unflushed: mpsc::Sender<ConnectionId>,
 }
 
-/// By window position.
+/// A connection's progress, in window positions.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The node has accepted the connection, and has not closed it.
@@ -71,17 +72,17 @@ pub(super) struct Progress {
     widening: Option<NonZeroU16>,
     /// Exchanges that need a PUBREL once their PUBREC is committed.
     releases: BTreeSet<u64>,
-    /// `Some` once the node has been told of it.
+    /// `Some` once the node has been told that there is something to propose.
     pub(super) unproposed: Option<Unproposed>,
 }
 
-/// What the node has yet to propose for a connection.
+/// The requests and acknowledgements of a connection that the node has yet to propose.
 #[derive(Debug, Default)]
 pub(super) struct Unproposed {
     pub(super) requests: Vec<Request>,
     pub(super) acks: BTreeMap<u64, Ack>,
     pub(super) declined: Vec<(u64, Decline)>,
-    /// About named queues.
+    /// The settlements and the credit for named queues.
     pub(super) flow: Option<Box<QueueFlow>>,
 }
 
@@ -115,10 +116,10 @@ impl Outbox {
         *self.progress() = Progress { is_open: true, releases, ..Progress::default() };
     }
 
-    /// The node proposes it with its next batch.
+    /// The collection that the node proposes with its next batch. The first call after a batch notifies the node.
     pub(super) fn unproposed<'a>(&self, progress: &'a mut Progress) -> &'a mut Unproposed {
         progress.unproposed.get_or_insert_with(|| {
-            // Without a node, nothing can be proposed.
+            // The send fails only if the node is gone, and nothing can be proposed then.
             self.0.unflushed.send(self.0.connection.1).ok();
             Unproposed::default()
         })
@@ -216,7 +217,7 @@ impl OutboxGuard<'_> {
             let is_sent = position < self.progress.unsent;
             let unproposed = self.unproposed(Urgency::Soon);
             // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
-            // The refusal is proposed first, so that entry then has no effect.
+            // The `Decline` is proposed first, so that entry then has no effect.
             if is_sent {
                 unproposed.acks.remove(&position);
             }

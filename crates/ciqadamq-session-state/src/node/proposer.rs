@@ -98,7 +98,7 @@ impl Proposer {
         self.push(Command::Session(handle, request), identities, Purpose::Internal);
     }
 
-    /// The same for an operation.
+    /// Proposes an operation whose result nobody waits for.
     pub(super) fn push_for(
         &mut self,
         (handle, identity): (Handle, SessionIdentity),
@@ -129,7 +129,7 @@ impl Proposer {
         self.rewind();
     }
 
-    /// Registers the process again if the new replica has never heard of it.
+    /// Makes the next poll register the process again, if the new replica does not know it.
     pub(super) fn check_registration(&mut self, state: &State) {
         self.has_joined &= state.data.member(self.process).is_some();
     }

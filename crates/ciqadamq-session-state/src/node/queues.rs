@@ -22,7 +22,8 @@ impl Node {
         self.operate(id, None, |handle| Operation::PublishKeyed(handle, Box::new(message)))
     }
 
-    /// The same through any exchange, with the identity of the message's [`crate::Audience::Direct`]. Needs version 4.
+    /// Like [`Self::publish_keyed`], but through any exchange, with the identity of the message's
+    /// [`crate::Audience::Direct`]. Needs version 4.
     pub fn publish_routed(
         &mut self,
         id: ConnectionId,
@@ -91,7 +92,7 @@ impl Node {
         Some((slot.position, slot.delivery.source().map(|source| source.share), slot.delivery.clone()))
     }
 
-    /// Ends assignments. Needs version 3.
+    /// Removes the messages at these window positions, or returns them to their queues. Needs version 3.
     pub fn settle(&mut self, id: ConnectionId, positions: &[u64], settlement: Settlement) {
         if settlement == Settlement::Remove {
             self.change_flow(id, |flow| flow.basic.removed.extend(positions));
@@ -102,7 +103,8 @@ impl Node {
         }
     }
 
-    /// Ends assignments, so that their queues dead-letter the messages or discard them. Needs version 3.
+    /// Gives up the messages at these window positions, so that their queues dead-letter or discard them. Needs version
+    /// 3.
     pub fn give_up(&mut self, state: &State, id: ConnectionId, positions: &[u64], reason: DeathReason) {
         if !state.data.rules.proposes_rejections {
             return self.settle(id, positions, Settlement::Remove);

@@ -1,4 +1,5 @@
-//! What a connection tells the log for the sake of events. Before version 4 these calls do nothing.
+//! The facts that a connection reports to the log, because events depend on them. Before version 4 these calls do
+//! nothing.
 
 use crate::events::EventTopic;
 use crate::{ConnectionId, LossReason, Node, Operation, State};

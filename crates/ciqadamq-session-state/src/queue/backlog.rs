@@ -9,7 +9,7 @@ use crate::{Delivery, Millis, Usage};
 
 /// The least time between two searches of one backlog for expired messages.
 pub(crate) const SWEEP_INTERVAL: Millis = 1000;
-/// The most, for a long backlog.
+/// The longest time between two checks of a backlog that is too long to search.
 const SWEEP_INTERVAL_MAX: Millis = 60_000;
 /// Bytes that each message adds to a queue's size, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: u64 = 320;
@@ -41,7 +41,7 @@ impl Backlog {
         self.0.bytes
     }
 
-    /// What counts against `x-max-length-bytes`.
+    /// The bytes that count against `x-max-length-bytes`.
     pub(crate) fn body_bytes(&self) -> u64 {
         self.0.bytes - self.items().sums().envelope_bytes
     }

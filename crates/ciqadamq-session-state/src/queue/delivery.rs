@@ -21,7 +21,7 @@ pub struct Delivery {
     pub qos: QoS,
     /// The RETAIN flag to send it with.
     pub retain: bool,
-    /// Its topic has a fan-out prefix, or it has a list of several users. Set from version 4 on.
+    /// Whether the topic has a fan-out prefix, or the message has a list of several users. Set from version 4 on.
     pub(crate) is_fanout: bool,
     pub(crate) extra: Option<Box<Extra>>,
 }
@@ -92,7 +92,7 @@ impl Delivery {
         }
     }
 
-    /// `None` if they are empty.
+    /// The marks of the trail. `None` if they are empty.
     fn marks(&self) -> Option<&Marks> {
         self.trail().map(|trail| &trail.marks).filter(|marks| **marks != Marks::default())
     }

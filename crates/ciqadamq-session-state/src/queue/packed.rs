@@ -23,18 +23,18 @@ use crate::{Delivery, PayloadId, Usage};
 /// The encoding is that of a `Vec`.
 #[derive(Clone, Default)]
 pub(crate) struct Packed {
-    /// Unpacked, because most decisions need only this one.
+    /// The first message. It is not packed, because most decisions need only this one.
     front: Option<Delivery>,
-    /// The others. A snapshot shares the chunks that have not changed since. None is empty.
+    /// The other messages. A snapshot shares the chunks that have not changed since it was taken. No chunk is empty.
     chunks: VecDeque<Arc<Chunk>>,
     by_class: [u32; 3],
-    /// No message comes later.
+    /// An upper limit for the order of the messages.
     newest: Order,
-    /// `None` while no message has had a part in them.
+    /// `None` until a message that contributes to the sums has been inserted.
     sums: Option<Box<Sums>>,
 }
 
-/// Sums over what only events and the messages of named queues have.
+/// Sums to which only events and the messages of named queues contribute.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sums {
     /// See [`Delivery::envelope_bytes`].

@@ -16,11 +16,11 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Path(pub(super) u64);
 
-/// Says how many subscriptions in the log match a topic. Only a change of subscriptions makes it wait.
+/// Says how many subscriptions in the log match a topic. A caller waits only while a subscription is being changed.
 #[derive(Debug, Clone, Default)]
 pub struct Estimator(Arc<Shared>);
 
-/// The subscriptions that match a topic. It may count a session twice, or one that No Local excludes.
+/// The subscriptions that match a topic. An estimate may count a session twice, or one that No Local excludes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Estimate {
@@ -28,7 +28,7 @@ pub struct Estimate {
     pub unshared: u32,
     /// The Shared Subscriptions.
     pub shared: u32,
-    /// Those of both kinds that make a QoS 1 message durable, whoever has published it.
+    /// The unshared and Shared Subscriptions that make a QoS 1 message durable, whoever has published it.
     pub durable: u32,
     /// The groups of the Shared Subscriptions.
     pub groups: u32,
@@ -45,7 +45,7 @@ struct Shared {
 pub(super) struct Trie {
     /// The paths that some filter continues.
     branches: HashMap<Path, Branch, RandomState>,
-    /// By the path of a whole filter. None is zero.
+    /// The estimates by the path of a whole filter. No estimate is zero.
     estimates: HashMap<Path, Estimate, RandomState>,
 }
 
@@ -127,14 +127,14 @@ impl Trie {
         }
     }
 
-    /// Visits paths among which are those of all filters that match a topic.
+    /// Visits the paths of all filters that match a topic, and possibly others.
     pub(super) fn search(&self, topic: &str, mut visit: impl FnMut(Path)) {
         if self.branches.is_empty() {
             return;
         }
         let mut forks = Vec::new();
         let mut next = Some((Path::ROOT, levels(topic)));
-        // MQTT-4.7.2-1
+        // A wildcard does not match a first level that starts with `$` (MQTT-4.7.2-1).
         let mut is_system_level = topic.starts_with('$');
         while let Some((path, mut rest)) = next.take().or_else(|| forks.pop()) {
             let allows_wildcards = !std::mem::take(&mut is_system_level);

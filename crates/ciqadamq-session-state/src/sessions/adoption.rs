@@ -7,7 +7,8 @@ use super::subscribe::add_subscription;
 use crate::apply::Apply;
 use crate::{Delivery, PayloadId, Session, SessionId, Subscription, streams};
 
-/// The session is offline and has no subscription yet. Its messages hold their references.
+/// Adds a session from a backup or an import. It must be offline and have no subscription yet. The caller has taken the
+/// references to its payloads.
 pub(crate) fn adopt(cx: &mut Apply<'_>, mut session: Session, subscriptions: &[Subscription]) {
     let id = session.id;
     session.derive_user_key();

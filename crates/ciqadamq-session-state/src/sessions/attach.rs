@@ -34,7 +34,8 @@ pub(crate) fn attach(
     }
     let resumed = take_over(cx, attach)?.and_then(|id| {
         if streams::lags(cx, id) && cx.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
-            // One cursor cannot skip a different number of messages in each lane.
+            // The session gets only the newest messages of each lane. One cursor cannot skip a different number of
+            // messages in each lane, so they move to its backlog.
             streams::unstream(cx, id, &store::room(cx, Quota::Stored));
         }
         // These losses belong to the time before this login.
@@ -136,7 +137,8 @@ fn make_room(cx: &mut Apply<'_>, attach: &Attach) -> Result<(), Refusal> {
     evict(cx, all, max.saturating_mul(cx.data.members.len()))
 }
 
-/// Leaves fewer than `max` of these sessions. Expired ones go first, then the longest offline empty ones.
+/// Ends sessions until fewer than `max` of these are left. Expired sessions go first, and then the empty ones that have
+/// been offline longest.
 fn evict(cx: &mut Apply<'_>, counted: Vec<SessionId>, max: usize) -> Result<(), Refusal> {
     let excess = (counted.len() + 1).saturating_sub(max);
     if excess == 0 {

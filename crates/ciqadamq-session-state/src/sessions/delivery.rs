@@ -34,7 +34,8 @@ pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, roo
         cx.out.wake(session);
     }
     let kind = session.kind();
-    // A worker's queue keeps the messages of the backend's groups, so it cannot make room for its own.
+    // A worker's queue must keep the messages of the backend's groups. If it is full, a new message for the worker
+    // itself is dropped instead.
     let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
     let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
     cx.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
@@ -129,7 +130,7 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
             (Some((payload, _)), Some(broadcast)) => {
                 cx.budget = cx.budget.saturating_sub(reading_work);
                 session.cursor = payload;
-                // Direct messages may wait behind it, even if the session gets no copy.
+                // Messages that bypass the log may wait behind this one, even if the session gets no copy of it.
                 cx.out.wake(session);
                 let mut ahead = 0;
                 for copy in session.copies_of(broadcast) {
@@ -143,7 +144,7 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
                 }
             }
             _ => {
-                // This spares later calls the search for its streams.
+                // The session has read everything. With its cursor at the end, later calls need not search its streams.
                 session.cursor = session.cursor.max(streams.newest);
                 break;
             }
@@ -164,7 +165,8 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
     }
 }
 
-/// The new copies drop nothing from other queues. Those that do not fit into the store are lost.
+/// Merges a session's unread stream messages into its backlog. The new copies drop nothing from other queues, so the
+/// copies that do not fit into the store are lost.
 pub(crate) fn take_unread(cx: &mut Apply<'_>, id: SessionId, unread: Vec<Delivery>, room: &Room) {
     let used = cx.index.charged(cx.data);
     let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
@@ -198,7 +200,7 @@ enum Next {
     Share(ShareId),
 }
 
-/// The first message of a group, if any member may take it. The oldest is the greatest.
+/// The first message of a group, if any member may take it. `Reverse` puts the oldest message on top of the heap.
 fn front_of(id: ShareId, group: &Share) -> Option<Reverse<(PayloadId, ShareId)>> {
     let first = group.backlog.items().front()?;
     first.affinity().is_none().then_some(Reverse((first.payload, id)))

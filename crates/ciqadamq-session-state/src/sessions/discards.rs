@@ -15,7 +15,7 @@ use crate::{
     amqp, events, store, streams,
 };
 
-/// Takes over the references of messages that have left a group or a queue, or that it has not taken.
+/// Discards messages that have left a group or a queue, or that it has not taken. Takes over their references.
 pub(crate) fn discard_shared(
     cx: &mut Apply<'_>,
     id: ShareId,
@@ -51,7 +51,7 @@ pub(crate) fn trace_session(cx: &mut Apply<'_>, id: SessionId, cause: DiscardCau
     }
 }
 
-/// Empties a group or a queue, and returns the number of messages that waited. No hook hears of them.
+/// Empties a group or a queue, and returns the number of messages that waited. No hook is fired for them.
 pub(crate) fn purge_share(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) -> usize {
     amqp::purge_held(cx, id, cause);
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return 0 };
@@ -68,7 +68,8 @@ pub(crate) fn purge_share(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) 
     count
 }
 
-/// An offline session also loses its unacknowledged QoS 1 messages. A QoS 2 exchange must be completed.
+/// Discards a session's waiting messages, and returns their number. An offline session also loses its unacknowledged
+/// QoS 1 messages. A QoS 2 exchange stays, because it must be completed.
 pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
     streams::unstream(cx, id, &Room::Unlimited);
     // A purged message causes no push event.
@@ -79,7 +80,7 @@ pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
         let sent = session.window.extract(|slot| slot.delivery.qos != QoS::ExactlyOnce);
         purged.extend(sent.into_iter().map(|slot| slot.delivery));
     }
-    // Direct messages may wait behind the purged ones.
+    // Messages that bypass the log may wait behind the purged ones.
     cx.out.wake(session);
     cx.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
     trace_session(cx, id, DiscardCause::Purged, purged.len() as u64);
@@ -135,7 +136,7 @@ fn drop_from_session(cx: &mut Apply<'_>, id: SessionId, lost: &BTreeSet<PayloadI
 }
 
 impl Share {
-    /// Its kind and its name for the operator.
+    /// The kind and the name that the operator sees.
     pub(crate) fn label(&self) -> (HolderKind, String) {
         match &self.key.share {
             Some(name) => (HolderKind::Group, format!("{name}/{}", self.key.filter)),
@@ -144,7 +145,8 @@ impl Share {
     }
 }
 
-/// Returns whether it has dropped a message that the client had not received.
+/// Takes one message from a session for a full store. Returns whether that dropped a message that the client had not
+/// received.
 pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId) -> bool {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return false };
     // Messages in the window are older than the waiting ones of their class.
@@ -156,7 +158,7 @@ pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId) -> bool {
         Some(_) => Class::AtMostOnce,
     };
     if let Some(dropped) = session.backlog.drop_one(class_max) {
-        // Direct messages may wait behind it.
+        // Messages that bypass the log may wait behind the dropped one.
         cx.out.wake(session);
         cx.out.unused.push(dropped.payload);
         cx.out.report_dropped(Some(&session.client_id), dropped, DropReason::QueueFull, Some(LossReason::StoreFull));
@@ -201,7 +203,7 @@ pub(crate) fn drop_events(cx: &mut Apply<'_>, id: ShareId, position: usize, coun
     discard_shared(cx, id, dropped, cause);
 }
 
-/// Without `Rules::has_one_admission`.
+/// Drops a session's oldest waiting message, without `Rules::has_one_admission`.
 pub(crate) fn drop_oldest(cx: &mut Apply<'_>, id: SessionId) {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     cx.out.discard(Some(&session.client_id), session.backlog.pop(), DropReason::QueueFull);

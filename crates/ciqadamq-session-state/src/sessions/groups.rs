@@ -41,7 +41,7 @@ pub(crate) fn assign(cx: &mut Apply<'_>, id: ShareId, chosen: SessionId, deliver
     let pinned = delivery.affinity().and_then(|key| pinned_member(cx, share, key, room));
     let member = pinned.unwrap_or(chosen);
     let Some(options) = share.members.get(&member).filter(|_| share.online.contains(&member)) else { return false };
-    // The group has no limit of its own, so the message waits there.
+    // A group that drops nothing keeps the message itself while the member's queue is full.
     let is_full = |session: &Session| room.is_full(session.backlog.load(), session.kind());
     if room.keeps_all(share.kind()) && cx.data.sessions.get(&member).is_some_and(is_full) {
         return false;
@@ -135,7 +135,7 @@ fn dispatch_by_affinity(cx: &mut Apply<'_>, id: ShareId) -> bool {
     true
 }
 
-/// The member that has not finished the messages that it took for a key. One with a full queue gives up its keys.
+/// The member that has not finished the messages that it took for a key. A member with a full queue gives up its keys.
 fn pinned_member(cx: &Apply<'_>, share: &Share, key: u32, room: &Room) -> Option<SessionId> {
     let &(member, last) = share.pins.get(&key)?;
     let session = cx.data.sessions.get(&member).filter(|_| share.online.contains(&member))?;

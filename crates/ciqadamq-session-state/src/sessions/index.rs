@@ -1,4 +1,4 @@
-//! What is derived from the sessions and groups: the indexes by name, the counts and the timers.
+//! The indexes by name, the counts and the timers that are derived from the sessions and groups.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -71,12 +71,12 @@ fn index_session(index: &mut Index, session: &Session) {
 }
 
 impl Index {
-    /// In the order in which they attached.
+    /// The connections of a process, in the order in which they attached.
     pub(crate) fn connections_of(&self, process: Process) -> impl Iterator<Item = (Epoch, SessionId)> {
         self.connections.range((process, Epoch(0))..=(process, Epoch(u64::MAX))).map(|((_, epoch), id)| (*epoch, *id))
     }
 
-    /// Oldest first.
+    /// The sessions of a user that has a userid, oldest first.
     pub(crate) fn sessions_of<'a>(&'a self, data: &'a Data, username: &str) -> impl Iterator<Item = &'a Session> {
         let candidates = with_key(&self.users, hash(username)).filter_map(|id| data.sessions.get(&id));
         candidates.filter(move |session| *session.owner.username == *username)

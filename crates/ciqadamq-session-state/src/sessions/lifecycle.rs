@@ -47,7 +47,7 @@ pub(crate) fn detach(cx: &mut Apply<'_>, id: SessionId, leave: Leave) {
     check_deadlines(cx, id);
 }
 
-/// Takes a session offline without its node, which may have sent the whole window.
+/// Takes a session offline without a report from its node, so the whole window counts as sent.
 pub(super) fn close(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason) {
     close_at(cx, id, reason, cx.now);
 }
@@ -106,7 +106,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
     }
     match reason {
         EndReason::Expired if has_unacknowledged(cx, id) => events::note_loss(cx, id, LossReason::SessionExpired),
-        // Its messages cause no push event.
+        // The messages of such a session cause no push event.
         EndReason::Revoked | EndReason::Deleted => drop(events::leave_watches(cx, id)),
         _ => {}
     }

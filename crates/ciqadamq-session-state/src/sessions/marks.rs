@@ -1,4 +1,5 @@
-//! What other owners record in a session: its QoS 2 exchanges, its place in the streams, and its reported losses.
+//! The facts that other owners record in a session: its QoS 2 exchanges, its place in the streams, and its reported
+//! losses.
 
 use std::num::NonZeroU16;
 

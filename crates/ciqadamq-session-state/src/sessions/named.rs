@@ -1,4 +1,4 @@
-//! What the owner of the named queues may do with the groups that they are built on.
+//! The functions with which `amqp` changes the groups that named queues are built on.
 
 use super::delivery::offer_shared;
 use super::service::service_clock;
@@ -17,7 +17,7 @@ pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: QueuePart) -> Sha
     id
 }
 
-/// Its backlog must be empty.
+/// The queue's backlog must be empty.
 pub(crate) fn remove_named(cx: &mut Apply<'_>, id: ShareId) -> Option<Share> {
     cx.data.shares.edit().remove(&id).inspect(|share| debug_assert!(share.backlog.items().is_empty()))
 }
@@ -56,7 +56,7 @@ pub(crate) fn restore_queued(cx: &mut Apply<'_>, id: ShareId, messages: Vec<Deli
     for mut delivery in messages {
         cx.index.payloads.hold(delivery.payload, delivery.size);
         if delivery.trail().is_some_and(|trail| trail.place.is_some()) {
-            // Its old place means nothing among the new identifiers.
+            // The dead letter's old place is an identifier of the backup, so it gets a new one behind the last message.
             let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
             let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
             delivery = delivery.with_changed_trail(|trail| trail.place = Some((anchor, offset + 1)));

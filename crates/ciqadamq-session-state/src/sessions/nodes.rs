@@ -112,7 +112,7 @@ fn lose(cx: &mut Apply<'_>, id: SessionId, since: Millis) {
     check_deadlines(cx, id);
 }
 
-/// Without `Rules::budgets_node_loss`.
+/// Takes all sessions of a process offline in one entry, without `Rules::budgets_node_loss`.
 fn lose_all_at_once(cx: &mut Apply<'_>, process: Process, since: Millis) {
     let mut ids: Vec<SessionId> = cx.index.connections_of(process).map(|(_, id)| id).collect();
     ids.sort_unstable();

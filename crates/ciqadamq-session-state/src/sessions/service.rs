@@ -1,4 +1,4 @@
-//! Whether a group or a named queue has a consumer, and for how long it has had none.
+//! Tracks whether a group or a named queue has a consumer, and for how long it has had none.
 
 use super::share::Share;
 use crate::apply::Apply;
@@ -6,15 +6,16 @@ use crate::state::Data;
 use crate::types::after;
 use crate::{Millis, ShareId, State};
 
-/// How well one of the backend's queues is read. A queue gives way to those of a higher class that take the same message.
+/// How well one of the backend's queues is read. If several queues take the same message, the better served ones have
+/// precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Service {
-    /// It has had no consumer for [`crate::BackendPolicy::abandoned_after_secs`].
+    /// The queue has had no consumer for [`crate::BackendPolicy::abandoned_after_secs`].
     Abandoned,
-    /// It has no consumer now.
+    /// The queue has no consumer now.
     Unserved,
-    /// It has a consumer.
+    /// The queue has a consumer.
     Served,
 }
 

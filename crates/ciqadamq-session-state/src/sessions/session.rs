@@ -51,7 +51,8 @@ pub struct Session {
     /// Its place in all its streams. Version 3 encodes this and the next field apart from the others.
     #[serde(skip)]
     pub(crate) cursor: PayloadId,
-    /// It went offline with more unread messages than an offline session may have, and keeps the online limit.
+    /// Whether the session went offline with more unread messages than an offline session may have. It then keeps the
+    /// online limit.
     #[serde(skip)]
     pub(crate) keeps_backlog: bool,
     /// Version 4 encodes it apart from the other fields.
@@ -77,7 +78,7 @@ pub(crate) struct StoredWill {
     pub(crate) delay_secs: u32,
 }
 
-/// What has been learnt about a session since its latest login.
+/// The facts that have become known about a session since its latest login.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
     pub(crate) role: Role,
@@ -89,7 +90,8 @@ pub(crate) struct Standing {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
-    /// The login is older than version 4, or restored. Its groups are protected, and its own queue is a device's.
+    /// The login is older than version 4, or restored. Its groups count as the backend's, and its own queue as a
+    /// device's.
     #[default]
     Unknown,
     User,
@@ -210,7 +212,8 @@ impl Session {
         self.link.as_ref().is_some_and(|link| self.window.has_room(link.window, link.window_bytes))
     }
 
-    /// Whether a group may give it another message. One that its client could not take yet should go to another member.
+    /// Whether a group may give it another message. A message that its client could not take yet should go to another
+    /// member.
     pub(crate) fn has_room_for_shared(&self) -> bool {
         let receive_max = self.link.as_ref().and_then(|link| link.receive_max);
         self.has_room() && receive_max.is_none_or(|max| self.window.shared() < max.get().into())
@@ -250,7 +253,8 @@ pub(crate) struct Link {
 
 impl Link {
     /// A shared QoS 2 message that may have been sent cannot go to another member (MQTT-4.8.2-5). A node therefore
-    /// commits `Bind` before it sends one, and all that was assigned to it after its death can return to the group.
+    /// commits `Bind` before it sends one, so the messages that were assigned to a node after its death can still
+    /// return to the group.
     pub(crate) fn must_bind(&self, slot: &Slot) -> bool {
         slot.delivery.source().is_some() && slot.delivery.qos == QoS::ExactlyOnce && slot.position >= self.bound
     }

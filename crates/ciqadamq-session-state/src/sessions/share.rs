@@ -30,7 +30,8 @@ pub(crate) struct Share {
     /// The connected members, or the sessions that have consumers.
     #[serde(skip)]
     pub(crate) online: BTreeSet<SessionId>,
-    /// The members that are known to be ordinary users, or such an owner of a queue, with [`Session::limited_user`].
+    /// The members, or the owner of an exclusive queue, that are known to be ordinary users. Each has its
+    /// [`Session::limited_user`].
     #[serde(skip)]
     pub(crate) users: BTreeMap<SessionId, Option<u64>>,
     /// By affinity key: the member that took the key's messages from the backlog, and the last one that it got.
@@ -112,7 +113,8 @@ impl Share {
         self.queue.as_ref()?.user
     }
 
-    /// The dead letters that it keeps, if it is one of the backend's queues. Those of a user count in its account.
+    /// The dead letters that this queue holds, if it is one of the backend's. The letters of a user's queue count in
+    /// the user's account.
     pub(crate) fn held_for_backend(&self) -> Option<&Backlog> {
         let held = &self.queue.as_ref()?.extension.held.letters;
         (!held.items().is_empty() && self.kind().is_backend).then_some(held)
@@ -161,7 +163,7 @@ impl Counted for Share {
 }
 
 impl Owned<Tracked<ShareId, Share>, BySessions> {
-    /// Only the owner of the named queues can change the result.
+    /// Gives `amqp` access to its part of a share. No other folder can `edit` the result.
     pub(crate) fn queue_part(&mut self, id: ShareId) -> Option<&mut QueuePart> {
         Some(&mut self.edit().get_mut(&id)?.queue)
     }

@@ -57,7 +57,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
         Ok(at) => session.subscriptions[at].options = *options,
         Err(at) => {
             if session.subscriptions.len() < 8 {
-                // Most sessions have few, and doubling would waste memory.
+                // Most sessions have few subscriptions, and doubling would waste memory.
                 session.subscriptions.reserve_exact(1);
             }
             session.subscriptions.insert(at, subscription.clone());
@@ -140,7 +140,7 @@ fn expire_long_group(cx: &mut Apply<'_>, id: ShareId) {
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
     let has_ended = share.ends_at <= cx.now;
     let mut removed = Vec::new();
-    // At least one, because the deadline itself has taken from the budget.
+    // Remove at least one message, because the timer itself may have spent the rest of the budget.
     while removed.len() <= cx.budget
         && share.backlog.items().front().is_some_and(|first| has_ended || first.expires_at <= cx.now)
     {

@@ -1,4 +1,4 @@
-//! Read-only queries about groups and named queues, for gauges and the operator's pages. None visits all sessions.
+//! Read-only queries about groups and named queues, for gauges and the operator's pages. No query visits all sessions.
 
 use ciqadamq_core::QueueDeclaration;
 
@@ -10,13 +10,13 @@ use crate::{Creator, Delivery, Millis, QueueHolder, Session, ShareId, State, Usa
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct SharedQueue<'a> {
-    /// Identifies it until it ends.
+    /// The identifier, which is valid until the group or queue ends.
     pub id: ShareId,
     /// Its kind and name.
     pub holder: QueueHolder<'a>,
     /// The messages that wait for a consumer.
     pub load: Usage,
-    /// The one that leaves next.
+    /// The message that leaves next.
     pub first: Option<&'a Delivery>,
     /// A queue's consumers, or a group's connected members.
     pub consumers: usize,
@@ -28,7 +28,7 @@ pub struct SharedQueue<'a> {
     pub length_ratio: f64,
 }
 
-/// What one user has waiting for the backend.
+/// The messages that one user has waiting for the backend.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct SenderLoad<'a> {
@@ -43,7 +43,7 @@ pub struct SenderLoad<'a> {
 }
 
 impl State {
-    /// The backend's groups and named queues, including the empty ones. It visits all groups and queues.
+    /// The backend's groups and named queues, including the empty ones. This visits all groups and queues.
     pub fn backend_queues(&self) -> impl Iterator<Item = SharedQueue<'_>> {
         let of_backend = self.data.shares.iter().filter(|(_, share)| share.kind().is_backend);
         of_backend.map(|(id, share)| describe(*id, share))
@@ -67,7 +67,7 @@ impl State {
         Some(QueueDeclaration::new(settings, queue.dead_lettering.clone()).with_options(queue.extension.options))
     }
 
-    /// Whose rights apply to the dead letters of a named queue.
+    /// The creator whose rights apply to the dead letters of a named queue.
     pub fn queue_creator(&self, id: ShareId) -> Option<&Creator> {
         Some(&self.data.queue(id)?.extension.creator)
     }
@@ -92,7 +92,7 @@ impl State {
         Some(self.data.shares.get(&id)?.backlog.items().iter())
     }
 
-    /// The users who have used at least this part of their quota. It visits the users who have messages waiting.
+    /// The users who have used at least this part of their quota. This visits the users who have messages waiting.
     pub fn senders_above(&self, ratio_min: f64) -> impl Iterator<Item = SenderLoad<'_>> {
         let quota = self.input_quota();
         let part = |used: u64, limit: u64| if limit == 0 { 0.0 } else { used as f64 / limit as f64 };

@@ -41,10 +41,11 @@ pub enum Violation {
 }
 
 impl State {
-    /// Checks the counters against a recount, and the store and its queues against limits that have never been higher.
+    /// Checks the counters against a recount, and the store and its queues against `limits`, which must never have been
+    /// higher.
     ///
-    /// The recount takes each payload's references from the queues, so it also finds a payload without an owner.
-    /// It visits the whole state.
+    /// The recount takes each payload's references from the queues, so it also finds a payload without an owner. It
+    /// visits the whole state.
     pub fn check_invariants(&self, limits: &Limits) -> Result<(), Violation> {
         self.check_counts()?;
         self.check_store(limits)?;
@@ -148,7 +149,7 @@ impl State {
         let mut usage = self.charged();
         // A restore holds one more reference to each payload until its end.
         let held = self.data.restore.as_ref().map_or(0, |restore| restore.payloads.len() as u64);
-        // So does an event that was admitted with its message.
+        // An event that was admitted with its message holds one more too.
         let events = if self.data.rules.admits_events_with_messages { self.count_events() } else { 0 };
         usage.bytes = usage.bytes.saturating_sub((held + events) * COPY_BYTES);
         if usage.share(limits) > WHOLE + WHOLE / 5 { Err(Violation::StoreOverLimit(usage)) } else { Ok(()) }

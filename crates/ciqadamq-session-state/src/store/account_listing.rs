@@ -8,19 +8,19 @@ use super::cost::{Cost, Object};
 use super::payloads::WHOLE;
 use crate::{Limits, ShareId, State, Usage};
 
-/// What one user holds.
+/// The memory, resources and messages that one user holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Account {
     /// The user.
     pub userid: Box<str>,
-    /// What counts against [`crate::AccountPolicy::account_bytes`].
+    /// The bytes that count against [`crate::AccountPolicy::account_bytes`].
     pub memory_bytes: u64,
     /// The named queues that it has created.
     pub queues: usize,
-    /// The same for exchanges.
+    /// The exchanges that it has created.
     pub exchanges: usize,
-    /// The same for bindings.
+    /// The bindings that it has created.
     pub bindings: usize,
     /// Its messages in the backend's queue in which it is nearest to its quota. Before version 6: in all of them.
     pub input: Usage,
@@ -44,7 +44,7 @@ impl State {
         }
     }
 
-    /// At most `limit` accounts, the one that is nearest to a limit first. It visits every user once.
+    /// At most `limit` accounts, the one that is nearest to a limit first. This visits every user once.
     pub fn largest_accounts(&self, limit: usize) -> Vec<Account> {
         let Some(limits) = self.data.limits.as_ref().filter(|_| limit > 0) else { return Vec::new() };
         let accounts = &self.index.accounts;
@@ -62,7 +62,7 @@ impl State {
         all
     }
 
-    /// Whether the account of a session's user has room for so many further bytes of subscriptions.
+    /// Whether the account of a session's user has room for this many further bytes of subscriptions.
     pub fn has_room_in_account(&self, session: &crate::Session, bytes: u64) -> bool {
         session.limited_user().is_none_or(|user| self.index.can_afford(&self.data, user, &Cost::of_bytes(bytes)))
     }
@@ -112,7 +112,7 @@ fn largest(all: impl Iterator<Item = (u64, u64)>, limit: usize) -> impl Iterator
     kept.into_iter().map(|Reverse((_, user))| user)
 }
 
-/// In the unit of [`Usage::share`]. 0 without a limit.
+/// The used part of a limit, in the unit of [`Usage::share`]. 0 without a limit.
 fn part(used: u64, limit: u64) -> u64 {
     used.saturating_mul(WHOLE).checked_div(limit).unwrap_or(0)
 }

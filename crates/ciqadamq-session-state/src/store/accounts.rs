@@ -31,7 +31,7 @@ pub(crate) enum Resource {
     Binding(Destination, Binding),
 }
 
-/// Who has created a [`Resource`]. An administrator's resources and the backend's bindings have no such record.
+/// The creator of a [`Resource`]. An administrator's resources and the backend's bindings have no such record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Creation {
     pub(crate) username: Box<str>,
@@ -55,10 +55,10 @@ pub struct RoutingHeaders {
 /// The sums for each user, by [`user_key`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Accounts {
-    /// Most users have only these, so they are kept in a small form.
+    /// The memory of each user's subscriptions. Most users have nothing else, so these sums are kept in a small form.
     pub(super) subscription_bytes: HashMap<u64, u64, RandomState>,
     pub(super) others: HashMap<u64, AccountSums, RandomState>,
-    /// Those of all users together.
+    /// The objects of all users together.
     objects: Objects,
     /// By user name: the retained and delayed messages, which a full store cannot drop.
     owned: BTreeMap<Box<str>, Usage>,

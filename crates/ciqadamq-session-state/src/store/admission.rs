@@ -10,7 +10,7 @@ use crate::{Blob, Limits, Overflow, PayloadId, QoS, Refusal, Usage};
 
 /// From this part of the store on, the backend's queues are held to their share.
 const CROWDED: u64 = WHOLE / 4 * 3;
-/// From this part on, that includes the small ones.
+/// From this part of the store on, even the backend's small queues may refuse messages.
 const NEARLY_FULL: u64 = WHOLE / 8 * 7;
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
@@ -30,12 +30,13 @@ pub(crate) enum Quota {
     Stored,
 }
 
-/// What something adds to the store.
+/// The messages and bytes that something would add to the store.
 pub(crate) struct Demand {
     pub(crate) usage: Usage,
     pub(crate) quota: Quota,
     pub(crate) qos: QoS,
-    /// It will not stay long, so it may use a second tenth of reserve that nothing else can fill.
+    /// Whether all recipients are online. The message will then not stay long, so it may use a second tenth of reserve
+    /// that nothing else can fill.
     pub(crate) is_for_online: bool,
 }
 
@@ -51,12 +52,12 @@ impl Demand {
         Self { usage, quota, qos: QoS::AtLeastOnce, is_for_online: false }
     }
 
-    /// So many more queues hold a stored message.
+    /// The demand of this many further copies of a stored message.
     pub(crate) fn of_copies(copies: usize, quota: Quota) -> Self {
         Self::new(Usage { messages: 0, bytes: copies as u64 * COPY_BYTES }, quota)
     }
 
-    /// How far it may take the store over its limits.
+    /// How far the demand may take the store over its limits, in tenths of them.
     pub(crate) fn reserve_tenths(&self) -> u64 {
         match self.quota {
             _ if self.is_for_online => 2,
@@ -75,7 +76,7 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
     let reserve = demand.reserve_tenths();
     drop_outlived_events(cx, demand);
     if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
-        // A new message that will wait takes the place of others before it takes a reserve.
+        // A new message that will wait for a long time drops older ones, and leaves the reserve free.
         let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
         evict_for(cx, demand, if is_lasting { 0 } else { reserve });
     }
@@ -107,7 +108,7 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
         return Room::Legacy(LegacyRoom::new(cx.limits, budget));
     }
     let keeps_backend_input = cx.data.rules.keeps_backend_input;
-    // Queues that give way when the store is full need no earlier limit.
+    // Under `DropOldest`, a full store drops from the backend's queues in version 4, so they need not refuse earlier.
     let may_close = keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
     let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
     let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
@@ -145,13 +146,14 @@ pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
     limit.saturating_add(limit / 10 * tenths)
 }
 
-/// Each is reached by its messages or by its bytes. An amount is 0 if the store has no such limit.
+/// The amounts at which the store's rules change. Each is reached by its messages or by its bytes. An amount is 0 if
+/// the store has no such limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Thresholds {
     /// A queue of this size is large.
     pub large_queue: Usage,
-    /// What the backend's queues may hold together in a crowded store.
+    /// The amount that the backend's queues may hold together in a crowded store.
     pub backend_share: Usage,
     /// From here on, large queues stop growing.
     pub crowded: Usage,

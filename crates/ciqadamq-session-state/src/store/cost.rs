@@ -1,6 +1,7 @@
-//! What each thing counts as in an account. The numbers decide refusals, so they are part of the format.
+//! The cost of each subscription, resource and dead letter in an account. The numbers decide refusals, so they are part
+//! of the format.
 //!
-//! They are the memory that the thing takes in the data and the indexes, if it shares no part with another.
+//! A cost is the memory that the item takes in the data and the indexes, if it shares no part with another.
 
 use std::ops::Index;
 
@@ -44,7 +45,7 @@ pub(crate) struct Cost {
     /// Never 0.
     pub(crate) bytes: u64,
     pub(crate) objects: Objects,
-    /// Those that wait to be routed. A full store cannot drop them.
+    /// The dead letters that wait to be routed. A full store cannot drop them.
     #[serde(skip)]
     pub(crate) dead_letters: Usage,
 }
@@ -133,7 +134,7 @@ impl Cost {
 }
 
 impl SubscriptionKey {
-    /// What a subscription counts as in its user's account.
+    /// The bytes that a subscription counts as in its user's account.
     pub fn memory_bytes(&self) -> u64 {
         let levels = self.filter.split('/').count() as u64;
         let group_bytes = self.share.as_deref().map_or(0, |name| GROUP_BYTES + 3 * name.len() as u64);
@@ -143,7 +144,7 @@ impl SubscriptionKey {
 }
 
 impl Delivery {
-    /// The memory of what a dead letter remembers. 0 for any other message.
+    /// The memory of a dead letter's trail. 0 for any other message.
     pub(crate) fn history_bytes(&self) -> u64 {
         let Some(trail) = self.trail().filter(|trail| !trail.deaths.is_empty()) else { return 0 };
         let deaths = trail.deaths.iter().map(|death| death.queue.len() + stored_len(&death.exchange) + death.key.len());

@@ -17,7 +17,7 @@ pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64
         if fits(cx, demand, reserve_tenths) {
             return;
         }
-        // What this change has dropped so far may be enough.
+        // The messages that this change has dropped so far may be enough.
         cx.settle();
         if fits(cx, demand, reserve_tenths) || !release_one_purged(cx) && !evict_one(cx) {
             return;
@@ -68,7 +68,8 @@ fn oldest_event(cx: &Apply<'_>) -> Option<WaitingEvent> {
 
 /// Drops the events about messages that full queues have dropped, if no device holds the message any more.
 ///
-/// It finds the events that were published with their messages. The others stay until [`oldest_event`] names them.
+/// The search finds the events that were published with their messages. The others stay until [`oldest_event`] names
+/// them.
 pub(crate) fn drop_events_of_dropped(cx: &mut Apply<'_>) {
     for payload in std::mem::take(&mut cx.out.dropped) {
         let references = cx.index.payloads.references(payload);

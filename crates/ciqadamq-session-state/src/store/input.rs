@@ -24,11 +24,11 @@ type Key = (ShareId, Order);
 pub(crate) struct Input {
     /// The user key of each message's sender, and the message's size.
     messages: PagedMap<Key, (u64, u32)>,
-    /// By user key. Each has a message.
+    /// The senders by user key. Each has at least one message.
     senders: Table<u64, SenderInput>,
     /// The queues from which some of `messages` may have left.
     changed: BTreeSet<ShareId>,
-    /// The sums of `messages` by user key and queue. None is empty.
+    /// The sums of `messages` by user key and queue. No sum is zero.
     #[serde(skip)]
     in_queues: PagedMap<(u64, ShareId), Usage>,
 }
@@ -71,7 +71,7 @@ impl Input {
         self.senders.get(&user).map(|sender| &*sender.userid)
     }
 
-    /// The events about one message count once.
+    /// Counts a message against its sender. The events about one message count once.
     fn insert(&mut self, key: Key, sender: &Payer, size: u32) {
         if self.messages.get(&key).is_some() {
             return;
@@ -156,9 +156,10 @@ fn add_load(loads: &mut PagedMap<(u64, ShareId), Usage>, key: (u64, ShareId), si
 #[derive(Clone)]
 pub(crate) struct Sender {
     pub(crate) payer: Payer,
-    /// Its messages in all queues together have reached the quota, and the current one may be refused for that.
+    /// Whether the user's messages in all queues together have reached the quota, and the current one may be refused
+    /// for that.
     pub(crate) is_over_quota: bool,
-    /// The quota applies only in the queues that are served at least so well.
+    /// The quota applies only in the queues that are served at least this well.
     pub(crate) service_min: Service,
 }
 
@@ -176,7 +177,7 @@ pub(crate) fn sender_of(cx: &Apply<'_>, message: &Message, quota: Quota) -> Opti
         // A QoS 0 message for offline recipients arrives as a plugin's does.
         Quota::Plugin if message.qos == QoS::AtMostOnce => Some(as_sender(cx, publisher()?)),
         Quota::Will => Some(as_sender(cx, cx.deferred_sender.clone()?)),
-        // It was acknowledged when it was stored, so it counts but is never refused.
+        // The message was acknowledged when it was stored, so it counts but is never refused.
         Quota::Delayed { .. } => Some(Sender { is_over_quota: false, ..as_sender(cx, cx.deferred_sender.clone()?) }),
         Quota::Plugin | Quota::Event | Quota::Stored => None,
     }

@@ -19,7 +19,7 @@ pub(crate) const COPY_BYTES: u64 = 48;
 pub struct Usage {
     /// Queued and Retained Messages.
     pub messages: u64,
-    /// Their bytes.
+    /// The bytes of those messages.
     pub bytes: u64,
 }
 
@@ -27,7 +27,8 @@ pub struct Usage {
 pub(crate) const WHOLE: u64 = 1 << 24;
 
 impl Usage {
-    /// Its part of the store, from 0 to 1, by messages or by bytes, whichever is larger. A reserve takes it above 1.
+    /// The part of the store that this is, from 0 to 1, by messages or by bytes, whichever is larger. A reserve takes
+    /// it above 1.
     pub fn ratio(self, limits: &Limits) -> f64 {
         self.share(limits) as f64 / WHOLE as f64
     }
@@ -42,7 +43,8 @@ impl Usage {
         self.bytes + self.messages * MESSAGE_OVERHEAD
     }
 
-    /// Its part of the store, by messages or by bytes, whichever is larger. A store without limits has no parts.
+    /// The part of the store that this is, in units of which the store has [`WHOLE`]. The larger of messages and bytes
+    /// counts. 0 for a store without limits.
     pub(crate) fn share(self, limits: &Limits) -> u64 {
         let part = |used: u64, limit: u64| match used.checked_mul(WHOLE) {
             _ if limit == 0 => 0,
@@ -81,7 +83,7 @@ const SMALL_TABLE: usize = 64;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Payloads {
-    /// By identifier divided by [`BLOCK_IDS`]. None is empty.
+    /// By identifier divided by [`BLOCK_IDS`]. No block is empty.
     blocks: HashMap<u64, Block, RandomState>,
     usage: Usage,
     /// The references to each content after its first.

@@ -19,7 +19,7 @@ pub(crate) fn release_purged(cx: &mut Apply<'_>) {
     }
 }
 
-/// Returns whether there was one.
+/// Frees one purged message. Returns whether there was one.
 pub(super) fn release_one_purged(cx: &mut Apply<'_>) -> bool {
     let Some(backlog) = cx.data.purged.edit().front_mut() else { return false };
     cx.out.unused.extend(backlog.pop().map(|delivery| delivery.payload));

@@ -15,7 +15,7 @@ const SORTED_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueSummary<'a> {
-    /// Whose it is.
+    /// The session, group, named queue or stream.
     pub holder: QueueHolder<'a>,
     /// Its messages. Those of a session include its window.
     pub load: Usage,
@@ -42,8 +42,8 @@ pub enum QueueHolder<'a> {
 }
 
 impl State {
-    /// What the backend's queues hold. A message counts once for each queue. Push events and receipts count from
-    /// version 6 on, and only once they have outlived their messages.
+    /// The messages that the backend's queues hold. A message counts once for each queue. Push events and receipts
+    /// count from version 6 on, and only once they have outlived their messages.
     pub fn backend_load(&self) -> Usage {
         let ranking = &self.index.counts.ranking;
         let events = self.data.rules.drops_outlived_events.then(|| ranking.outlived_events(self.usage()));
@@ -75,7 +75,8 @@ impl State {
         self.index.payloads.usage()
     }
 
-    /// The same as the quotas count it. From version 3 on, each further queue that holds a message adds some bytes.
+    /// [`Self::usage`] as the limits count it. From version 3 on, each further queue that holds a message adds some
+    /// bytes.
     pub fn charged(&self) -> Usage {
         self.index.charged(&self.data)
     }
@@ -107,7 +108,7 @@ impl State {
         std::iter::from_fn(next_group).flatten()
     }
 
-    /// At most `limit` of them, the one that has waited longest first.
+    /// At most `limit` queues with waiting messages, the one that has waited longest first.
     pub fn oldest_queues(&self, limit: usize) -> impl Iterator<Item = QueueSummary<'_>> {
         let ranking = &self.index.counts.ranking;
         let mut oldest: Vec<_> =

@@ -26,16 +26,16 @@ pub(crate) enum QueueId {
     Lane(Box<(Box<str>, usize)>),
 }
 
-/// What one queue holds.
+/// The facts about one queue that decide its places in the [`Ranking`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Holding {
     /// The messages that the store may drop.
     load: Usage,
-    /// Their age. Payloads and logins are numbered by one counter.
+    /// The age of those messages. One counter numbers payloads and logins, so a lower number is older.
     age: PayloadId,
     /// A connection's window. Only the end of the connection frees it.
     sent: Usage,
-    /// The age of all that the session holds.
+    /// The age of the session's oldest message, including those in its window.
     sent_age: PayloadId,
     /// See [`super::room::QueueKind::lengths`].
     lengths: u32,
@@ -62,21 +62,22 @@ pub(crate) struct Ranking {
     keeps_rejecting_queues: bool,
     /// All queues that hold messages, by [`size_class`]. Only listings read it.
     pub(super) by_size: BTreeSet<(u64, QueueId)>,
-    /// Those of devices and streams by age, and their sum.
+    /// The queues of devices and streams by age, and their sum.
     pub(super) by_age: BTreeSet<(PayloadId, QueueId)>,
     device_load: Usage,
-    /// Those among them that are over a limit, by their share of the store.
+    /// The queues in `by_age` that are over a limit, by their share of the store.
     backlogs: BTreeSet<(u64, QueueId)>,
     /// The backend's queues by their share, by age, and their sum. Other queues that drop nothing are listed by age too.
     backend: BTreeSet<(u64, QueueId)>,
     pub(super) backend_by_age: BTreeSet<(PayloadId, QueueId)>,
     pub(super) backend_load: Usage,
-    /// Those among them that hold push events or receipts, from version 5 on. The events are not part of their loads.
+    /// The backend's queues that hold push events or receipts, from version 5 on. The events are not part of their
+    /// loads.
     pub(super) event_queues: BTreeSet<ShareId>,
     pub(super) event_load: Usage,
     /// By user key.
     user_loads: HashMap<u64, Usage, RandomState>,
-    /// The same for the memory of the dead letters in the users' queues.
+    /// The memory of the dead letters in each user's queues.
     history_bytes: HashMap<u64, u64, RandomState>,
     /// The users with more than a fair share, by their share.
     greedy_users: BTreeSet<(u64, u64)>,
@@ -165,12 +166,12 @@ impl Ranking {
         Self { limits, keeps_backend_input, keeps_rejecting_queues, ..Self::default() }
     }
 
-    /// What a user's sessions, groups and queues hold. A message counts once for each of them.
+    /// The messages that a user's sessions, groups and queues hold. A message counts once for each of them.
     pub(crate) fn user_load(&self, user: u64) -> Usage {
         self.user_loads.get(&user).copied().unwrap_or_default()
     }
 
-    /// In no order.
+    /// The load of each user, in no order.
     pub(crate) fn user_loads(&self) -> impl Iterator<Item = (u64, Usage)> {
         self.user_loads.iter().map(|(user, load)| (*user, *load))
     }
@@ -224,14 +225,14 @@ impl Ranking {
         }
     }
 
-    /// The queue that gives way before all others, because it or its user holds too much.
+    /// The queue that a full store drops from before all others, because it or its user holds too much.
     pub(crate) fn too_large(&self) -> Option<QueueId> {
         let backlog = self.backlogs.last();
         let backend = || self.backend.last().filter(|_| !self.keeps_backend_input && self.is_backend_over_half());
         if let Some((_, id)) = backlog.or_else(backend) {
             return Some(id.clone());
         }
-        // A user may hold only queues that drop nothing.
+        // A user's queues may all be ones that drop nothing. The next user is then chosen.
         self.greedy_users.iter().rev().find_map(|(_, user)| {
             let mut queues = self.by_user.range((*user, PayloadId(0), QueueId::Session(SessionId(0)))..);
             queues.next().filter(|(holder, ..)| holder == user).map(|(_, _, id)| id.clone())
@@ -249,7 +250,8 @@ impl Ranking {
 
     /// Whether the backend's queues together hold more than half of the store.
     ///
-    /// Their sum counts a message once for each queue. It is therefore believed only if one queue or the rest confirms it.
+    /// Their sum counts a message once for each queue. The sum is therefore trusted only if one queue alone is over
+    /// half, or if the devices hold less than half.
     pub(crate) fn is_backend_over_half(&self) -> bool {
         let Some(limits) = &self.limits else { return false };
         let largest = self.backend.last().map_or(0, |(share, _)| *share);

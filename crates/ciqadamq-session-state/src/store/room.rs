@@ -1,4 +1,4 @@
-//! When a queue is full, and what it then drops.
+//! Decides when a queue is full, and which message it then drops.
 
 use super::legacy::LegacyRoom;
 use super::payloads::WHOLE;
@@ -6,7 +6,7 @@ use crate::queue::Backlog;
 use crate::sessions::Share;
 use crate::{Delivery, Limits, QoS, Usage};
 
-/// The part of the store that one queue, one window or one user may have without being greedy.
+/// The part of the store that one queue, one window or one user may have before it counts as too large.
 pub(crate) const FAIR_SHARE: u64 = WHOLE / 16;
 
 /// The limits of all queues, while one message enters them.
@@ -25,32 +25,33 @@ pub(crate) enum Room {
     },
 }
 
-/// Those of the backend's queues that take no more messages.
+/// Which of the backend's queues take no more messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Closed {
     None,
-    /// Those with a fair share of the store.
+    /// The queues with a fair share of the store.
     Large,
-    /// Those in which a message would wait.
+    /// The queues in which a message would wait.
     Waiting,
 }
 
-/// What is left of three quarters of the store.
+/// The free part of three quarters of the store.
 ///
-/// A backlog grows only while it is smaller than this. The largest ones therefore stop first, and leave room for others.
+/// A backlog grows only while it is smaller than this. The largest ones therefore stop first, and leave room for
+/// others.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget(pub(crate) Usage);
 
-/// What the limits of a queue depend on.
+/// The properties that the limits of a queue depend on.
 #[derive(Clone, Copy)]
 pub(crate) struct QueueKind {
     /// Its length limit, in units of [`Limits::queue_messages`]. `None` if it has only limits of its own.
     pub(crate) lengths: Option<u32>,
-    /// It may grow beyond that length, up to [`Limits::queue_bytes`].
+    /// Whether a client reads the queue. It may then grow beyond that length, up to [`Limits::queue_bytes`].
     pub(crate) is_online: bool,
-    /// It holds the backend's input, which does not share the budget.
+    /// Whether the queue holds the backend's input, which does not share the budget.
     pub(crate) is_backend: bool,
-    /// It has `reject-publish`.
+    /// Whether the queue has `reject-publish`.
     pub(crate) is_rejecting: bool,
 }
 
@@ -167,7 +168,7 @@ impl Room {
         }
         backlog.drop_while(|load| {
             let has_grown = load.messages > before.messages || load.bytes > before.bytes;
-            // As in `push`, the last message may take it over the limit.
+            // As in `push`, the last message may take the queue over the limit.
             let average = load.bytes.checked_div(load.messages).unwrap_or(0);
             let without_one = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - average };
             has_grown && self.is_full(without_one, kind)

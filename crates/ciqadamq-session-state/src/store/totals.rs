@@ -15,7 +15,7 @@ use crate::{NodeId, SessionId, ShareId, Usage};
 pub struct Totals {
     /// Persistent sessions.
     pub persistent: u64,
-    /// Messages in the private queues and windows of those.
+    /// Messages in the private queues and windows of persistent sessions.
     pub persistent_messages: u64,
     /// Messages in the private queues of all sessions.
     pub queued: u64,
@@ -23,9 +23,9 @@ pub struct Totals {
     pub in_flight: u64,
     /// Offline sessions.
     pub offline: u64,
-    /// Their subscriptions.
+    /// The subscriptions of offline sessions.
     pub offline_subscriptions: u64,
-    /// The Shared Subscriptions among those.
+    /// The Shared Subscriptions of offline sessions.
     pub offline_shared: u64,
 }
 
@@ -76,7 +76,7 @@ impl Counts {
         counts
     }
 
-    /// What a user's sessions, groups and queues hold. A message counts once for each of them.
+    /// The messages that a user's sessions, groups and queues hold. A message counts once for each of them.
     pub(crate) fn user_load(&self, user: u64) -> Usage {
         self.ranking.user_load(user)
     }

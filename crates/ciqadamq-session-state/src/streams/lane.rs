@@ -10,7 +10,7 @@ use crate::{Delivery, Millis, PayloadId, QoS, Usage};
 /// A message in a stream. Each reader works out its own copies from the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Broadcast {
-    /// At its publisher's QoS.
+    /// The message at its publisher's QoS.
     pub(crate) delivery: Delivery,
     pub(crate) topic: Box<str>,
     /// The Client Identifier, for No Local.
@@ -20,9 +20,9 @@ pub struct Broadcast {
 /// A session's place in its streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reader {
-    /// It has read all messages up to this one.
+    /// The session has read all messages up to this one.
     pub(crate) cursor: PayloadId,
-    /// It has the limits of an online queue.
+    /// Whether the session has the limits of an online queue.
     pub(crate) is_protected: bool,
 }
 

@@ -163,7 +163,7 @@ pub(crate) fn skip_unread(cx: &mut Apply<'_>, id: SessionId) -> u64 {
     let skipped: usize = streams.unread_lanes(session).iter().map(|lane| lane.after(session.cursor).len()).sum();
     match sessions::set_cursor(cx, id, streams.newest) {
         Some(before) if skipped > 0 => move_reader(cx, id, before),
-        // Its place in the lanes is the same.
+        // The session has passed no message, so its place in the lanes is the same.
         Some(before) => relist_reader(cx, id, before),
         None => {}
     }
@@ -237,7 +237,7 @@ fn serve(cx: &mut Apply<'_>, id: SessionId) {
     let work = cx.data.sessions.get(&id).map_or(1, |session| reading_work(cx.data.rules, session));
     match cx.data.sessions.get(&id).filter(|session| session.cursor < cx.data.streams.newest) {
         Some(session) if session.has_room() => sessions::refill(cx, id),
-        // Its node may widen the window.
+        // The session's node may widen the window.
         Some(session) => cx.out.wake(session),
         None => {}
     }

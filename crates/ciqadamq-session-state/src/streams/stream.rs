@@ -15,7 +15,7 @@ use crate::{
     Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, Options, PayloadId, QoS, Session, SessionId, State,
 };
 
-/// What has happened to many messages or sessions at once, for hooks, metrics and the log.
+/// A report of something that has happened to many messages or sessions at once, for hooks, metrics and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StreamNotice {
@@ -54,7 +54,8 @@ pub(crate) struct Stream {
 pub(crate) struct StreamLoss {
     /// The newest of them.
     pub(crate) payload: PayloadId,
-    /// The last identifier at the latest loss. A session with a later login has been told.
+    /// The highest identifier at the latest loss. A session that has logged in since was checked for the loss at its
+    /// login.
     pub(crate) last_id: u64,
     pub(crate) reason: LossReason,
     /// The last entry of [`Readers::by_cursor`] that has been checked.
@@ -76,7 +77,8 @@ pub(crate) struct Round {
 pub(crate) struct Readers {
     pub(crate) online: BTreeSet<SessionId>,
     pub(crate) offline: BTreeSet<SessionId>,
-    /// The offline ones again, so that those who have lost a message are found without visiting the others.
+    /// The offline readers by their cursors, so that the ones that have lost a message are found without visiting the
+    /// others.
     pub(crate) by_cursor: BTreeSet<(PayloadId, SessionId)>,
 }
 
@@ -176,7 +178,8 @@ impl State {
         interleave(session.backlog.items().iter(), unread)
     }
 
-    /// Their number, at a cost that does not depend on it. A message counts once for each stream that holds it.
+    /// The number of [`Self::waiting`] messages, at a cost that does not depend on it. A message counts once for each
+    /// stream that holds it.
     pub fn queued(&self, session: &Session) -> usize {
         let len_max = session.stream_limit(self.data.queue_messages);
         let lanes = self.data.streams.unread_lanes(session);

@@ -94,7 +94,7 @@ pub enum SavedExtra {
 
 /// The most messages or cursors in one [`SavedExtra`].
 const EXTRA_LEN_MAX: usize = 1000;
-/// The same for bindings, and for messages with a trail, which are larger.
+/// The most bindings or messages with a trail in one [`SavedExtra`]. They are larger.
 const LARGE_EXTRA_LEN_MAX: usize = 50;
 
 /// An offline session. The fields are those of [`Session`].
@@ -108,7 +108,7 @@ pub struct SavedSession {
     pub(crate) created_at: Millis,
     pub(crate) since: Millis,
     pub(crate) subscriptions: Vec<Subscription>,
-    /// With the Packet Identifier, and whether the client has sent PUBREC.
+    /// Each message comes with its Packet Identifier, and whether the client has sent PUBREC.
     pub(crate) in_flight: Vec<(NonZeroU16, bool, Delivery)>,
     pub(crate) queue: Vec<Delivery>,
     pub(crate) inbound: BTreeMap<NonZeroU16, u32>,
@@ -159,7 +159,7 @@ impl State {
         items
     }
 
-    /// All that would remain if all nodes failed now, without the [`Saved::Content`] that it refers to.
+    /// Everything that would remain if all nodes failed now, without the [`Saved::Content`] that it refers to.
     pub fn into_backup(mut self, now: Millis) -> (SavedItems, Vec<SavedExtra>) {
         self.fail_all_nodes(now);
         let data = &self.data;
@@ -191,7 +191,7 @@ impl State {
         extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
         let mut letters = data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters);
         if data.rules.holds_letters_during_restore {
-            // The queues' messages may expire during the restore, and must then follow these.
+            // The queues' messages may expire during the restore, and must then follow these dead letters.
             extras.extend(&mut letters);
         }
         extras.extend(self.data.shares.values().flat_map(save_queue));
@@ -323,7 +323,8 @@ fn is_system(topic: &str) -> bool {
     topic.starts_with("$SYS/")
 }
 
-/// It precedes the queues' messages, which may expire during the restore and must then find their way.
+/// The exchanges, declarations and bindings. They precede the queues' messages, which may expire during the restore and
+/// must then find their route.
 fn save_topology(data: &Data) -> Vec<SavedExtra> {
     // Options need version 5, which knows the creator of every queue that it has declared.
     let needs_full_declaration = |queue: &NamedQueue| queue.extension.creator != Creator::Unknown;

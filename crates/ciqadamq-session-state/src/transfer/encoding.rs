@@ -118,7 +118,7 @@ impl PreparedEntry {
         const SLACK_BYTES: usize = 64;
         let bytes = entry.encode_into(group, Vec::with_capacity(len + SLACK_BYTES * (entry.changes.len() + 1)))?;
         let prepared = match entry.version {
-            // Its encoding leaves the identities out.
+            // The encoding of version 1 leaves the identities out.
             FORMAT_VERSION => Self::decode(group, &bytes)?,
             _ => Self { entry, checksum: crc32fast::hash(&bytes) },
         };
@@ -169,7 +169,7 @@ impl State {
         Self::decode_input(group, ReadFlavor::new(&mut bytes, &mut None))
     }
 
-    /// The same from a stream. An [`EncodingError`] has the kind `InvalidData`.
+    /// Like [`Self::decode`], from a stream. An [`EncodingError`] has the kind `InvalidData`.
     pub fn read(group: RaftGroupId, mut source: impl Read) -> io::Result<Self> {
         let mut failure = None;
         let decoded = Self::decode_input(group, ReadFlavor::new(&mut source, &mut failure));

@@ -22,7 +22,8 @@ pub enum Import {
         /// When it expires.
         expires_at: Millis,
     },
-    /// A live session beats a leaving one, then the newest wins. A session that a client has used since always stays.
+    /// A stored session. Of several copies, a live one beats one that was leaving its node, and then the newest wins. A
+    /// session that a client has used since always stays.
     Session(ImportedSession),
     /// The last CONNECT of this imported session had Clean Start, so it takes no queue from an older session.
     CleanStart(Box<str>),
@@ -31,7 +32,7 @@ pub enum Import {
     /// Sets or clears a Retained Message. The newest wins. It is ignored after [`Import::Open`], because the state
     /// does not record which topics were cleared.
     Retained {
-        /// It is not delivered.
+        /// The message, which is not delivered to subscribers.
         message: Message,
         /// When it was published. Its retention counts from then.
         created_at: Millis,
@@ -109,7 +110,7 @@ pub struct ImportedSession {
     pub owner: Owner,
     /// See [`crate::Attach::details`].
     pub details: Blob,
-    /// It was being handed to another node.
+    /// Whether the session was being handed to another node.
     pub is_leaving: bool,
     /// When it was created.
     pub created_at: Millis,
@@ -134,7 +135,7 @@ pub struct ImportedSession {
 pub struct ImportedDelivery {
     /// The number of an imported message. Ignored at [`Stage::Received`].
     pub number: u64,
-    /// At most [`crate::PACKET_IDS`]. It is kept if the client may have seen it.
+    /// The Packet Identifier, at most [`crate::PACKET_IDS`]. It is kept if the client may have seen it.
     pub packet_id: NonZeroU16,
     /// The progress of the delivery.
     pub stage: Stage,
@@ -149,11 +150,11 @@ pub struct ImportedDelivery {
 /// The progress of a stored delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// It was not sent.
+    /// The message was not sent.
     Queued,
     /// A crash may have lost the record that it was sent.
     PerhapsSent,
-    /// It was sent.
+    /// The message was sent.
     Sent,
     /// The client has sent PUBREC.
     Received,
@@ -167,7 +168,7 @@ pub enum ImportPhase {
     Sessions,
     /// Only its outboxes remain.
     Outboxes,
-    /// It has finished.
+    /// The node has finished.
     Done,
 }
 
@@ -183,14 +184,15 @@ impl State {
 pub(crate) struct Migration {
     pub(crate) phases: BTreeMap<NodeId, ImportPhase>,
     pub(crate) is_open: bool,
-    /// These hold the payloads for all deliveries in `copies`.
+    /// The imported messages by node and number. They hold the payloads for all deliveries in `copies`.
     pub(crate) messages: BTreeMap<(NodeId, u64), Delivery>,
-    /// Checksums of their content, to recognise a message that two nodes stored.
+    /// Checksums of the messages' content, to recognise a message that two nodes stored.
     pub(crate) digests: BTreeMap<PayloadId, u64>,
-    /// The best copy so far, and the attach epoch that it was given.
+    /// By Client Identifier: the rank of the best copy so far, and the attach epoch that it was given.
     pub(crate) sessions: BTreeMap<Box<str>, (Rank, Epoch)>,
     pub(crate) copies: BTreeMap<(Box<str>, NodeId), SessionCopy>,
-    /// The time, whether it was cleared, and the node. The greatest wins.
+    /// By topic: the time of the best Retained Message so far, whether it cleared the topic, and its node. The greatest
+    /// wins.
     pub(crate) retained: BTreeMap<Box<str>, (Millis, bool, NodeId)>,
     /// By the receiving node.
     pub(crate) receipts: BTreeSet<(NodeId, Receipt)>,

@@ -5,7 +5,8 @@ use std::io::{self, Read, Write};
 /// The bytes that are read at once.
 const PIECE_BYTES: u64 = 64 << 10;
 
-/// Keeps the error of a failed write, which postcard's own writer discards. A full disk must be told from a broken one.
+/// Keeps the error of a failed write, which postcard's own writer discards. The caller must be able to tell a full disk
+/// from a broken one.
 pub(super) struct WriteFlavor<'a, W> {
     pub(super) output: W,
     pub(super) failure: &'a mut Option<io::Error>,

@@ -109,7 +109,7 @@ impl SessionCopy {
         Self { owner: owner.clone(), created_at, keys, ..Self::default() }
     }
 
-    /// A session keeps its creation time when it moves. Its user id is missing until the login on the new node ends.
+    /// A session keeps its creation time when it moves. Its userid is missing until the login on the new node ends.
     fn is_same_session(&self, holder: &Session) -> bool {
         let is_same_person = match (&self.owner.userid, &holder.owner.userid) {
             (Some(old), Some(new)) => old == new,

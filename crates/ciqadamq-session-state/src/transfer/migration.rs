@@ -56,7 +56,7 @@ pub(crate) fn import(cx: &mut Apply<'_>, step: &Import) -> Outcome {
 fn finish_import(cx: &mut Apply<'_>) {
     merge_queues(cx);
     let Migration { phases, messages, .. } = cx.data.migration.edit();
-    // A member that has just been added may still need its messages.
+    // The messages of a node that has just been added, and has not finished its import, are still needed.
     messages.retain(|(node, _), delivery| {
         let is_done = phases.get(node) == Some(&ImportPhase::Done);
         cx.out.unused.extend(is_done.then_some(delivery.payload));
@@ -103,7 +103,7 @@ fn import_session(cx: &mut Apply<'_>, stored: &ImportedSession) -> Outcome {
         }
         if item.stage != Stage::Received {
             let message = cx.data.migration.messages.get(&(node, item.number)).ok_or(Refusal::OutOfOrder)?;
-            // A client with a new session has forgotten the Packet Identifier, and would take QoS 2 twice.
+            // A client with a new session has forgotten the Packet Identifier, and would deliver a QoS 2 message twice.
             if item.stage != Stage::Sent || item.qos != QoS::ExactlyOnce {
                 queue.push(message.with(item.qos, item.retain, &item.subscription_ids));
             }

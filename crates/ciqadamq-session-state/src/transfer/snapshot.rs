@@ -56,7 +56,7 @@ impl Serialize for Body<'_> {
     }
 }
 
-/// Reads the header too.
+/// Decodes a snapshot, including its header.
 pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Result<Data, EncodingError> {
     let mut reader = Decoder(postcard::Deserializer::from_flavor(input));
     if reader.next::<Tag>() != Ok(SNAPSHOT) {
@@ -101,7 +101,7 @@ fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     Ok(())
 }
 
-/// It begins with a flag that is always set.
+/// This part begins with a flag that is always set.
 fn version_3(data: &Data) -> impl Serialize {
     let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
     let sessions = EachSession(data, |session| -> SessionFields {

@@ -12,7 +12,7 @@ impl Positions {
         set
     }
 
-    /// All from `first` to `last`, both included.
+    /// All positions from `first` to `last`, both included.
     pub(super) fn between(first: usize, last: usize) -> Self {
         let mut blocks = vec![u64::MAX; last / BITS + 1];
         blocks[..first / BITS].fill(0);

@@ -1,4 +1,5 @@
-//! Which value counts if an argument, a policy and an operator policy set the same thing. The rules are RabbitMQ's.
+//! Decides which value applies if an argument, a policy and an operator policy set the same thing. The rules are
+//! RabbitMQ's.
 
 use ciqadamq_core::{DeadLettering, ExchangeName, PolicyDefinition, PolicyValue, QueueDeclaration};
 
@@ -12,7 +13,8 @@ pub(crate) fn merge(definition: &mut PolicyDefinition, added: &PolicyDefinition)
     }
 }
 
-/// Of two limits the lower one counts. Otherwise the argument does, apart from the overflow of a quorum queue.
+/// Applies a policy to a declaration. Of two limits the lower one counts. For other settings the queue's argument
+/// counts, apart from the overflow of a quorum queue.
 pub(super) fn apply(definition: &PolicyDefinition, mut queue: QueueDeclaration) -> QueueDeclaration {
     let QueueDeclaration { settings, options, dead_lettering, .. } = &mut queue;
     for (key, own) in [

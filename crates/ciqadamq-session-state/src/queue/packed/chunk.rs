@@ -1,7 +1,7 @@
 //! A few deliveries as bytes. This form is never stored.
 //!
-//! Each is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ from
-//! those of the previous one. Subscription Identifiers and a userid follow.
+//! Each delivery is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ
+//! from those of the previous one. Subscription Identifiers and a userid follow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,16 +31,16 @@ pub(super) struct Chunk {
     /// The bytes before this belong to removed messages.
     start: u32,
     len: u8,
-    /// Includes the removed messages, like the next three fields.
+    /// The number of messages that were ever pushed. Like the next three fields, it includes the removed ones.
     pushed: u8,
     /// One bit for each class.
     classes: u8,
     pub(super) has_had_event: bool,
-    /// No message comes later.
+    /// An upper limit for the order of the messages.
     pub(super) newest: Order,
     before_first: Base,
     last: Base,
-    /// Those that hold more than Subscription Identifiers and a userid, in order.
+    /// The extras that hold more than Subscription Identifiers and a userid, in order.
     extras: Sparse<VecDeque<Extra>>,
 }
 
@@ -166,7 +166,7 @@ fn read(bytes: &mut &[u8], base: &mut Base, next_extra: impl FnOnce() -> Option<
     })
 }
 
-/// Seven bits in each byte, the lowest first.
+/// Appends a variable-length number: seven bits in each byte, the lowest first.
 fn put(bytes: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         bytes.push(value as u8 | 0x80);
