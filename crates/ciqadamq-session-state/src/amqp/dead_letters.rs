@@ -81,7 +81,7 @@ pub(super) fn trail_after_death(
 ) -> Option<Trail> {
     let share = cx.data.shares.get(&id)?;
     let target = share.queue.as_ref()?.dead_lettering.as_ref()?;
-    let mut trail: Cow<'_, Trail> = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
+    let mut trail = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
     if trail.address.is_none() && cx.data.rules.refers_dead_letters {
         trail.to_mut().open_gap(target);
     }
@@ -134,7 +134,7 @@ pub(crate) fn drop_unreadable_letters(cx: &mut Apply<'_>, lost: &BTreeSet<Payloa
 pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>) -> Attempt {
     let sender = letter.giver.payer.clone().map(|payer| store::as_sender(cx, payer));
     let previous = std::mem::replace(&mut cx.sender, sender);
-    let mut work: usize = 1;
+    let mut work = 1;
     let still_waits = try_route(cx, letter, permit, &mut work);
     // The next admission must see that the letter's own reference is gone.
     cx.settle();
@@ -144,7 +144,7 @@ pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: 
 
 /// Returns [`Attempt::still_waits`].
 fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &mut usize) -> bool {
-    let mut trail: Trail = letter.delivery.trail().cloned().unwrap_or_default();
+    let mut trail = letter.delivery.trail().cloned().unwrap_or_default();
     let Some((address, death)) = trail.address.as_ref().zip(trail.deaths.first().cloned()) else {
         cx.out.unused.push(letter.delivery.payload);
         return false;

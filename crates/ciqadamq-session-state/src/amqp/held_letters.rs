@@ -59,7 +59,7 @@ pub(super) fn retry_held(cx: &mut Apply<'_>, id: ShareId) {
     let held = cx.data.queue(id).map(|queue| &queue.extension.held);
     let Some(held) = held.filter(|held| held.deadline() <= cx.now) else { return };
     let mut untried = held.letters.items().len();
-    let mut misses: usize = 0;
+    let mut misses = 0;
     while untried > 0
         && misses < MISSES_MAX
         && cx.budget > 0

@@ -250,7 +250,7 @@ fn review_exchange(cx: &mut Apply<'_>, from: &str) -> Destination {
 /// Reviews the first queue from this name on, and returns where to continue.
 fn review_queue(cx: &mut Apply<'_>, from: &str) -> Option<Box<str>> {
     let mut queues = cx.index.queues.range::<str, _>((Included(from), Unbounded));
-    let id: ShareId = *queues.next()?.1;
+    let id = *queues.next()?.1;
     let next = queues.next().map(|(name, _)| name.clone());
     if govern_queue(cx, id, cx.data.queue(id)?.declaration()) {
         return next;

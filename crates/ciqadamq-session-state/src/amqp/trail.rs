@@ -184,7 +184,7 @@ impl Delivery {
     }
 
     pub(crate) fn with_changed_trail(self, change: impl FnOnce(&mut Trail)) -> Self {
-        let mut trail: Trail = self.trail().cloned().unwrap_or_default();
+        let mut trail = self.trail().cloned().unwrap_or_default();
         change(&mut trail);
         self.with_trail(trail)
     }
