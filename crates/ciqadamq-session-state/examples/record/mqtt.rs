@@ -19,7 +19,7 @@ pub const TOPICS: [&str; 8] = ["u/a", "u/a", "u/b", "u/c", "f/1", "f/2", "in", "
 const FILTERS: [&str; 7] = ["u/a", "u/b", "u/+", "f/#", "f/#", "f/#", "in"];
 const BACKEND_FILTERS: [&str; 8] =
     ["in", "in", "#", "$events/#", "$events/#", "$events/offline/+", "$events/dropped/+", "$events/delivered/+"];
-/// It is neither a valid Topic Name nor a valid Topic Filter.
+/// This topic is neither a valid Topic Name nor a valid Topic Filter.
 const INVALID_TOPIC: &str = "u/#/a";
 const QOS: [QoS; 5] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
@@ -73,7 +73,7 @@ impl History {
         message
     }
 
-    /// A message from a publisher that waits for the result. Only those come with a stub.
+    /// A message from a publisher that waits for the result. Only such messages come with a stub.
     pub fn live_message(&mut self, publisher: &str) -> Message {
         let mut message = self.message(publisher);
         if self.state.wants_stubs() && message.size.get() >= 400 {

@@ -7,7 +7,7 @@ use rand::Rng as _;
 use crate::amqp::{DEAD_LETTER_EXCHANGES, ROUTING_KEYS};
 use crate::history::History;
 
-/// The last one is invalid.
+/// The last pattern is invalid.
 const PATTERNS: [&str; 7] = ["", "", "^p", "^[pq]$", "s|t|e", "^(k|amq)", "("];
 const SCOPES: [PolicyScope; 5] = [
     PolicyScope::Exchanges,

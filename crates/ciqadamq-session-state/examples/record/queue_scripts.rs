@@ -40,7 +40,7 @@ pub fn cascade_of_dead_letters(log: &mut History) {
         let work_per_letter = (QUEUES + EMPTY_EXCHANGES + 2) as u64;
         assert_eq!(log.status("observer").ready, OVERFLOW_WORK_MAX.div_ceil(work_per_letter));
     } else {
-        // The observer takes every letter, so only the limit of copies can be this cause.
+        // The observer takes every letter, so only the limit of copies can cause this discard.
         assert!(log.discarded(DiscardCause::Cycle) > 0 && log.state.has_work());
         log.wait(0);
     }

@@ -74,7 +74,7 @@ pub fn long_event_searches(log: &mut History) {
     assert_eq!(log.discarded(DiscardCause::MessageDropped), u64::from(BUDGET));
 }
 
-/// Groups that are longer than the budget expire, are purged, and end. A user's quota follows their fronts.
+/// Groups that are longer than the budget expire, are purged, and end. Their messages then leave the sender's quota.
 pub fn long_groups(log: &mut History) {
     log.add_offline(&[BACKEND], "in", Some("g"));
     log.log_in(&["user"], 10);
@@ -145,7 +145,7 @@ pub fn wrapping_packet_ids(log: &mut History) {
     log.log_in(&["device"], 10);
 }
 
-/// The store's limits meet the sources of messages that random logs seldom bring to them.
+/// Tests the store's limits with the sources of messages that seldom reach them in a random log.
 pub fn full_store(log: &mut History) {
     let retained = |topic: &str, user: &str| {
         let retain = Retain::Set { expiry_secs: u32::MAX, owner: Some(owner(user)) };

@@ -91,7 +91,7 @@ impl History {
         self.import_step(1, Import::Open);
     }
 
-    /// A store that is too small refuses some items.
+    /// The number of the next item. A store that is too small refuses some items, so the caller cannot count them.
     fn restored_items(&self) -> u64 {
         self.state.restore_progress().map_or(0, |progress| progress.items)
     }

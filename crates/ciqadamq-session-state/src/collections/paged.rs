@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_behaves_as_a_tree_and_leaves_its_copies_alone() {
+    fn a_paged_map_behaves_as_a_btree_map_and_leaves_its_copies_unchanged() {
         let mut random = SmallRng::seed_from_u64(0);
         let mut paged = PagedMap::default();
         let mut tree = BTreeMap::new();

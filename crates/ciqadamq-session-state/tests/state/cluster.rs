@@ -42,7 +42,7 @@ impl Store {
         }
     }
 
-    /// The content of a delivery, or a description of the event about it. The userid of a listed user takes its place there.
+    /// The content of a delivery, or a description of the event about it. A listed user's userid replaces the placeholder.
     pub fn text(&self, delivery: &Delivery) -> String {
         let content = &self.payloads[&delivery.payload];
         let content = &match delivery.userid() {
@@ -102,7 +102,9 @@ pub struct Cluster {
     pub leader: usize,
     pub now: Millis,
     pub limits: Limits,
-    /// The index from which version 3 is in force, the one for version 4, and the policy. The latest version follows at twice that.
+    /// The index from which version 3 is in force, the one for version 4, and the policy.
+    ///
+    /// Version 5 starts at twice the index of version 4, and the latest version 50 entries later.
     pub upgrade: Option<(u64, u64, Policy)>,
     pub log: Vec<(Entry, Effects)>,
     /// Applies every entry at its commit, and never restarts.

@@ -50,7 +50,7 @@ struct World {
     rig: Rig,
     /// The private messages that each fair user must still get.
     expected: BTreeMap<&'static str, Vec<String>>,
-    /// The same for the backend's group.
+    /// The messages that the backend's group must still get.
     input: Vec<String>,
     /// The messages in the retry loop.
     jobs: u64,

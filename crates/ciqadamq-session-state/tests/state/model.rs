@@ -45,7 +45,7 @@ fn run_seeds(limits: Limits, overflow: Overflow) -> u64 {
 #[derive(Default)]
 struct Client {
     subscriptions: BTreeMap<&'static str, Options>,
-    /// With the time at which each expires.
+    /// The expected copies, each with the time at which it expires.
     queue: Vec<(Seen, Millis)>,
 }
 
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// Precedes a crash, which may lose the QoS 0 messages in a window.
+    /// Call this before a crash, which may lose the QoS 0 messages in a window.
     fn receive_all(&mut self) {
         for client in CLIENTS {
             if self.rig.connections.contains_key(client) {

@@ -30,7 +30,7 @@ struct Month {
     rng: SmallRng,
     rig: Rig,
     phones: Vec<Phone>,
-    /// What users have sent, and the backend has not got yet.
+    /// The messages that users have sent, and that the backend has not received yet.
     input: Vec<String>,
     /// The devices that the backend has been told about since their last visit.
     reported: BTreeSet<String>,
@@ -38,7 +38,7 @@ struct Month {
 }
 
 #[test]
-fn a_month_in_a_small_store_costs_only_devices_that_stay_away() {
+fn in_a_small_store_only_devices_that_are_offline_for_days_lose_messages() {
     let mut month = Month::new();
     for hour in 0..HOURS {
         // The backend restarts daily, and that takes it three hours.

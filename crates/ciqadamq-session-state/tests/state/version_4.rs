@@ -56,7 +56,7 @@ impl Rig {
         self.disconnect(name);
     }
 
-    /// What that session gets when it returns.
+    /// The messages that an offline session gets when its client returns.
     pub fn fetch(&mut self, name: &str) -> Vec<String> {
         self.connect(device(name, name), 100);
         let texts = self.texts(name);

@@ -46,7 +46,7 @@ impl Rig {
         self.disconnect(name);
     }
 
-    /// What that worker gets when it returns.
+    /// The messages that an offline worker gets when it returns.
     pub fn resume_worker(&mut self, name: &str) -> Vec<String> {
         self.connect(worker(name), 100);
         self.texts(name)

@@ -19,7 +19,7 @@ fn any_delivery(random: &mut SmallRng) -> Delivery {
 }
 
 #[test]
-fn it_behaves_as_a_plain_queue_and_leaves_its_copies_alone() {
+fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
     for seed in 0..10 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut packed = Packed::new();

@@ -1,4 +1,4 @@
-//! The model: MQTT's promises, checked against what the clients saw. It uses nothing from the crate under test.
+//! The model: MQTT's guarantees, checked against what the clients saw. It uses nothing from the crate under test.
 
 use super::Coverage;
 use super::workload::{CLIENTS, FIRST_WORKER};
@@ -76,7 +76,7 @@ impl Checker {
         self.subscribed[client.min(GROUP)] |= !self.is_clean[client];
     }
 
-    /// From then on no SUBSCRIBE replays Retained Messages, which this model would take for repeats.
+    /// Once this is true, no SUBSCRIBE replays Retained Messages, which this model would take for repeats.
     pub fn have_devices_subscribed(&self) -> bool {
         !self.subscribed[..GROUP].contains(&false)
     }

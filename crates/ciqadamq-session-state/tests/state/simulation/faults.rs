@@ -16,7 +16,7 @@ enum Health {
     Up,
     Crashed,
     Paused,
-    /// It serves its clients but cannot reach the log.
+    /// The node serves its clients but cannot reach the log.
     Partitioned,
 }
 

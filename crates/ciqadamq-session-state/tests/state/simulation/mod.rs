@@ -26,12 +26,12 @@ const STEP_MILLIS: i64 = 50;
 type Coverage = BTreeMap<&'static str, usize>;
 
 #[test]
-fn three_nodes_keep_every_promise() {
+fn three_nodes_keep_the_guarantees_of_mqtt() {
     run_seeds(3);
 }
 
 #[test]
-fn five_nodes_keep_every_promise() {
+fn five_nodes_keep_the_guarantees_of_mqtt() {
     run_seeds(5);
 }
 

@@ -1,4 +1,4 @@
-//! The formats.
+//! The formats of version 1: entries, records and snapshots.
 
 use super::import::{content, outbox, session};
 use super::*;

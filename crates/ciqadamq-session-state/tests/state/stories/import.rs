@@ -117,7 +117,7 @@ fn a_packet_identifier_is_not_reused_while_it_is_in_flight() {
 }
 
 #[test]
-fn a_live_session_beats_a_leaving_one_and_then_the_newest_wins() {
+fn an_import_prefers_a_live_session_to_a_leaving_one_and_then_the_newest() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let mut cluster = Cluster::new(3);
         for node in order {

@@ -7,7 +7,7 @@ fn delay(text: &str, secs: u32) -> Operation {
 }
 
 #[test]
-fn they_are_ordered_counted_backed_up_and_published_once() {
+fn delayed_messages_are_ordered_counted_backed_up_and_published_once() {
     let mut rig = Rig::new(Policy::default(), Limits { store_messages: 3, ..LIMITS });
     rig.subscriber(persistent("phone"), &["t"]);
     for (text, secs) in [("third", 9), ("first", 5), ("second", 5)] {

@@ -1,4 +1,4 @@
-//! The ways into the store that version 3 did not limit. Each story breaks an invariant there.
+//! The ways into the store that version 3 did not limit. Each test breaks an invariant under that version.
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn copies_of_retained_messages_keep_the_limits() {
 }
 
 #[test]
-fn the_retained_messages_of_one_user_stop_as_a_backlog_does() {
+fn the_retained_messages_of_one_user_stop_growing_as_a_backlog_does() {
     let mut rig = rig(Overflow::DropOldest, Limits { store_messages: 100, ..ROOMY });
     let stored = (0..100).take_while(|number| rig.publish(retained(&format!("own/{number}"), "x")).is_ok()).count();
     assert_eq!(stored, 38);

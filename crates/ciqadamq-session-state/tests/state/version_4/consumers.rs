@@ -8,7 +8,7 @@ use super::topology::roomy;
 use crate::rig::Rig;
 use crate::values::*;
 
-/// A connection with so many consumers of `q`, and this credit.
+/// A connection with this many consumers of `q`, and this credit.
 fn consume(rig: &mut Rig, name: &str, consumers: u32, limit: u64, priority: Option<i64>) -> ConnectionId {
     rig.connect(clean(name), 1);
     let id = rig.connections[name];
@@ -24,7 +24,7 @@ fn consume(rig: &mut Rig, name: &str, consumers: u32, limit: u64, priority: Opti
     id
 }
 
-/// Sends so many messages, and counts those of each connection.
+/// Sends this many messages, and counts those of each connection.
 fn deal<const N: usize>(rig: &mut Rig, messages: usize, ids: [ConnectionId; N]) -> [usize; N] {
     (0..messages).for_each(|_| assert_eq!(rig.send("", "q", "m"), Ok(1)));
     ids.map(|id| std::iter::from_fn(|| rig.node.poll_assigned(&rig.store.state, id)).count())

@@ -15,7 +15,7 @@ fn publish_first(rig: &mut Rig) -> Result<Reply, Refusal> {
 }
 
 #[test]
-fn a_user_has_a_quota_that_ends_with_it_and_survives_a_restore() {
+fn a_users_delayed_messages_have_a_quota_survive_a_restore_and_end_with_the_user() {
     let mut rig = rig(Overflow::DropOldest, ROOMY);
     rig.configure(|policy| policy.delayed_per_user = 2);
     rig.connect(device("phone", "ann"), 1);

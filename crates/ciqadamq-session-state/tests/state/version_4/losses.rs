@@ -1,4 +1,4 @@
-//! `$events/dropped`
+//! The events under `$events/dropped`, which report lost messages.
 
 use super::*;
 

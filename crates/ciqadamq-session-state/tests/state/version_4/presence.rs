@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_times_of_a_user_rise_strictly_within_one_millisecond() {
+fn the_times_of_a_users_presence_events_rise_strictly_within_one_millisecond() {
     let mut rig = rig(Overflow::Refuse, ROOMY);
     rig.subscriber(worker("backend"), &["$events/presence/ann"]);
     let mut times = Vec::new();

@@ -44,7 +44,7 @@ fn the_end_of_the_last_connection_pushes_what_nobody_has_acknowledged() {
 }
 
 #[test]
-fn the_wait_pushes_once_across_a_takeover_and_a_crash() {
+fn an_unacknowledged_message_causes_one_push_event_across_a_takeover_and_a_crash() {
     let mut rig = watched(256, |policy| policy.push_wait_secs = 10);
     rig.disconnect("desktop");
     send(&mut rig, "A");
@@ -61,7 +61,7 @@ fn the_wait_pushes_once_across_a_takeover_and_a_crash() {
 }
 
 #[test]
-fn a_connection_that_does_not_get_the_message_or_cannot_acknowledge_it_prevents_nothing() {
+fn a_connection_that_does_not_get_the_message_or_cannot_acknowledge_it_prevents_no_push_event() {
     let mut rig = watched(256, |_| {});
     rig.disconnect("phone");
     rig.request("desktop", Request::Subscribe(subscription("ann", Q0))).unwrap();

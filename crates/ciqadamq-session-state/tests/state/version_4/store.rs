@@ -14,7 +14,7 @@ fn abandoned(limits: Limits) -> Rig {
 }
 
 #[test]
-fn abandoned_devices_give_way_to_an_offline_backend() {
+fn a_full_store_drops_from_abandoned_devices_for_an_offline_backend() {
     let mut rig = abandoned(Limits { queue_messages: 100, ..ROOMY });
     rig.subscriber(worker("backend"), &["$share/g/chatsync"]);
     rig.disconnect("backend");
@@ -58,7 +58,7 @@ fn a_full_queue_drops_qos_0_then_broadcasts_then_its_oldest() {
 }
 
 #[test]
-fn a_stalled_client_is_cut_in_the_same_order() {
+fn the_queue_of_a_stalled_client_is_truncated_in_the_order_of_dropping() {
     let mut rig = rig(Overflow::Refuse, Limits { queue_messages: 2, ..ROOMY });
     rig.subscriber(Attach { window: 1.try_into().unwrap(), ..device("phone", "phone") }, &["phone", "fanout/#"]);
     for (topic, qos, text) in
@@ -72,7 +72,7 @@ fn a_stalled_client_is_cut_in_the_same_order() {
 }
 
 #[test]
-fn photos_for_one_offline_phone_cost_only_that_queue() {
+fn photos_for_one_offline_phone_displace_only_its_own_messages() {
     let mut rig = rig(Overflow::Refuse, Limits { store_bytes: 20_000_000, ..ROOMY });
     rig.offline("phone");
     rig.offline("other");
@@ -81,7 +81,7 @@ fn photos_for_one_offline_phone_cost_only_that_queue() {
     }
     rig.publish_numbers("other", Q1, 0..5);
     assert_eq!(rig.fetch("other"), numbers(0..5));
-    // It stops at half of the budget, which is three quarters of the store.
+    // The queue stops growing at half of the budget, which is three quarters of the store.
     assert_eq!(rig.fetch("phone"), numbers(162..200));
 }
 
@@ -96,7 +96,7 @@ fn an_offline_queue_that_is_large_only_in_bytes_keeps_all_while_the_budget_has_r
 }
 
 #[test]
-fn a_user_whose_devices_acknowledge_nothing_pays_alone() {
+fn a_user_whose_devices_acknowledge_nothing_displaces_no_other_users_messages() {
     for devices in [1, 40] {
         let mut rig = rig(Overflow::DropOldest, Limits { store_bytes: 20_000_000, ..ROOMY });
         rig.checks_entries = false;
@@ -126,7 +126,7 @@ fn many_small_groups_of_one_user_count_together() {
 }
 
 #[test]
-fn under_version_4_the_backend_gives_way_only_beyond_half_of_the_store() {
+fn under_version_4_the_backend_loses_messages_only_beyond_half_of_the_store() {
     let mut rig = Rig::with_version(4, chat_policy(Overflow::DropOldest, 256), Limits { store_messages: 100, ..ROOMY });
     // Three queues hold each message, and it counts once.
     ["a", "b", "c"].iter().for_each(|name| rig.durable_queue(name, "chatsync"));
@@ -156,7 +156,7 @@ fn under_refuse_the_backend_loses_nothing_and_leaves_a_quarter() {
 }
 
 #[test]
-fn what_went_into_a_dead_socket_gives_way_too() {
+fn a_full_store_also_drops_the_unacknowledged_messages_of_a_lost_connection() {
     let mut rig = rig(Overflow::DropOldest, Limits { store_messages: 64, ..ROOMY });
     rig.subscriber(device("dead", "dead"), &["dead"]);
     rig.publish(message("dead", Q1, "one")).unwrap();

@@ -100,7 +100,7 @@ fn routing_headers_are_kept_once_and_count_against_their_publisher() {
 }
 
 #[test]
-fn a_users_queue_refuses_only_what_is_its_own() {
+fn a_users_queue_refuses_only_messages_from_that_user_or_for_that_queue_alone() {
     let mut rig = limited(0, Overflow::Refuse, CHAT);
     let arguments = [("x-max-length", QueueArgument::Number(0)), ("x-overflow", QueueArgument::Text("reject-publish"))];
     rig.users_queue("eve", "trap", &arguments, &[("amq.topic", "fanout.#")]);
@@ -136,7 +136,7 @@ fn a_users_durable_queues_displace_nothing_of_the_backend() {
 }
 
 #[test]
-fn a_creator_that_has_become_trusted_takes_its_queue_along() {
+fn a_queue_becomes_the_backends_when_its_creator_declares_it_as_a_superuser() {
     let mut rig = Rig::with_version(5, chat_policy(Overflow::Refuse, 256), CHAT);
     let is_backend = |rig: &Rig| rig.state().largest_queues().next().unwrap().is_backend;
     rig.users_queue("worker", "jobs", &[], &[("amq.topic", "jobs")]);

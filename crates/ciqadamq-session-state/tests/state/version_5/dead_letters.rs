@@ -60,7 +60,7 @@ fn a_backup_has_the_dead_letters_that_waited() {
 }
 
 #[test]
-fn a_users_loop_ends_at_its_account_and_displaces_nothing() {
+fn a_users_loop_of_dead_letters_ends_at_the_account_limit_and_displaces_nothing() {
     for (account_bytes, store_bytes) in [(200_000, 10 << 30), (0, 100_000)] {
         let mut rig = rig(Overflow::DropOldest, Limits { store_bytes, ..CHAT });
         rig.checks_entries = false;
@@ -98,7 +98,7 @@ fn a_dead_letter_without_a_route_leaves_a_trace() {
 }
 
 #[test]
-fn a_job_passes_one_delay_queue_for_each_bit() {
+fn a_job_passes_a_chain_of_up_to_62_delay_queues() {
     for (queues, arrived) in [(28, 1), (62, 1), (63, 0)] {
         let mut rig = rig(Overflow::Refuse, CHAT);
         rig.checks_entries = false;

@@ -1,4 +1,4 @@
-//! Push events and receipts share the fate of their messages.
+//! Push events and receipts are admitted and dropped together with their messages.
 
 use super::*;
 
@@ -39,7 +39,7 @@ fn every_accepted_message_has_its_push_event() {
 }
 
 #[test]
-fn events_of_delivered_messages_give_way_by_their_age() {
+fn events_of_delivered_messages_are_dropped_by_their_age() {
     let mut rig = unpushed(Overflow::DropOldest, Limits { store_messages: 200, ..ROOMY });
     assert!((0..100).all(|number| text_to_someone(&mut rig, number)));
     (0..100).for_each(|number| drop(rig.fetch(&format!("phone{number}"))));
@@ -118,7 +118,7 @@ fn a_session_that_has_lost_a_message_online_reports_again_offline() {
 }
 
 #[test]
-fn a_backup_has_the_push_events_of_what_waited_in_a_socket() {
+fn a_backup_has_the_push_events_of_unacknowledged_messages() {
     let mut rig = rig(Overflow::Refuse, ROOMY);
     rig.subscriber(worker("pusher"), &["$share/g/$events/offline/+"]);
     rig.subscriber(device("phone", "ann"), &["ann"]);
@@ -147,7 +147,7 @@ fn tabs_that_share_a_subscription_are_one_device() {
 }
 
 #[test]
-fn a_group_of_several_users_is_nobodys_device() {
+fn a_group_of_several_users_does_not_count_as_a_device() {
     let mut rig = rig(Overflow::Refuse, ROOMY);
     rig.subscriber(worker("backend"), &["$events/offline/+"]);
     for name in ["ann", "bob"] {
@@ -159,7 +159,7 @@ fn a_group_of_several_users_is_nobodys_device() {
 }
 
 #[test]
-fn a_logout_must_be_on_disk_first_only_if_somebody_takes_its_event() {
+fn a_logout_must_be_on_disk_first_only_if_its_event_has_a_subscriber() {
     for is_watched in [false, true] {
         let mut rig = rig(Overflow::Refuse, CHAT);
         if is_watched {

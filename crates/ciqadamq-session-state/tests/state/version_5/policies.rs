@@ -6,7 +6,7 @@ use super::dead_letters::key;
 use super::held_letters::{careful, held};
 use super::*;
 
-/// The name is also its pattern.
+/// Sets a policy with one key. The policy's name is also its pattern.
 pub fn set(name: &str, key: &str, value: PolicyValue) -> Operation {
     let definition = [(key.into(), value)].into();
     let policy = QueuePolicy { pattern: name.into(), scope: PolicyScope::All, priority: 0, definition };

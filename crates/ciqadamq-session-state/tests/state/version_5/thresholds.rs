@@ -44,13 +44,13 @@ fn assert_limit(rig: &mut Rig, max: usize, operation: impl Fn(String) -> Operati
 }
 
 #[test]
-fn the_cluster_refuses_more_than_its_queues() {
+fn the_cluster_refuses_queues_beyond_its_limit() {
     let declare = |name: String| queue_operation(&name, QueueDeclaration::default().into_request());
     assert_limit(&mut unchecked(Overflow::Refuse, CHAT), 100_000, declare);
 }
 
 #[test]
-fn the_cluster_refuses_more_than_its_bindings() {
+fn the_cluster_refuses_bindings_beyond_its_limit() {
     let mut rig = unchecked(Overflow::Refuse, CHAT);
     rig.queue("q", &[], &[]);
     assert_limit(&mut rig, 1_000_000, |key| queue_operation("q", QueueRequest::Bind(key.into())));
@@ -59,7 +59,7 @@ fn the_cluster_refuses_more_than_its_bindings() {
 }
 
 #[test]
-fn the_cluster_refuses_more_than_its_exchanges_links_and_header_bindings() {
+fn the_cluster_refuses_exchanges_links_and_header_bindings_beyond_its_limits() {
     let mut rig = unchecked(Overflow::Refuse, CHAT);
     let settings = ExchangeSettings::new(ExchangeKind::Direct);
     assert_limit(&mut rig, 10_000, |name| exchange_operation(&name, ExchangeRequest::Declare(settings.clone())));
@@ -125,7 +125,7 @@ fn readers_with_many_subscriptions_are_served_over_many_entries() {
 }
 
 #[test]
-fn losses_beyond_those_that_may_wait_leave_a_trace() {
+fn losses_beyond_the_limit_of_waiting_ones_are_reported_as_discards() {
     const SURPLUS_MAX: usize = 100_000;
     let mut rig = unchecked(Overflow::Refuse, Limits { store_messages: 1, ..CHAT });
     rig.absent_worker("backend", "$share/g/$events/dropped/+");

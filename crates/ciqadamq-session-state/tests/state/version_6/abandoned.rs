@@ -21,7 +21,7 @@ fn is_accepted(rig: &mut Rig) -> bool {
 }
 
 #[test]
-fn after_an_hour_it_misses_what_a_served_queue_takes_and_keeps_what_it_has() {
+fn an_abandoned_queue_misses_the_messages_that_a_served_one_takes_and_keeps_its_own() {
     for overflow in [Overflow::Refuse, Overflow::DropOldest] {
         let mut rig = filled(overflow, &[]);
         let kept = rig.ready("forgotten");
@@ -37,7 +37,7 @@ fn after_an_hour_it_misses_what_a_served_queue_takes_and_keeps_what_it_has() {
 }
 
 #[test]
-fn it_refuses_a_message_that_no_other_queue_of_the_backend_takes() {
+fn an_abandoned_queue_refuses_a_message_that_no_other_queue_of_the_backend_takes() {
     let mut rig = filled(Overflow::DropOldest, &[]);
     rig.request("backend", Request::Unsubscribe(subscription("$share/g/in", Q1).key)).unwrap();
     rig.subscriber(device("phone", "ann"), &["in"]);
@@ -47,7 +47,7 @@ fn it_refuses_a_message_that_no_other_queue_of_the_backend_takes() {
 }
 
 #[test]
-fn a_queue_that_asked_for_reject_publish_refuses_all_the_same() {
+fn an_abandoned_queue_with_reject_publish_still_refuses() {
     let mut rig = filled(Overflow::DropOldest, &[REJECTING]);
     rig.advance(HOUR);
     assert!(!is_accepted(&mut rig));
@@ -64,7 +64,7 @@ fn no_queue_is_abandoned_if_the_time_is_0() {
 }
 
 #[test]
-fn the_time_starts_again_with_a_poll_a_start_of_the_cluster_and_a_restore() {
+fn a_poll_a_start_of_the_cluster_and_a_restore_postpone_the_abandonment() {
     let service = |rig: &Rig| rig.state().service(ShareId(rig.state().queue("polled").unwrap().id), rig.now).unwrap();
     let mut rig = rig(Overflow::Refuse, SMALL);
     rig.durable_queue("polled", "in");

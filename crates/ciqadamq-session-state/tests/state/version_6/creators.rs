@@ -1,4 +1,4 @@
-//! Whose queue it is, and what `reject-publish` promises.
+//! The creator of a queue, its adoption by a trusted login, and the guarantees of `reject-publish`.
 
 use super::*;
 use crate::version_5::dead_letters::{key, ttl};
@@ -26,7 +26,7 @@ fn a_users_queue_with_reject_publish_refuses_a_message_that_is_for_it_alone() {
     rig.users_queue("narrow", "work", &[REJECTING, ("x-max-length", Number(100))], &[("amq.topic", "in")]);
     let accepted = numbers(0..300).iter().filter(|text| publish_from_device(&mut rig, text).is_ok()).count();
     assert_eq!((accepted, rig.last_refusal()), (100, Some(("work", "length_limit"))));
-    // It cannot keep a message from another recipient.
+    // The queue cannot keep a message from another recipient.
     rig.subscriber(device("phone", "ann"), &["in"]);
     publish_from_device(&mut rig, "both").unwrap();
     assert_eq!((rig.texts("phone"), rig.drain("work")), (vec!["both".to_owned()], numbers(0..100)));
@@ -70,7 +70,7 @@ fn an_administrators_declaration_adopts_a_users_queue_too() {
 }
 
 #[test]
-fn the_login_that_replaces_a_retired_one_lends_its_rights_to_the_dead_letters() {
+fn dead_letters_get_the_rights_of_the_login_that_replaces_a_retired_creator() {
     let mut rig = rig(Overflow::Refuse, CHAT);
     let arguments = [ttl(0), dead_letter_to("amq.topic"), key("phone")];
     let request = || QueueDeclaration::from_arguments(arguments).unwrap().into_request();

@@ -1,4 +1,4 @@
-//! Events never stop the chat.
+//! Unread events never make the store refuse a message.
 
 use super::*;
 
