@@ -61,7 +61,7 @@ pub struct Recipient {
     pub qos: QoS,
     /// Whether any of the matching subscriptions has Retain As Published.
     pub retain_as_published: bool,
-    /// Their Subscription Identifiers.
+    /// The Subscription Identifiers of the matching subscriptions.
     pub subscription_ids: Vec<u32>,
 }
 

@@ -165,7 +165,7 @@ rules! {
         counts_traffic: 5..,
         /// A sender's quota counts in each queue by itself, and only in those that are served best.
         limits_senders_per_queue: 6..,
-        /// A queue is abandoned after some time without a consumer. It then refuses no message that another queue takes.
+        /// A queue is abandoned after some time without a consumer, and then refuses no message that another takes.
         abandons_queues: 6..,
         /// Events that have outlived their messages are dropped at the backend's share, and in a full store.
         drops_outlived_events: 6..,

@@ -195,7 +195,7 @@ pub struct ListedUser {
     pub members: Vec<(ShareId, SessionId)>,
 }
 
-/// A change to a queue or an exchange, with the details of its author that the commands of earlier versions cannot carry.
+/// A change to a queue or an exchange, with the details of its author that earlier versions cannot carry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Management {

@@ -42,7 +42,9 @@ impl Store {
         }
     }
 
-    /// The content of a delivery, or a description of the event about it. A listed user's userid replaces the placeholder.
+    /// The content of a delivery, or a description of the event about it.
+    ///
+    /// A listed user's userid replaces the placeholder.
     pub fn text(&self, delivery: &Delivery) -> String {
         let content = &self.payloads[&delivery.payload];
         let content = &match delivery.userid() {
