@@ -27,7 +27,7 @@ pub struct NodeConfig {
     /// New work is refused at this many encoded bytes. Acknowledgements wait at twice as many. Each connection may
     /// still detach.
     pub pending_bytes_max: usize,
-    /// All are sent again when none has been applied for this long.
+    /// All pending proposals are sent again when none has been applied for this long.
     pub retry_millis: u64,
 }
 
@@ -76,7 +76,7 @@ pub struct Node {
     connections: BTreeMap<ConnectionId, Connection>,
     /// Connections with acknowledgements that have not been proposed. The mutex only keeps the node `Sync`.
     unflushed: Mutex<mpsc::Receiver<ConnectionId>>,
-    /// Each outbox gets a copy.
+    /// The sending end of `unflushed`. Each outbox gets a copy.
     note_unflushed: mpsc::Sender<ConnectionId>,
     due_wills: BTreeSet<Box<str>>,
     proposed_wills: BTreeSet<Epoch>,
@@ -114,18 +114,16 @@ impl Connection {
 impl Node {
     /// A process without connections. It registers itself through [`Node::poll_records`].
     pub fn new(process: Process, config: NodeConfig) -> Self {
-        let (attaching, connections, due_wills, proposed_wills) = Default::default();
         let (note_unflushed, unflushed) = mpsc::channel();
-        let proposer = Proposer::new(process, config);
         Self {
             process,
-            proposer,
-            attaching,
-            connections,
+            proposer: Proposer::new(process, config),
+            attaching: BTreeSet::new(),
+            connections: BTreeMap::new(),
             unflushed: Mutex::new(unflushed),
             note_unflushed,
-            due_wills,
-            proposed_wills,
+            due_wills: BTreeSet::new(),
+            proposed_wills: BTreeSet::new(),
             is_rejoining: false,
             has_urgent_acks: false,
         }
@@ -156,7 +154,7 @@ impl Node {
         self.attach_checked(attach, None)
     }
 
-    /// The same with the identity of the session that [`Attach::claim`] was decided against.
+    /// Like [`Self::attach`], with the identity of the session that [`Attach::claim`] was decided against.
     pub fn attach_checked(
         &mut self,
         attach: Attach,
@@ -165,7 +163,7 @@ impl Node {
         self.attach_limited(attach, holder, None)
     }
 
-    /// The same with the client's Receive Maximum. Pass one only once version 3 is in force.
+    /// Like [`Self::attach_checked`], with the client's Receive Maximum. Pass one only once version 3 is in force.
     pub fn attach_limited(
         &mut self,
         attach: Attach,
@@ -178,7 +176,7 @@ impl Node {
         }
     }
 
-    /// The same with as much about the client as the version in force takes.
+    /// Like [`Self::attach_checked`], with the facts about the client that the version in force can carry.
     pub fn connect(
         &mut self,
         version: u16,
@@ -249,7 +247,7 @@ impl Node {
         secs: u32,
         inbound: Option<Inbound>,
     ) -> Result<u64, ProposeError> {
-        self.operate(id, |handle| {
+        self.operate(id, None, |handle| {
             Operation::Delay(Box::new(Delay { message, secs, publisher: Some((handle, inbound)) }))
         })
     }
@@ -270,7 +268,7 @@ impl Node {
         self.request_checked(id, request, None)
     }
 
-    /// The same with the identity of the message's [`crate::Audience::Direct`].
+    /// Like [`Self::request`], with the identity of the message's [`crate::Audience::Direct`].
     pub fn request_checked(
         &mut self,
         id: ConnectionId,
@@ -289,7 +287,7 @@ impl Node {
         self.propose_checked(command, Identities::default())
     }
 
-    /// The same with the identities of the sessions that the command names by number.
+    /// Like [`Self::propose`], with the identities of the sessions that the command names by number.
     pub fn propose_checked(&mut self, command: Command, identities: Identities) -> Result<u64, ProposeError> {
         self.check_room()?;
         let mut purpose = Purpose::Command;
@@ -308,8 +306,7 @@ impl Node {
         detach: Detach,
         message: Option<Box<crate::Message>>,
     ) {
-        let handle = self.connections.get(&id).map(|connection| connection.handle);
-        let session = handle.and_then(|handle| state.data.attached(handle, (self.process, id)));
+        let session = self.session(state, id);
         self.detach(id, detach);
         if let Some(session) = session {
             let (client_id, epoch) = (session.client_id.clone(), session.attach_epoch);
@@ -342,7 +339,7 @@ impl Node {
         self.poll_changes(state, now_millis, bytes_max).iter().filter_map(Change::record).cloned().collect()
     }
 
-    /// The same with the identities of the sessions that the records name.
+    /// Like [`Self::poll_records`], with the identities of the sessions that the records name.
     pub fn poll_changes(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Change> {
         self.flush_all();
         self.has_urgent_acks = false;

@@ -14,6 +14,7 @@ use hashbrown::HashTable;
 use self::estimator::Path;
 pub use self::estimator::{Estimate, Estimator};
 use self::subscribers::Subscribers;
+use crate::collections::subtract;
 use crate::{EVENT_PREFIX, Options, QoS, SessionId, ShareId};
 
 /// The persistent sessions and the groups that match a topic.
@@ -25,7 +26,7 @@ pub struct Route {
     pub shares: Vec<ShareId>,
 }
 
-/// The same with streams in place of their subscribers. Finding it costs no more for many subscribers than for few.
+/// A [`Route`] with streams in place of their subscribers. Finding it costs no more for many subscribers than for few.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Matches {
@@ -33,7 +34,7 @@ pub struct Matches {
     pub route: Route,
     /// The filters of the matching streams.
     pub streams: Vec<Box<str>>,
-    /// Their subscribers, counted once for each stream.
+    /// The subscribers of those streams, counted once for each stream.
     pub readers: usize,
     /// The named queues.
     pub queues: Vec<ShareId>,
@@ -58,9 +59,9 @@ pub struct Recipient {
     pub session: SessionId,
     /// The highest QoS of the matching subscriptions.
     pub qos: QoS,
-    /// Whether any of them has Retain As Published.
+    /// Whether any of the matching subscriptions has Retain As Published.
     pub retain_as_published: bool,
-    /// Their Subscription Identifiers.
+    /// The Subscription Identifiers of the matching subscriptions.
     pub subscription_ids: Vec<u32>,
 }
 
@@ -77,7 +78,7 @@ pub(crate) enum Subscriber {
     Share(ShareId),
     /// Stands for all persistent subscribers of the filter.
     Stream,
-    /// Counts against `$limit`, or asks for events. Its messages bypass the log.
+    /// A clean session whose subscription counts against `$limit`, or asks for events. Its messages bypass the log.
     Clean(SessionId),
 }
 
@@ -98,7 +99,7 @@ impl Subscriber {
 
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// None is without subscribers. The order differs between replicas.
+    /// Every filter has a subscriber. The order differs between replicas.
     all: HashTable<Filter>,
     estimator: Estimator,
     /// The number of filters that start with [`EVENT_PREFIX`], by their second level.
@@ -138,7 +139,7 @@ impl Routes {
         } else {
             let new = Filter { path, text: filter.into(), subscribers: Subscribers::of(subscriber, options) };
             self.all.insert_unique(path.0, new, |known| known.path.0);
-            trie.add_filter(filter);
+            trie.change_branches(filter, |count| *count += 1);
             event_level(filter).inspect(|level| *self.event_filters.entry((*level).into()).or_default() += 1);
         }
         trie.change_estimate(path, replaced.unwrap_or_default(), subscriber.estimate(&options));
@@ -156,14 +157,9 @@ impl Routes {
             return;
         }
         entry.remove();
-        trie.remove_filter(filter);
-        if let Some(level) = event_level(filter)
-            && let Some(count) = self.event_filters.get_mut(level)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.event_filters.remove(level);
-            }
+        trie.change_branches(filter, |count| *count -= 1);
+        if let Some(level) = event_level(filter) {
+            subtract(&mut self.event_filters, level, 1);
         }
     }
 
@@ -176,7 +172,7 @@ impl Routes {
         self.estimator.write().change_estimate(Path::of(filter), member_estimate(is_persistent), Estimate::default());
     }
 
-    /// Sorted.
+    /// All filters, sorted.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &str> {
         let mut filters: Vec<_> = self.all.iter().map(|filter| &*filter.text).collect();
         filters.sort_unstable();
@@ -185,11 +181,6 @@ impl Routes {
 
     pub(crate) fn filter_count(&self) -> usize {
         self.all.len()
-    }
-
-    /// The filters that have at least this many persistent subscribers, and no stream.
-    pub(crate) fn filters_with(&self, subscribers: usize) -> Vec<Box<str>> {
-        self.filters().filter(|filter| self.persistent(filter).nth(subscribers - 1).is_some()).map(Into::into).collect()
     }
 
     pub(crate) fn has_event_filters(&self) -> bool {
@@ -224,7 +215,7 @@ impl Routes {
         self.get(filter).into_iter().flat_map(|filter| filter.subscribers.iter())
     }
 
-    /// The persistent ones among them.
+    /// The persistent subscribers of exactly this filter.
     pub(crate) fn persistent(&self, filter: &str) -> impl Iterator<Item = SessionId> + use<'_> {
         self.of(filter).map_while(|(subscriber, _)| match subscriber {
             Subscriber::Persistent(id) => Some(id),

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use self::positions::Positions;
 use crate::ShareId;
+use crate::collections::subtract;
 
-/// `D` is what a binding leads to.
+/// `D` is the destination of a binding.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Bindings<D = ShareId> {
     root: Word<D>,
@@ -28,7 +29,7 @@ struct Word<D> {
 /// The search for one routing key.
 struct Search<'a, D> {
     words: Vec<&'a str>,
-    /// Where each word occurs. Only a search that passes a `#` needs it.
+    /// The positions of each word. Only a search that passes a `#` needs them.
     occurrences: OnceCell<HashMap<&'a str, Positions>>,
     found: Vec<D>,
 }
@@ -91,7 +92,8 @@ impl<D: Ord + Clone> Bindings<D> {
         first.map_or_else(Vec::new, |first| first.search(words.collect()))
     }
 
-    /// The same for a routing key, from version 4 on. The empty key has no word, so `*` does not match it.
+    /// Like [`Self::matching`], for a routing key, from version 4 on. The empty key has no word, so `*` does not match
+    /// it.
     ///
     /// The rule for `$` holds only in the MQTT exchange.
     pub(crate) fn matching_key(&self, key: &str, is_mqtt: bool) -> Vec<D> {
@@ -112,11 +114,7 @@ impl<D: Ord + Clone> Word<D> {
     }
 
     fn remove(&mut self, words: &[&str], destination: D) -> bool {
-        let Some((word, rest)) = words.split_first() else {
-            let count = self.ends.remove(&destination);
-            self.ends.extend(count.filter(|count| *count > 1).map(|count| (destination, count - 1)));
-            return count.is_some();
-        };
+        let Some((word, rest)) = words.split_first() else { return subtract(&mut self.ends, &destination, 1) };
         let Some(next) = self.next.get_mut(*word) else { return false };
         let existed = next.remove(rest, destination);
         if next.next.is_empty() && next.ends.is_empty() {

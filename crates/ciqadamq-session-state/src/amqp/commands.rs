@@ -1,17 +1,16 @@
-//! The life of named queues: declarations, bindings, consumers and deletion.
+//! Declares, binds and deletes named queues, and adds and removes their consumers.
 
 use ciqadamq_core::{
     Binding, Destination, ExchangeKind, QUEUE_NAME_BYTES_MAX, QueueDeclaration, QueueRequest, QueueSettings,
 };
 
 use super::creators::{adopt_queue, check_account, forget_creation, record_creation, renew_creation};
+use super::exchange::{add_binding, exchange_command, remove_binding, remove_bindings_to};
 use super::held_letters::purge_retried;
 use super::messages::assign_next;
-use super::queue::{Consumption, NamedQueue};
-use super::review::{govern_queue, start_review};
-use super::topology::{add_binding, exchange_command, remove_binding, remove_bindings_to};
+use super::policies::{govern_queue, start_review};
+use super::queue::{Consumption, NamedQueue, QueuePart};
 use crate::apply::{Apply, Outcome};
-use crate::sessions::Share;
 use crate::store::{Cost, Object, Resource};
 use crate::{
     Creator, DiscardCause, Management, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, TopologyChange,
@@ -69,7 +68,8 @@ pub(crate) fn queue_command(
         (QueueRequest::Inspect, _) => {}
         (QueueRequest::Bind(key), _) => bind_queue(cx, id, key)?,
         (QueueRequest::Unbind(key), _) => unbind_queue(cx, id, name, key),
-        (QueueRequest::BindTo(binding), _) => bind_queue_to(cx, id, name, binding)?,
+        (QueueRequest::BindTo(binding), _) if binding.is_plain() => bind_queue(cx, id, &binding.key)?,
+        (QueueRequest::BindTo(binding), _) => add_binding(cx, &Destination::Queue(name.clone()), binding)?,
         (QueueRequest::UnbindFrom(binding), _) if binding.is_plain() => unbind_queue(cx, id, name, &binding.key),
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
         (QueueRequest::Purge, _) => {
@@ -92,7 +92,7 @@ pub(crate) fn queue_command(
     Ok(Reply::Done)
 }
 
-/// Whose rights apply to the dead letters of a queue that the current request declares.
+/// The creator whose rights apply to the dead letters of a queue that the current request declares.
 fn rights_of(cx: &Apply<'_>, user: Option<&str>) -> Creator {
     match cx.requester.and_then(|session| cx.data.sessions.get(&session)) {
         Some(session) => Creator::of(&session.owner),
@@ -100,7 +100,7 @@ fn rights_of(cx: &Apply<'_>, user: Option<&str>) -> Creator {
     }
 }
 
-/// Records the creator of a new queue, and what a queue from an earlier version lacks.
+/// Records the creator of a new queue. A queue from an earlier version also gets the options that it lacks.
 fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclaration, creator: Creator) {
     if !cx.data.rules.refers_dead_letters {
         return;
@@ -144,13 +144,6 @@ pub(crate) fn declare_queue(
     Ok(id)
 }
 
-fn bind_queue_to(cx: &mut Apply<'_>, id: ShareId, name: &str, binding: &Binding) -> Result<(), Refusal> {
-    if binding.is_plain() {
-        return bind_queue(cx, id, &binding.key);
-    }
-    add_binding(cx, &Destination::Queue(name.into()), binding)
-}
-
 pub(crate) fn create_queue(
     cx: &mut Apply<'_>,
     name: &str,
@@ -164,7 +157,9 @@ pub(crate) fn create_queue(
     if cx.index.queues.len() >= Object::Queue.cluster_max() {
         return Err(Refusal::TooManySubscribers);
     }
-    let id = sessions::add_named(cx, name, NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() });
+    let mut queue = QueuePart::default();
+    *queue.edit() = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
+    let id = sessions::add_named(cx, name, queue);
     cx.index.queues.edit().insert(name.into(), id);
     if let Some(owner) = owner {
         join_queue(cx, id, owner);
@@ -194,7 +189,7 @@ pub(crate) fn bind_queue(cx: &mut Apply<'_>, id: ShareId, key: &str) -> Result<(
     Ok(())
 }
 
-/// Returns the number of messages that waited. Those that sessions have stay there until they are settled.
+/// Returns the number of messages that waited. Messages in a session's window stay there until they are settled.
 pub(super) fn delete_queue(cx: &mut Apply<'_>, id: ShareId) -> usize {
     let count = sessions::purge_share(cx, id, DiscardCause::Ended);
     let Some(mut share) = sessions::remove_named(cx, id) else { return count };
@@ -225,12 +220,11 @@ pub(crate) fn leave_queues(cx: &mut Apply<'_>, session: SessionId) {
     }
 }
 
-/// No client could use the queues while the cluster was down, so their times start again.
+/// No client could use the queues while the cluster was down, so the time until an unused queue expires starts again.
 pub(crate) fn renew_queues_after_start(cx: &mut Apply<'_>) {
-    let is_due =
-        |(id, share): (&ShareId, &Share)| (share.queue.is_some() && share.ends_at < Millis::MAX).then_some(*id);
     if cx.data.rules.renews_queues_at_start {
-        let ids: Vec<_> = cx.data.shares.iter().filter_map(is_due).collect();
+        let expiring = cx.data.shares.iter().filter(|(_, share)| share.queue.is_some() && share.ends_at < Millis::MAX);
+        let ids: Vec<_> = expiring.map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| sessions::renew_queue(cx, id));
     }
 }

@@ -1,10 +1,10 @@
 //! Moves the messages that a queue gives up to its dead-letter exchange, over as many entries as that needs.
 //!
-//! A dead letter shares the payload of its message. It enters the MQTT exchange only after the driver has judged it.
+//! A dead letter shares the payload of its message. It enters the MQTT exchange only after the driver has checked the
+//! rights of its queue's creator.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ciqadamq_core::{Address, Death, DeathReason};
 
@@ -13,7 +13,7 @@ use super::legacy::give_up_within_change;
 use super::letters::DeadLetter;
 use super::messages::enqueue_named;
 use super::queue::NamedQueue;
-use super::resolution::refer;
+use super::referral::refer;
 use super::route::Via;
 use super::trail::Trail;
 use crate::apply::Apply;
@@ -33,7 +33,7 @@ const COPIES_MAX: usize = 1000;
 #[derive(Clone, Copy)]
 pub(super) enum Permit<'a> {
     Unknown,
-    /// With the message for the subscribers, if there are any.
+    /// The value is the message for the MQTT subscribers, if there are any.
     Granted(Option<&'a Message>),
     Denied,
 }
@@ -41,11 +41,11 @@ pub(super) enum Permit<'a> {
 /// The result of routing a dead letter.
 pub(super) struct Attempt {
     pub(super) work: usize,
-    /// It is held or referred.
+    /// Whether the letter was held by its queue, or referred to the driver.
     pub(super) still_waits: bool,
 }
 
-/// Dead-letters or discards a message that has left a queue. It takes over the message's reference.
+/// Dead-letters or discards a message that has left a queue. Takes over the message's reference.
 pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {
     if !cx.data.rules.budgets_dead_letters {
         return give_up_within_change(cx, id, delivery, reason);
@@ -54,7 +54,7 @@ pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reaso
         sessions::trace_shared(cx, id, cause_of_death(reason), 1);
         return discard_dead(cx, delivery, reason);
     };
-    let letter = delivery.with(delivery.qos, false, &[]).with_trail(Some(Arc::new(trail)));
+    let letter = delivery.with(delivery.qos, false, &[]).with_trail(trail);
     let cost = Cost::of_waiting_dead_letter(&letter);
     let giver = cx.data.giver(id);
     if giver.payer.as_ref().is_some_and(|payer| !may_keep_dead_letter(cx, payer.key, &cost)) {
@@ -64,7 +64,7 @@ pub(crate) fn give_up(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reaso
     send_dead_letter(cx, DeadLetter { queue: id, giver, delivery: letter });
 }
 
-/// Lets it wait for the budget.
+/// Queues a dead letter, which is routed when an entry has budget left.
 pub(crate) fn send_dead_letter(cx: &mut Apply<'_>, DeadLetter { queue, giver, delivery }: DeadLetter) {
     let cost = Cost::of_waiting_dead_letter(&delivery);
     let payer = cx.data.dead_letters.edit()[usize::from(giver.payer.is_some())].push(queue, giver, delivery);
@@ -81,7 +81,7 @@ pub(super) fn trail_after_death(
 ) -> Option<Trail> {
     let share = cx.data.shares.get(&id)?;
     let target = share.queue.as_ref()?.dead_lettering.as_ref()?;
-    let mut trail: Cow<'_, Trail> = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
+    let mut trail = delivery.trail().map(Cow::Borrowed).unwrap_or_default();
     if trail.address.is_none() && cx.data.rules.refers_dead_letters {
         trail.to_mut().open_gap(target);
     }
@@ -118,7 +118,7 @@ pub(super) fn discard_dead(cx: &mut Apply<'_>, delivery: Delivery, reason: Death
         DeathReason::Expired => cx.out.discard(None, [delivery], DropReason::Expired),
         DeathReason::Overflowed => cx.out.discard(None, [delivery], DropReason::QueueFull),
         DeathReason::DeliveryLimit => cx.out.discard(None, [delivery], DropReason::Ended),
-        // A consumer has had it, so no hook hears of it.
+        // A consumer has received the message, so no hook reports it as dropped.
         _ => cx.out.unused.push(delivery.payload),
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn drop_unreadable_letters(cx: &mut Apply<'_>, lost: &BTreeSet<Payloa
 pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>) -> Attempt {
     let sender = letter.giver.payer.clone().map(|payer| store::as_sender(cx, payer));
     let previous = std::mem::replace(&mut cx.sender, sender);
-    let mut work: usize = 1;
+    let mut work = 1;
     let still_waits = try_route(cx, letter, permit, &mut work);
     // The next admission must see that the letter's own reference is gone.
     cx.settle();
@@ -144,7 +144,7 @@ pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: 
 
 /// Returns [`Attempt::still_waits`].
 fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &mut usize) -> bool {
-    let mut trail: Trail = letter.delivery.trail().cloned().unwrap_or_default();
+    let mut trail = letter.delivery.trail().cloned().unwrap_or_default();
     let Some((address, death)) = trail.address.as_ref().zip(trail.deaths.first().cloned()) else {
         cx.out.unused.push(letter.delivery.payload);
         return false;
@@ -193,7 +193,7 @@ fn try_route(cx: &mut Apply<'_>, letter: DeadLetter, permit: Permit<'_>, work: &
         discard_dead(cx, letter.delivery, death.reason);
     } else {
         trail.place = Some((PayloadId(cx.data.next_id()), 0));
-        enqueue_dead_letter(cx, letter.delivery.with_trail(Some(Arc::new(trail))), &death.queue, &queues);
+        enqueue_dead_letter(cx, letter.delivery.with_trail(trail), &death.queue, &queues);
     }
     false
 }

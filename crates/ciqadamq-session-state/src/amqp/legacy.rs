@@ -1,7 +1,6 @@
 //! Dead-lettering without `Rules::budgets_dead_letters`: all in the change that removes the messages.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use ciqadamq_core::DeathReason;
 
@@ -24,20 +23,14 @@ const OVERFLOW_WORK_MAX: usize = 100_000;
 #[derive(Default)]
 pub(crate) struct LegacyDeadLetters {
     waiting: VecDeque<LegacyLetter>,
-    overflow_work: usize,
+    pub(crate) overflow_work: usize,
 }
 
 struct LegacyLetter {
-    /// It holds a reference to its payload.
+    /// The delivery holds a reference to its payload.
     delivery: Delivery,
     trail: Trail,
     reason: DeathReason,
-}
-
-impl LegacyDeadLetters {
-    pub(crate) fn end_change(&mut self) {
-        self.overflow_work = 0;
-    }
 }
 
 pub(super) fn give_up_within_change(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, reason: DeathReason) {
@@ -47,7 +40,7 @@ pub(super) fn give_up_within_change(cx: &mut Apply<'_>, id: ShareId, delivery: D
     }
 }
 
-/// Returns whether there were any.
+/// Publishes the dead letters of the current change. Returns whether there were any.
 pub(crate) fn publish_legacy_dead_letters(cx: &mut Apply<'_>) -> bool {
     let has_any = !cx.legacy_dead_letters.waiting.is_empty();
     while let Some(letter) = cx.legacy_dead_letters.waiting.pop_front() {
@@ -68,7 +61,7 @@ fn publish_dead_letter(cx: &mut Apply<'_>, LegacyLetter { delivery, mut trail, r
         }
     }
     trail.place = Some((PayloadId(cx.data.next_id()), 0));
-    let letter = delivery.with_trail(Some(Arc::new(trail)));
+    let letter = delivery.with_trail(trail);
     let room = store::room(cx, Quota::Stored);
     for id in queues {
         enqueue_named(cx, id, &letter, None, &room);
@@ -91,7 +84,7 @@ fn dead_letter_queues(cx: &mut Apply<'_>, trail: &Trail, reason: DeathReason) ->
     reach.queues.into_keys().filter(is_open).collect()
 }
 
-/// Without `Rules::routes_through_exchanges`.
+/// The queues that a routing key reaches without `Rules::routes_through_exchanges`.
 pub(crate) fn queues_without_exchanges(cx: &Apply<'_>, key: &str, is_direct: bool) -> Vec<ShareId> {
     match is_direct {
         true => cx.index.queues.get(key).copied().into_iter().collect(),

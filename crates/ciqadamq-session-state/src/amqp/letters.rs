@@ -12,13 +12,13 @@ use crate::state::Data;
 use crate::store::{Payer, Resource};
 use crate::{Creator, Delivery, Millis, ShareId, Ticket};
 
-/// Those of the backend's queues, and those of users. Each kind has a budget of its own.
+/// The dead letters of the backend's queues, and then those of users' queues. Each kind has a budget of its own.
 pub(crate) type DeadLetters = [Outgoing; 2];
 
 /// The queues take turns, and each keeps its order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outgoing {
-    /// By the queue that has given them up, which may have ended. None is empty.
+    /// The letters by the queue that has given them up, which may have ended. No entry is empty.
     by_queue: Table<ShareId, Letters>,
     last_served: ShareId,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Outgoing {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Letters {
     pub(crate) giver: Giver,
-    /// Each holds a reference to its payload.
+    /// Each letter holds a reference to its payload.
     pub(crate) waiting: Backlog,
 }
 
@@ -38,7 +38,8 @@ pub(crate) struct DeadLetter {
     pub(crate) delivery: Delivery,
 }
 
-/// What a dead letter must know about its queue, which can end before it is routed.
+/// The creator and the payer of a dead letter's queue. The letter keeps them, because the queue can end before it is
+/// routed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Giver {
     pub(crate) creator: Creator,
@@ -50,7 +51,7 @@ pub(crate) struct Giver {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
     pub(crate) payer: Option<Payer>,
-    /// Each holds a reference to its payload.
+    /// Each letter holds a reference to its payload.
     pub(crate) letters: Backlog,
     pub(crate) retry_at: Millis,
 }
@@ -81,7 +82,8 @@ impl Data {
 
     /// The number of a queue's dead letters that wait for the budget or for the driver.
     pub(crate) fn unrouted_letters(&self, id: ShareId) -> usize {
-        self.dead_letters.iter().chain([&*self.referred]).map(|outgoing| outgoing.len_of(id)).sum()
+        let own = self.dead_letters.iter().chain([&*self.referred]).filter_map(|outgoing| outgoing.by_queue.get(&id));
+        own.map(|letters| letters.waiting.items().len()).sum()
     }
 
     /// All dead letters that are in no queue's backlog, with their payers.
@@ -114,12 +116,9 @@ impl Data {
 
     /// Whether dead letters wait for an entry's budget.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty()) && !self.are_letters_paused()
-    }
-
-    /// During a restore, the older messages of their targets may be missing still.
-    pub(super) fn are_letters_paused(&self) -> bool {
-        self.rules.holds_letters_during_restore && self.is_restoring()
+        // During a restore, the older messages of their targets may still be missing.
+        let is_paused = || self.rules.holds_letters_during_restore && self.is_restoring();
+        self.dead_letters.iter().any(|outgoing| !outgoing.is_empty()) && !is_paused()
     }
 }
 
@@ -128,16 +127,12 @@ impl Outgoing {
         self.by_queue.is_empty()
     }
 
-    pub(crate) fn len_of(&self, queue: ShareId) -> usize {
-        self.by_queue.get(&queue).map_or(0, |letters| letters.waiting.items().len())
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<&Payer>, Delivery)> {
         let all = self.by_queue.values();
         all.flat_map(|letters| letters.waiting.items().iter().map(|letter| (letters.giver.payer.as_ref(), letter)))
     }
 
-    /// Returns who pays for the letter. That is the same for all waiting letters of a queue.
+    /// Appends a letter, and returns its payer. All waiting letters of a queue have the same payer.
     pub(crate) fn push(&mut self, queue: ShareId, giver: Giver, letter: Delivery) -> Option<&Payer> {
         if !self.by_queue.contains_key(&queue) {
             self.by_queue.insert(queue, Letters { giver, waiting: Backlog::default() });
@@ -153,7 +148,7 @@ impl Outgoing {
         later.chain(self.by_queue.iter()).next().map(|(queue, letters)| (*queue, letters))
     }
 
-    /// Whose letter this is. `None` unless it is the first of its queue.
+    /// The giver of the letter with this ticket. `None` unless that letter is the first of its queue.
     pub(crate) fn giver_of(&self, ticket: Ticket) -> Option<&Giver> {
         let letters = self.by_queue.get(&ticket.queue)?;
         (letters.waiting.items().front()?.place().0 == ticket.number).then_some(&letters.giver)

@@ -27,7 +27,10 @@ impl Apply<'_> {
     pub(super) fn upgrade_from(&mut self, superseded: Rules) {
         if self.data.rules.has_streams && !superseded.has_streams {
             self.prepare_restored_cursors();
-            self.open_all_streams();
+            // A filter may have got enough subscribers for a stream under an earlier version.
+            for filter in self.index.routes.filters().map(String::from).collect::<Vec<_>>() {
+                streams::open_stream_if_wide(self, &filter);
+            }
         }
         if self.data.rules.abandons_queues && !superseded.abandons_queues {
             sessions::note_start(self);
@@ -43,19 +46,12 @@ impl Apply<'_> {
         }
     }
 
-    /// Gives the sessions that an earlier version has restored the cursors that version 3 would have given them.
+    /// Sets the cursors of the sessions that an unfinished restore has created under an earlier version, as version 3
+    /// would have.
     fn prepare_restored_cursors(&mut self) {
         let restored = self.data.sessions.keys().filter(|_| self.data.is_restoring());
         for id in restored.copied().collect::<Vec<_>>() {
             sessions::set_cursor(self, id, PayloadId(id.0));
-        }
-    }
-
-    /// Gives streams to the filters that became wide under an earlier version.
-    fn open_all_streams(&mut self) {
-        let threshold = self.data.policy.stream_subscribers.max(1) as usize;
-        for filter in self.index.routes.filters_with(threshold) {
-            streams::open_stream(self, &filter);
         }
     }
 }

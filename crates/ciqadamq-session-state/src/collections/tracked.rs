@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Deref;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::table::Table;
 use crate::Millis;
@@ -17,21 +17,23 @@ pub(crate) trait Counted: Clone {
 
     fn tally(&self) -> Self::Tally;
 
-    /// When its timer is due.
+    /// The time at which the value's timer is due.
     fn deadline(&self) -> Millis;
 }
 
 /// The encoding is that of the table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent, bound(deserialize = "K: Clone + Deserialize<'de>, V: Deserialize<'de>"))]
 pub(crate) struct Tracked<K: Ord, V: Counted> {
     table: Table<K, V>,
+    #[serde(skip)]
     changed: Changed<K, (V::Tally, Millis)>,
 }
 
 /// A list of this many keys is searched without an index.
 const FEW_MAX: usize = 8;
 
-/// What each changed value was last counted as.
+/// The tally that each changed value had before its change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Changed<K, T> {
     tallies: Vec<(K, Option<T>)>,
@@ -97,7 +99,7 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         Some(value)
     }
 
-    /// For a state whose counts are not built yet, or no longer needed.
+    /// Gives access that notes no change. Use it only for a state whose counts are not built yet, or no longer needed.
     pub(crate) fn uncounted(&mut self) -> &mut Table<K, V> {
         &mut self.table
     }
@@ -139,17 +141,5 @@ impl<K: Ord, V: Counted> Deref for Tracked<K, V> {
 
     fn deref(&self) -> &Self::Target {
         &self.table
-    }
-}
-
-impl<K: Ord + Serialize, V: Counted + Serialize> Serialize for Tracked<K, V> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.table.serialize(serializer)
-    }
-}
-
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Counted + Deserialize<'de>> Deserialize<'de> for Tracked<K, V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Table::deserialize(deserializer).map(|table| Self { table, changed: Changed::default() })
     }
 }

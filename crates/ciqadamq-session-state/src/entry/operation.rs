@@ -2,13 +2,12 @@
 
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{PolicyName, QueuePolicy};
+use ciqadamq_core::{PolicyName, QueuePolicy, Routing};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Management,
-    Message, Publication, QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SubscriptionKey, Ticket,
-    TopologyChange,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Message,
+    QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SessionId, ShareId, SubscriptionKey, Ticket,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -35,7 +34,8 @@ pub enum Operation {
     Flow(Handle, Box<Flow>),
     /// [`Self::Attach`] with the role of the login. This and the following operations need version 4.
     Connect(Box<Attach>, Client),
-    /// [`crate::Request::Detach`] and [`Self::Yield`] with further facts. [`crate::Node`] proposes this.
+    /// [`crate::Request::Detach`] and [`Self::Yield`] with the time since the client's last packet. [`crate::Node`]
+    /// proposes this.
     Leave(Handle, Leave),
     /// Ends deliveries that the client has not taken, by window position. [`crate::Node`] proposes this.
     Decline(Handle, Vec<(u64, Decline)>),
@@ -67,13 +67,14 @@ pub enum Operation {
     Manage(Box<Management>),
 }
 
-/// What the state must know about a client, apart from [`Attach`].
+/// The facts about a client that [`Attach`] lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Client {
     /// Receive Maximum.
     pub receive_max: NonZeroU16,
-    /// It is trusted: its groups and queues hold the backend's input, and no limit for users applies to it.
+    /// Whether the login is trusted. Its groups and queues then hold the backend's input, and no limit for users
+    /// applies to it.
     pub is_superuser: bool,
 }
 
@@ -88,13 +89,13 @@ pub struct Leave {
     pub(crate) idle_millis: u32,
 }
 
-/// What becomes of a message that a client has not taken. It counts as no acknowledgement.
+/// The fate of a message that a client has not taken. It does not count as an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Decline {
-    /// It is discarded.
+    /// The message is discarded.
     Discard,
-    /// It returns to its group, if it has one, because the client may not read it.
+    /// The message returns to its group, if it has one, because the client may not read it.
     Return,
 }
 
@@ -153,5 +154,87 @@ impl Operation {
             Self::PublishWithPriority(..) | Self::QueueFor(..) | Self::Resolve(..) | Self::SetPolicy(..) => 5,
             Self::Publish(..) | Self::Manage(_) => 6,
         }
+    }
+}
+
+/// A message with the details that the commands of earlier versions cannot carry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Publication {
+    /// With a list of users, one level of its topic is [`ciqadamq_core::USERID_LEVEL`], and it must not be retained.
+    pub message: Message,
+    /// The exchange of a client's QoS 2 message.
+    pub inbound: Option<Inbound>,
+    /// Set for a message that was sent over AMQP, and also goes to the subscribers of its topic.
+    pub from_amqp: Option<FromAmqp>,
+    /// If this is not empty, the message goes to each of these users' topics. Only the backend may send a list.
+    pub users: Vec<ListedUser>,
+    /// Whether the driver delivers it to somebody outside the log. If not, a sole recipient with `reject-publish` may refuse it.
+    pub has_direct_recipients: bool,
+}
+
+/// The route of a [`Publication`] through the exchanges.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FromAmqp {
+    /// With a list of users, one word of its key is [`ciqadamq_core::USERID_LEVEL`].
+    pub routing: Routing,
+    /// How long the message may wait in a named queue.
+    pub expiry_millis: Option<u64>,
+    /// Its priority.
+    pub priority: u8,
+}
+
+/// One user in the list of a [`Publication`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedUser {
+    /// The userid takes the place of [`ciqadamq_core::USERID_LEVEL`]. A repeated one is ignored.
+    pub userid: Box<str>,
+    /// A clean session of this user gets the message from the driver, so the lack of a stored session causes no push event.
+    pub is_reached_directly: bool,
+    /// [`Message::members`] for this user's topic.
+    pub members: Vec<(ShareId, SessionId)>,
+}
+
+/// A change to a queue or an exchange, with the details of its author that earlier versions cannot carry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Management {
+    /// The change.
+    pub change: TopologyChange,
+    /// The user for whom an administrator acts. The change then counts as it would over that user's connection.
+    pub author: Option<Author>,
+    /// The user name of the queue's creator, if that user is disabled or deleted. A trusted declaration takes its place.
+    pub retired_creator: Option<Box<str>>,
+}
+
+/// The command that a [`Management`] carries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopologyChange {
+    /// A queue.
+    Queue(QueueCommand),
+    /// An exchange.
+    Exchange(ExchangeCommand),
+}
+
+/// A built-in user who makes a change without a connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The user name.
+    pub username: Box<str>,
+    /// The userid whose account pays. `None` if the user is trusted.
+    pub account: Option<Box<str>>,
+}
+
+impl Publication {
+    /// A publication that has the same effect as [`crate::Command::Publish`] with this message.
+    pub fn new(message: Message) -> Self {
+        Self { message, inbound: None, from_amqp: None, users: Vec::new(), has_direct_recipients: true }
+    }
+}
+
+impl Management {
+    /// A change without an author, which has the same effect as [`Operation::Queue`] or [`Operation::Exchange`].
+    pub fn new(change: TopologyChange) -> Self {
+        Self { change, author: None, retired_creator: None }
     }
 }

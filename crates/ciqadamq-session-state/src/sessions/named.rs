@@ -1,26 +1,23 @@
-//! What the owner of the named queues may do with the groups that they are built on.
-
-use std::sync::Arc;
+//! The functions with which `amqp` changes the groups that named queues are built on.
 
 use super::delivery::offer_shared;
 use super::service::service_clock;
 use super::share::Share;
-use crate::amqp::{NamedQueue, Trail};
+use crate::amqp::QueuePart;
 use crate::apply::Apply;
-use crate::collections::Owned;
 use crate::types::after_millis;
 use crate::{Delivery, SessionId, ShareId, SubscriptionKey};
 
-pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: NamedQueue) -> ShareId {
+pub(crate) fn add_named(cx: &mut Apply<'_>, name: &str, queue: QueuePart) -> ShareId {
     let id = ShareId(cx.data.next_id());
     let mut share = Share::new(SubscriptionKey { filter: name.into(), share: None }, service_clock(cx));
-    queue.owner.and_then(|owner| cx.data.sessions.get(&owner)).inspect(|owner| share.note_role(owner));
-    share.queue = Owned::new(Some(Box::new(queue)));
+    queue.as_ref().and_then(|queue| cx.data.sessions.get(&queue.owner?)).inspect(|owner| share.note_role(owner));
+    share.queue = queue;
     cx.data.shares.edit().insert(id, share);
     id
 }
 
-/// Its backlog must be empty.
+/// The queue's backlog must be empty.
 pub(crate) fn remove_named(cx: &mut Apply<'_>, id: ShareId) -> Option<Share> {
     cx.data.shares.edit().remove(&id).inspect(|share| debug_assert!(share.backlog.items().is_empty()))
 }
@@ -58,12 +55,11 @@ pub(crate) fn restore_queued(cx: &mut Apply<'_>, id: ShareId, messages: Vec<Deli
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
     for mut delivery in messages {
         cx.index.payloads.hold(delivery.payload, delivery.size);
-        if let Some(trail) = delivery.trail().filter(|trail| trail.place.is_some()) {
-            // Its old place means nothing among the new identifiers.
+        if delivery.trail().is_some_and(|trail| trail.place.is_some()) {
+            // The dead letter's old place is an identifier of the backup, so it gets a new one behind the last message.
             let last = share.backlog.items().back().filter(|last| last.level() == delivery.level());
             let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
-            let trail = Trail { place: Some((anchor, offset + 1)), ..trail.clone() };
-            delivery = delivery.with_trail(Some(Arc::new(trail)));
+            delivery = delivery.with_changed_trail(|trail| trail.place = Some((anchor, offset + 1)));
         }
         share.backlog.insert_in_order(delivery);
     }

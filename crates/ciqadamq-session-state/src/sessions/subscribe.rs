@@ -12,7 +12,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
-    SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
+    Session, SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
 };
 
 /// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
@@ -42,12 +42,9 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
 
 pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
     let Subscription { key, options } = subscription;
-    let is_unchanged = cx
-        .data
-        .sessions
-        .get(&id)
-        .is_some_and(|session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options));
-    if key.share.is_none() && !is_unchanged {
+    let is_unchanged =
+        |session: &Session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options);
+    if key.share.is_none() && !cx.data.sessions.get(&id).is_some_and(is_unchanged) {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
     let clock = service_clock(cx);
@@ -60,7 +57,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
         Ok(at) => session.subscriptions[at].options = *options,
         Err(at) => {
             if session.subscriptions.len() < 8 {
-                // Most sessions have few, and doubling would waste memory.
+                // Most sessions have few subscriptions, and doubling would waste memory.
                 session.subscriptions.reserve_exact(1);
             }
             session.subscriptions.insert(at, subscription.clone());
@@ -143,7 +140,7 @@ fn expire_long_group(cx: &mut Apply<'_>, id: ShareId) {
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
     let has_ended = share.ends_at <= cx.now;
     let mut removed = Vec::new();
-    // At least one, because the deadline itself has taken from the budget.
+    // Remove at least one message, because the timer itself may have spent the rest of the budget.
     while removed.len() <= cx.budget
         && share.backlog.items().front().is_some_and(|first| has_ended || first.expires_at <= cx.now)
     {
@@ -160,7 +157,8 @@ fn replay(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
         return;
     }
     let recipient = Recipient { retain_as_published: true, ..Recipient::new(id, &subscription.options) };
-    let copies = retained::matching(&cx.data.retained, &subscription.key.filter).map(|(_, retained)| Delivery {
+    let visited = retained::visits_after(&cx.data.retained, &subscription.key.filter, "");
+    let copies = visited.filter_map(|(_, retained)| retained).map(|retained| Delivery {
         expires_at: retained.delivery.expires_at.min(after(cx.now, retained.queue_expiry_secs)),
         ..retained.delivery.copy_for(&recipient)
     });

@@ -41,10 +41,11 @@ pub enum Violation {
 }
 
 impl State {
-    /// Checks the counters against a recount, and the store and its queues against limits that have never been higher.
+    /// Checks the counters against a recount, and the store and its queues against `limits`, which must never have been
+    /// higher.
     ///
-    /// The recount takes each payload's references from the queues, so it also finds a payload without an owner.
-    /// It visits the whole state.
+    /// The recount takes each payload's references from the queues, so it also finds a payload without an owner. It
+    /// visits the whole state.
     pub fn check_invariants(&self, limits: &Limits) -> Result<(), Violation> {
         self.check_counts()?;
         self.check_store(limits)?;
@@ -61,14 +62,10 @@ impl State {
             }
         }
         let reports = &self.data.reports;
-        let mut awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| *payload);
-        let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys()).copied();
-        awaited
-            .by_ref()
-            .chain(annotated)
-            .chain(self.data.deferred_senders.keys().copied())
-            .find(|payload| !self.index.payloads.contains(*payload))
-            .map_or(Ok(()), |id| Err(Violation::Dangling(id)))
+        let awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| payload);
+        let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys());
+        let mut all = awaited.chain(annotated).chain(self.data.deferred_senders.keys());
+        all.find(|payload| !self.has_payload(**payload)).map_or(Ok(()), |id| Err(Violation::Dangling(*id)))
     }
 
     /// Decoding a snapshot derives every index and counter from the queues.
@@ -152,7 +149,7 @@ impl State {
         let mut usage = self.charged();
         // A restore holds one more reference to each payload until its end.
         let held = self.data.restore.as_ref().map_or(0, |restore| restore.payloads.len() as u64);
-        // So does an event that was admitted with its message.
+        // An event that was admitted with its message holds one more too.
         let events = if self.data.rules.admits_events_with_messages { self.count_events() } else { 0 };
         usage.bytes = usage.bytes.saturating_sub((held + events) * COPY_BYTES);
         if usage.share(limits) > WHOLE + WHOLE / 5 { Err(Violation::StoreOverLimit(usage)) } else { Ok(()) }
@@ -182,8 +179,7 @@ fn check_share(share: &Share, limits: &Limits, rules: Rules) -> Result<(), Viola
     if !share.backlog.items().iter().is_sorted_by_key(|queued| Reverse(queued.level())) {
         return Err(Violation::Disordered(share.key.filter.to_string()));
     }
-    let drops_head = share.queue.as_ref().filter(|queue| !queue.settings.rejects_publish);
-    ensure_within(drops_head.is_none_or(|queue| !queue.overflows(&share.backlog, 0, 0)), name, load)?;
+    ensure_within(!share.must_drop_head(), name, load)?;
     ensure_within(share.queue.is_none() || share.kind().is_backend || leaves_room(&share.backlog, limits), name, load)
 }
 

@@ -1,4 +1,4 @@
-//! Decides whether the store takes something.
+//! Decides whether the store takes something, and defines the thresholds at which its rules change.
 
 use super::eviction::evict_for;
 use super::legacy::{LegacyRoom, admit_by_size};
@@ -6,12 +6,12 @@ use super::outlived::drop_outlived_events;
 use super::payloads::{COPY_BYTES, WHOLE};
 use super::room::{Budget, Closed, FAIR_SHARE, Room};
 use crate::apply::Apply;
-use crate::{Blob, Overflow, PayloadId, QoS, Refusal, Usage};
+use crate::{Blob, Limits, Overflow, PayloadId, QoS, Refusal, Usage};
 
 /// From this part of the store on, the backend's queues are held to their share.
-pub(super) const CROWDED: u64 = WHOLE / 4 * 3;
-/// From this part on, that includes the small ones.
-pub(super) const NEARLY_FULL: u64 = WHOLE / 8 * 7;
+const CROWDED: u64 = WHOLE / 4 * 3;
+/// From this part of the store on, even the backend's small queues may refuse messages.
+const NEARLY_FULL: u64 = WHOLE / 8 * 7;
 
 /// The source of a [`Demand`], which decides the reserve that it may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,12 +30,13 @@ pub(crate) enum Quota {
     Stored,
 }
 
-/// What something adds to the store.
+/// The messages and bytes that something would add to the store.
 pub(crate) struct Demand {
     pub(crate) usage: Usage,
     pub(crate) quota: Quota,
     pub(crate) qos: QoS,
-    /// It will not stay long, so it may use a second tenth of reserve that nothing else can fill.
+    /// Whether all recipients are online. The message will then not stay long, so it may use a second tenth of reserve
+    /// that nothing else can fill.
     pub(crate) is_for_online: bool,
 }
 
@@ -51,12 +52,12 @@ impl Demand {
         Self { usage, quota, qos: QoS::AtLeastOnce, is_for_online: false }
     }
 
-    /// So many more queues hold a stored message.
+    /// The demand of this many further copies of a stored message.
     pub(crate) fn of_copies(copies: usize, quota: Quota) -> Self {
         Self::new(Usage { messages: 0, bytes: copies as u64 * COPY_BYTES }, quota)
     }
 
-    /// How far it may take the store over its limits.
+    /// How far the demand may take the store over its limits, in tenths of them.
     pub(crate) fn reserve_tenths(&self) -> u64 {
         match self.quota {
             _ if self.is_for_online => 2,
@@ -75,7 +76,7 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
     let reserve = demand.reserve_tenths();
     drop_outlived_events(cx, demand);
     if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
-        // A new message that will wait takes the place of others before it takes a reserve.
+        // A new message that will wait for a long time drops older ones, and leaves the reserve free.
         let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
         evict_for(cx, demand, if is_lasting { 0 } else { reserve });
     }
@@ -107,7 +108,7 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
         return Room::Legacy(LegacyRoom::new(cx.limits, budget));
     }
     let keeps_backend_input = cx.data.rules.keeps_backend_input;
-    // Queues that give way when the store is full need no earlier limit.
+    // Under `DropOldest`, a full store drops from the backend's queues in version 4, so they need not refuse earlier.
     let may_close = keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
     let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
     let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
@@ -143,4 +144,39 @@ pub(crate) fn store(cx: &mut Apply<'_>, content: &Blob, size: u32) -> PayloadId 
 
 pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
     limit.saturating_add(limit / 10 * tenths)
+}
+
+/// The amounts at which the store's rules change. Each is reached by its messages or by its bytes. An amount is 0 if
+/// the store has no such limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Thresholds {
+    /// A queue of this size is large.
+    pub large_queue: Usage,
+    /// The amount that the backend's queues may hold together in a crowded store.
+    pub backend_share: Usage,
+    /// From here on, large queues stop growing.
+    pub crowded: Usage,
+    /// If the backend's queues hold this much, its small ones refuse too.
+    pub nearly_full: Usage,
+    /// The end of the reserve for messages without a publisher.
+    pub reserve: Usage,
+    /// The end of the reserve for online recipients.
+    pub online_reserve: Usage,
+}
+
+impl Limits {
+    /// The thresholds of a store with these limits.
+    pub fn thresholds(&self) -> Thresholds {
+        let each = |of: &dyn Fn(u64) -> u64| Usage { messages: of(self.store_messages), bytes: of(self.store_bytes) };
+        let part = |part: u64| each(&|limit| (u128::from(limit) * u128::from(part)).div_ceil(WHOLE.into()) as u64);
+        Thresholds {
+            large_queue: part(FAIR_SHARE),
+            backend_share: part(WHOLE / 2),
+            crowded: part(CROWDED),
+            nearly_full: part(NEARLY_FULL),
+            reserve: each(&|limit| with_reserve(limit, 1)),
+            online_reserve: each(&|limit| with_reserve(limit, 2)),
+        }
+    }
 }

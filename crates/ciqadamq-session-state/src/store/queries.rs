@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use super::payloads::COPY_BYTES;
 use super::ranking::QueueId;
+use crate::sessions::Share;
 use crate::state::{Data, Index};
 use crate::{Delivery, Limits, NodeId, PayloadId, Session, State, SubscriptionKey, Totals, Usage};
 
@@ -14,7 +15,7 @@ const SORTED_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueSummary<'a> {
-    /// Whose it is.
+    /// The session, group, named queue or stream.
     pub holder: QueueHolder<'a>,
     /// Its messages. Those of a session include its window.
     pub load: Usage,
@@ -41,8 +42,8 @@ pub enum QueueHolder<'a> {
 }
 
 impl State {
-    /// What the backend's queues hold. A message counts once for each queue. Push events and receipts count from
-    /// version 6 on, and only once they have outlived their messages.
+    /// The messages that the backend's queues hold. A message counts once for each queue. Push events and receipts
+    /// count from version 6 on, and only once they have outlived their messages.
     pub fn backend_load(&self) -> Usage {
         let ranking = &self.index.counts.ranking;
         let events = self.data.rules.drops_outlived_events.then(|| ranking.outlived_events(self.usage()));
@@ -74,7 +75,8 @@ impl State {
         self.index.payloads.usage()
     }
 
-    /// The same as the quotas count it. From version 3 on, each further queue that holds a message adds some bytes.
+    /// [`Self::usage`] as the limits count it. From version 3 on, each further queue that holds a message adds some
+    /// bytes.
     pub fn charged(&self) -> Usage {
         self.index.charged(&self.data)
     }
@@ -85,7 +87,7 @@ impl State {
         let usage = self.charged();
         let ranking = &self.index.counts.ranking;
         let can_drop = || match self.data.rules.has_one_admission {
-            true => ranking.victim().is_some() || !ranking.event_queues.is_empty(),
+            true => ranking.too_large().is_some() || !ranking.by_age.is_empty() || !ranking.event_queues.is_empty(),
             false => !ranking.offline_queues.is_empty(),
         };
         (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
@@ -106,7 +108,7 @@ impl State {
         std::iter::from_fn(next_group).flatten()
     }
 
-    /// At most `limit` of them, the one that has waited longest first.
+    /// At most `limit` queues with waiting messages, the one that has waited longest first.
     pub fn oldest_queues(&self, limit: usize) -> impl Iterator<Item = QueueSummary<'_>> {
         let ranking = &self.index.counts.ranking;
         let mut oldest: Vec<_> =
@@ -130,13 +132,8 @@ impl State {
             }
             QueueId::Share(id) => {
                 let share = self.data.shares.get(id)?;
-                let is_named = share.queue.is_some();
                 QueueSummary {
-                    holder: if is_named {
-                        QueueHolder::Queue(&share.key.filter)
-                    } else {
-                        QueueHolder::Group(&share.key)
-                    },
+                    holder: share.holder(),
                     load: share.backlog.load(),
                     oldest: share.backlog.items().front()?,
                     is_online: !share.online.is_empty(),
@@ -155,6 +152,12 @@ impl State {
                 }
             }
         })
+    }
+}
+
+impl Share {
+    pub(crate) fn holder(&self) -> QueueHolder<'_> {
+        if self.queue.is_some() { QueueHolder::Queue(&self.key.filter) } else { QueueHolder::Group(&self.key) }
     }
 }
 

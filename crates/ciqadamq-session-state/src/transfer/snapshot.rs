@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use serde::de::DeserializeOwned;
-use serde::ser::{SerializeSeq as _, SerializeTuple as _};
+use serde::ser::SerializeTuple as _;
 use serde::{Serialize, Serializer};
 
 use super::encoding::{SNAPSHOT, Tag, check_header};
 use super::io::ReadFlavor;
+use super::owned;
 use super::rebuild::Parts;
 use crate::amqp::Extension;
-use crate::collections::Owned;
 use crate::rules::Rules;
 use crate::sessions::Standing;
 use crate::state::Data;
@@ -56,7 +56,7 @@ impl Serialize for Body<'_> {
     }
 }
 
-/// Reads the header too.
+/// Decodes a snapshot, including its header.
 pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Result<Data, EncodingError> {
     let mut reader = Decoder(postcard::Deserializer::from_flavor(input));
     if reader.next::<Tag>() != Ok(SNAPSHOT) {
@@ -101,7 +101,7 @@ fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     Ok(())
 }
 
-/// It begins with a flag that is always set.
+/// This part begins with a flag that is always set.
 fn version_3(data: &Data) -> impl Serialize {
     let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
     let sessions = EachSession(data, |session| -> SessionFields {
@@ -180,15 +180,14 @@ fn version_5(data: &Data) -> impl Serialize {
 fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     data.account_policy = reader.next()?;
     data.creations = reader.next()?;
-    data.input = Owned::new(reader.next::<Input>()?.with_sums());
+    data.input = owned(reader.next::<Input>()?.with_sums());
     data.routing_headers = reader.next()?;
     data.stubs = reader.next()?;
     data.dead_letters = reader.next()?;
     data.purged = reader.next()?;
     data.deferred_senders = reader.next()?;
     for (id, extension) in reader.next::<Vec<(ShareId, Extension)>>()? {
-        let queue = parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?;
-        queue.extension = extension;
+        parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?.extension = extension;
     }
     data.referred = reader.next()?;
     data.queue_policies = reader.next()?;
@@ -213,9 +212,7 @@ fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 impl<T: Serialize> Serialize for EachSession<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(data, value) = self;
-        let mut all = serializer.serialize_seq(Some(data.sessions.len()))?;
-        data.sessions.values().try_for_each(|session| all.serialize_element(&value(session)))?;
-        all.end()
+        serializer.collect_seq(data.sessions.iter().map(|(_, session)| value(session)))
     }
 }
 

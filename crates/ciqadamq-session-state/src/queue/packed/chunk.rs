@@ -1,7 +1,7 @@
 //! A few deliveries as bytes. This form is never stored.
 //!
-//! Each is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ from
-//! those of the previous one. Subscription Identifiers and a userid follow.
+//! Each delivery is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ
+//! from those of the previous one. Subscription Identifiers and a userid follow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,15 +31,16 @@ pub(super) struct Chunk {
     /// The bytes before this belong to removed messages.
     start: u32,
     len: u8,
-    /// Includes the removed messages, like the next three fields.
+    /// The number of messages that were ever pushed. Like the next three fields, it includes the removed ones.
     pushed: u8,
     /// One bit for each class.
     classes: u8,
-    has_had_event: bool,
-    newest: Order,
+    pub(super) has_had_event: bool,
+    /// An upper limit for the order of the messages.
+    pub(super) newest: Order,
     before_first: Base,
     last: Base,
-    /// Those that hold more than Subscription Identifiers and a userid, in order.
+    /// The extras that hold more than Subscription Identifiers and a userid, in order.
     extras: Sparse<VecDeque<Extra>>,
 }
 
@@ -73,15 +74,6 @@ impl Chunk {
 
     pub(super) fn may_have(&self, class: Class) -> bool {
         self.classes & 1 << class as u8 != 0
-    }
-
-    pub(super) fn may_have_event(&self) -> bool {
-        self.has_had_event
-    }
-
-    /// No message comes later.
-    pub(super) fn newest(&self) -> Order {
-        self.newest
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Delivery> + use<'_> {
@@ -174,7 +166,7 @@ fn read(bytes: &mut &[u8], base: &mut Base, next_extra: impl FnOnce() -> Option<
     })
 }
 
-/// Seven bits in each byte, the lowest first.
+/// Appends a variable-length number: seven bits in each byte, the lowest first.
 fn put(bytes: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         bytes.push(value as u8 | 0x80);
