@@ -86,7 +86,7 @@ pub(crate) fn session_expiry_secs(cx: &Apply<'_>, message: &Message) -> u32 {
     message.expiry_secs.min(limit)
 }
 
-/// The caller owns one reference to the payload.
+/// Stores the payload of a message. The caller owns one reference to it.
 pub(crate) fn store_message(cx: &mut Apply<'_>, message: &Message, expires_at: Millis) -> Delivery {
     let (size, retain) = (message.size.get(), message.retain != Retain::No);
     Delivery {
@@ -100,7 +100,7 @@ pub(crate) fn store_message(cx: &mut Apply<'_>, message: &Message, expires_at: M
     }
 }
 
-/// The groups get `for_groups`, if that is set.
+/// Gives a delivery to the sessions and groups of a route. The groups get `for_groups` instead, if that is set.
 pub(crate) fn fan_out(
     cx: &mut Apply<'_>,
     delivery: &Delivery,

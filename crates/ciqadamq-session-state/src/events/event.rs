@@ -11,7 +11,7 @@ use crate::{Delivery, EVENT_PREFIX, Millis, PayloadId, SessionId};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MessageEvent {
-    /// What has happened.
+    /// Whether this is a push event or a receipt.
     pub kind: MessageEventKind,
     /// The message's recipient.
     pub userid: Box<str>,
@@ -31,7 +31,7 @@ pub struct MessageEvent {
 pub enum MessageEventKind {
     /// No device has acknowledged the message.
     Push(PushReason),
-    /// The first device has.
+    /// A first device has acknowledged the message.
     Delivered,
 }
 
@@ -90,7 +90,7 @@ pub(crate) type WatchKey = (PayloadId, u64);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Watch {
     pub(crate) delivery: Delivery,
-    /// The publisher chose its expiry, which therefore applies in named queues too.
+    /// The publisher chose the message's expiry, which therefore applies in named queues too.
     pub(crate) has_own_expiry: bool,
     pub(crate) userid: Box<str>,
     pub(crate) client_id: Option<Box<str>>,
@@ -150,7 +150,7 @@ impl EventTopic {
     }
 }
 
-/// What the state remembers in order to publish the right events. The order of the fields is part of the format.
+/// The tables from which the state decides which events to publish. The order of the fields is part of the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reports {
     /// For some online users: the earliest time that their absence can begin at.
@@ -159,7 +159,7 @@ pub(crate) struct Reports {
     /// The messages whose first acknowledgement by a user causes a receipt. They hold no reference.
     pub(crate) receipts: Set<WatchKey>,
     pub(crate) losses: Table<SessionId, Loss>,
-    /// Their events found no room. Each entry tries again.
+    /// The store had no room for the events of `losses`. Each log entry tries them again.
     pub(crate) are_losses_blocked: bool,
     /// The streams whose offline readers are being checked for a loss.
     pub(crate) audits: BTreeSet<Box<str>>,

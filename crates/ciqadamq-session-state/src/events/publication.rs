@@ -15,7 +15,7 @@ use crate::{
 
 pub(crate) enum PendingEvent {
     User(UserEvent),
-    /// It holds a reference to its payload. The flag says that its expiry applies in named queues too.
+    /// The delivery holds a reference to its payload. The flag says that its expiry applies in named queues too.
     Message(Delivery, bool),
 }
 
@@ -106,7 +106,7 @@ impl Index {
         (self.routes.has_event_filters() || self.has_binding_under(first_word)) && !self.are_events_muted
     }
 
-    /// The same for one kind of event.
+    /// Whether an event of this kind may have a subscriber or a queue.
     pub(crate) fn has_takers_of(&self, topic: EventTopic) -> bool {
         let first_word = EVENT_PREFIX.trim_end_matches('/');
         self.has_event_takers()

@@ -74,7 +74,7 @@ pub(crate) fn push_without_session(cx: &mut Apply<'_>, message: &Message, delive
     report(cx, delivery, event, publish::has_own_expiry(cx, message));
 }
 
-/// Call it before the slot changes.
+/// Publishes the receipt of an acknowledged message, and cancels its push event. Call it before the slot changes.
 pub(crate) fn note_acknowledgement(cx: &mut Apply<'_>, id: SessionId, position: u64) {
     let Some(session) = cx.data.sessions.get(&id) else { return };
     let Some(delivery) = session.window.get(position).map(|slot| &slot.delivery) else { return };
@@ -163,7 +163,7 @@ fn release_unneeded_stub(cx: &mut Apply<'_>, payload: PayloadId) {
     }
 }
 
-/// One for the user, or one for each device.
+/// Makes one watch for the user, or one for each device if the policy asks for that.
 fn watches_for(
     cx: &Apply<'_>,
     message: &Message,

@@ -22,7 +22,7 @@ pub(super) struct Leg<'a> {
     pub(super) entering: Entering<'a>,
     /// The user whose topic this is, if the message has a list.
     pub(super) userid: Option<Arc<str>>,
-    /// That user gets a push event, because none of its devices gets the message.
+    /// Whether that user gets a push event, because none of its devices gets the message.
     pub(super) is_unreached: bool,
     /// The abandoned queues that were taken out of `matches`.
     pub(super) missed: Missed,

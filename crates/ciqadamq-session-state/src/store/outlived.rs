@@ -69,7 +69,7 @@ fn find_outlived(cx: &mut Apply<'_>, id: ShareId) -> Option<usize> {
     found.map(|_| start + passed)
 }
 
-/// A receipt always has. A push event has once its user's devices hold nothing that is as old as its message.
+/// A receipt has always outlived its message. A push event has once its user's devices hold nothing that is as old.
 fn has_outlived(cx: &Apply<'_>, queued: &Delivery) -> bool {
     queued.event().is_some_and(|event| {
         event.kind == MessageEventKind::Delivered || !sessions::may_hold(cx, &event.userid, queued.payload)
