@@ -49,7 +49,7 @@ enum Task {
     Perf(Box<sweep::Args>),
     /// CPU and memory for growing numbers of clients: idle, and with QoS 1 and QoS 2 messages
     PerfResources(resources::Args),
-    /// How long clients wait to get in and to subscribe, on a cluster
+    /// How long clients need to connect and to subscribe, on a cluster
     PerfConnects(connects::Args),
     /// How long logins and messages take beside silent sockets, password guesses and a stalled subscriber
     PerfStorms(storms::Args),

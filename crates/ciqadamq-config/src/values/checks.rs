@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ciqadamq_core::{AccessRules, AccessRulesError, Secret};
 
 use super::auth_http::AUTH_HTTP_PLUGIN;
-use super::model::{Config, SecretsProvider, VaultAuth};
+use super::model::{SecretsProvider, VaultAuth};
 use super::problem::Place;
 use super::read::Reading;
 
