@@ -171,7 +171,10 @@ impl QueueConnection<Publish> for QueueClient {
         }
         let replica = self.broker.replica();
         let id = self.session.connection;
-        exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request)).await
+        exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request))
+            .await?;
+        replica.read(|state| self.broker.metrics().discards.watch_account(state, &self.session, 0));
+        Ok(())
     }
 
     fn reject(&mut self, positions: &[u64]) {
