@@ -21,7 +21,6 @@ const LOGINS_AT_ONCE: usize = 64;
 const PAYLOAD_BYTES: usize = 2000;
 const LARGER_PAYLOAD_BYTES: usize = 20_000;
 const LISTS_PER_SEC: u32 = 20;
-const STORED_BYTES: &str = "ciqadamq_session_store_bytes";
 const RECEIVED_BYTES: &str = "ciqadamq_sessions_received_bytes_total";
 
 /// The size of the room and of the run.
@@ -105,7 +104,11 @@ impl Room<'_> {
         let site = self.site;
         site.settle(Duration::from_secs(1), results).await?;
         let follower = (site.leader().await? + 1) % site.nodes();
-        let before = site.metrics().await?;
+        let sizes = async || {
+            let received = site.metrics().await?.values(RECEIVED_BYTES)?[follower];
+            anyhow::Ok((site.stored_bytes().await?, received))
+        };
+        let (stored_before, received_before) = sizes().await?;
         let cpu = site.cpu()?;
         for _ in 0..count {
             self.queue(way, &vec![b'x'; bytes]).await?;
@@ -115,12 +118,9 @@ impl Room<'_> {
         let count = f64::from(count);
         results.record("cpu_ms", site.cpu()?.saturating_sub(cpu).as_secs_f64() * 1e3 / count)?;
         site.settle(Duration::from_secs(1), results).await?;
-        let after = site.metrics().await?;
-        for (figure, series) in [("stored_kb", STORED_BYTES), ("to_follower_kb", RECEIVED_BYTES)] {
-            let growth = after.values(series)?[follower] - before.values(series)?[follower];
-            results.record(figure, growth / 1e3 / count)?;
-        }
-        Ok(())
+        let (stored, received) = sizes().await?;
+        results.record("stored_kb", (stored - stored_before) / 1e3 / count)?;
+        results.record("to_follower_kb", (received - received_before) / 1e3 / count)
     }
 
     async fn send_paced(&mut self, count: u32, results: &mut Results) -> anyhow::Result<()> {

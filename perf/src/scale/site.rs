@@ -191,6 +191,13 @@ impl Site {
         Ok(Metrics(pages))
     }
 
+    /// The bytes that count against the store's limit.
+    pub async fn stored_bytes(&self) -> anyhow::Result<f64> {
+        let response = self.broker.apis[0].request("GET /api/v1/store", "").await?;
+        let status: serde_json::Value = serde_json::from_str(&response.body)?;
+        status["bytes"].as_f64().with_context(|| format!("/api/v1/store returned status {}", response.status))
+    }
+
     /// The end of each node's log, which is deleted with the broker.
     pub fn last_log_lines(&self) -> String {
         let mut text = String::from("the nodes' logs end with:");
