@@ -2,7 +2,7 @@
 //!
 //! The feature `simulation` takes control of these. Monotonic time comes from tokio, which can simulate it.
 
-use std::io;
+use std::{io, panic, thread};
 
 use tokio::task::{JoinError, JoinHandle};
 
@@ -79,6 +79,28 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
     spawn_blocking(work).await?
 }
 
+/// Runs long CPU work so that it gives way to the threads that serve clients, and blocks until it is done.
+///
+/// The work gets a thread of its own, because a thread cannot raise its priority again. It must take no lock that
+/// those threads wait for.
+pub fn with_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    #[cfg(feature = "simulation")]
+    if simulation::is_running() {
+        return work();
+    }
+    let lowered = || {
+        // Only Linux has a priority for each thread. Beside one busy thread, this one still gets a quarter of a core.
+        // If the call fails, the work merely keeps its priority.
+        #[cfg(target_os = "linux")]
+        rustix::process::nice(5).ok();
+        work()
+    };
+    thread::scope(|scope| {
+        let worker = thread::Builder::new().name("background".into()).spawn_scoped(scope, lowered)?;
+        worker.join().unwrap_or_else(|panic| panic::resume_unwind(panic))
+    })
+}
+
 /// Waits for the result of another thread. No simulated time passes meanwhile.
 pub async fn from_thread<T>(result: impl Future<Output = T>) -> T {
     #[cfg(feature = "simulation")]
@@ -97,4 +119,17 @@ pub fn spawn<F: Future<Output: Send> + Send + 'static>(task: F) -> JoinHandle<F:
 #[cfg(not(feature = "simulation"))]
 pub fn inherit<F: Future>(task: F) -> F {
     task
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::process::getpriority_process;
+
+    #[test]
+    fn only_the_work_has_a_lower_priority() {
+        let niceness = || getpriority_process(None).map_err(Into::into);
+        let before = niceness().unwrap();
+        assert_eq!(super::with_low_priority(niceness).unwrap(), (before + 5).min(19));
+        assert_eq!(niceness().unwrap(), before);
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
 use std::sync::{Arc, Weak};
 
+use ciqadamq_consensus::runtime::with_low_priority;
 use ciqadamq_core::{LogBudget, NodeId};
 use ciqadamq_session_state::{
     Blob, Estimator, Limits, Millis, OfflineNotices, PreparedEntry, Process, Snapshot, State,
@@ -264,7 +265,8 @@ impl Replica {
             let stored = payloads::write_out(&self.payloads, disk, view, Occasion::Checkpoint)?;
             store.secure_vote()?;
             store.save_terms(terms)?;
-            let state_bytes = checkpoint::commit(disk, &applied, &snapshot, &stored.numbers())?;
+            let numbers = stored.numbers();
+            let state_bytes = with_low_priority(|| checkpoint::commit(disk, &applied, &snapshot, &numbers))?;
             self.state_bytes.store(state_bytes, Relaxed);
             let unused = self.payloads.write().cover(&stored);
             drop(unused);

@@ -193,10 +193,10 @@ impl Snapshot {
         State { data: self.0, index }
     }
 
-    /// Writes the bytes of [`State::encode`], in many small pieces.
+    /// Writes the bytes of [`State::encode`] in pieces, so that they are never in memory as a whole.
     pub fn write(&self, group: RaftGroupId, output: impl Write) -> io::Result<()> {
         let mut failure = None;
-        let flavor = WriteFlavor { output, failure: &mut failure };
+        let flavor = WriteFlavor::new(output, &mut failure);
         let written =
             postcard::serialize_with_flavor(&(SNAPSHOT, self.0.rules.version(), group, Body(&self.0)), flavor);
         written.map_err(|error| failure.unwrap_or_else(|| io::Error::other(error)))

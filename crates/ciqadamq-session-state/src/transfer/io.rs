@@ -2,32 +2,50 @@
 
 use std::io::{self, Read, Write};
 
-/// The bytes that are read at once.
+/// The bytes that are read or written at once.
 const PIECE_BYTES: u64 = 64 << 10;
 
 /// Keeps the error of a failed write, which postcard's own writer discards. The caller must be able to tell a full disk
 /// from a broken one.
 pub(super) struct WriteFlavor<'a, W> {
-    pub(super) output: W,
-    pub(super) failure: &'a mut Option<io::Error>,
+    output: W,
+    failure: &'a mut Option<io::Error>,
+    /// Collects the many small values, each of which would otherwise cost a call of `output`.
+    buffer: Bytes,
+}
+
+impl<'a, W: Write> WriteFlavor<'a, W> {
+    pub(super) fn new(output: W, failure: &'a mut Option<io::Error>) -> Self {
+        Self { output, failure, buffer: Bytes(Vec::new()) }
+    }
+
+    #[cold]
+    fn flush(&mut self) -> postcard::Result<()> {
+        let written = self.output.write_all(&self.buffer.0);
+        self.buffer.0.clear();
+        written.map_err(|error| {
+            *self.failure = Some(error);
+            postcard::Error::SerializeBufferFull
+        })
+    }
 }
 
 impl<W: Write> postcard::ser_flavors::Flavor for WriteFlavor<'_, W> {
     type Output = ();
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.try_extend(&[byte])
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.output.write_all(bytes).map_err(|error| {
-            *self.failure = Some(error);
-            postcard::Error::SerializeBufferFull
-        })
+        self.buffer.try_extend(bytes)?;
+        if self.buffer.0.len() as u64 >= PIECE_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
+    fn finalize(mut self) -> postcard::Result<()> {
+        self.flush()
     }
 }
 
