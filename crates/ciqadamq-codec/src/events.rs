@@ -10,6 +10,10 @@ use serde_json::{Value, json};
 
 /// The fields that an event gives up, in this order, if it is too large even without a payload.
 const OPTIONAL_FIELDS: [&str; 4] = ["user_properties", "correlation_data", "response_topic", "content_type"];
+/// The bytes of a text whose length in JSON is measured at once.
+const BLOCK_BYTES: usize = 128;
+/// Room for the fields of a usual event beside its payload.
+const FIELDS_BYTES: usize = 512;
 
 /// `decode` reads the message that an offline event of version 3 holds.
 pub(crate) fn to_message(
@@ -92,12 +96,7 @@ fn add_properties(body: &mut Value, message: &Publish) {
 fn add_payload(body: &mut Value, payload: &[u8], room: usize) -> bool {
     let (text, encoding, len) = match std::str::from_utf8(payload) {
         Ok(text) => {
-            let mut used = 0_usize;
-            let is_too_many = |(_, character): &(usize, char)| {
-                used = used.saturating_add(escaped_len(*character));
-                used > room
-            };
-            let len = text.char_indices().find(is_too_many).map_or(text.len(), |(at, _)| at);
+            let len = fitting_len(text, room);
             (text[..len].to_owned(), "utf8", len)
         }
         Err(_) => {
@@ -110,19 +109,33 @@ fn add_payload(body: &mut Value, payload: &[u8], room: usize) -> bool {
     len == payload.len()
 }
 
-fn escaped_len(character: char) -> usize {
-    match character {
-        '"' | '\\' | '\n' | '\r' | '\t' | '\u{8}' | '\u{c}' => 2,
-        ..'\u{20}' => 6,
-        _ => character.len_utf8(),
+/// The length of the longest start of a text that takes at most `room` bytes in JSON.
+fn fitting_len(text: &str, mut room: usize) -> usize {
+    let mut len = 0;
+    // Whole blocks come first, because the compiler turns their sums into vector instructions.
+    for step in [BLOCK_BYTES, 1] {
+        for block in text.as_bytes()[len..].chunks(step) {
+            let escaped: u16 = block.iter().map(|byte| u16::from(escaped_len(*byte))).sum();
+            let Some(left) = room.checked_sub(escaped.into()) else { break };
+            room = left;
+            len += block.len();
+        }
     }
+    text.floor_char_boundary(len)
+}
+
+/// The bytes that one byte of a text takes in JSON. It has no branch, so that it can be vectorised.
+fn escaped_len(byte: u8) -> u8 {
+    let is_control = byte < 0x20;
+    let has_short_escape = (byte == b'"') | (byte == b'\\') | (byte.wrapping_sub(0x08) < 6) & (byte != 0x0B);
+    1 + u8::from(has_short_escape) + 5 * u8::from(is_control & !has_short_escape)
 }
 
 /// Removes properties until the body has at most `bytes_max`, and returns the bytes that are left.
 fn shorten(body: &mut Value, bytes_max: usize) -> usize {
     let mut optional = OPTIONAL_FIELDS.into_iter();
     loop {
-        if let Some(room) = bytes_max.checked_sub(body.to_string().len()) {
+        if let Some(room) = bytes_max.checked_sub(encode(body).len()) {
             return room;
         }
         let Some((field, fields)) = optional.next().zip(body.as_object_mut()) else { return 0 };
@@ -131,6 +144,13 @@ fn shorten(body: &mut Value, bytes_max: usize) -> usize {
             fields.insert("truncated".into(), json!(true));
         }
     }
+}
+
+fn encode(body: &Value) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(FIELDS_BYTES + body["payload"].as_str().map_or(0, str::len));
+    // This cannot fail: a vector takes every write, and the keys of a `Value` are strings.
+    serde_json::to_writer(&mut bytes, body).ok();
+    bytes
 }
 
 /// The message has no date: its queue knows when it expires.
@@ -146,8 +166,25 @@ fn wrap(topic: String, body: &Value) -> (From, Publish) {
         qos: QoS::AtLeastOnce,
         topic: topic.into(),
         packet_id: None,
-        payload: body.to_string().into(),
+        payload: encode(body).into(),
         properties: Some(properties),
     };
     (From::from_system(Id::from(0, Default::default())), Publish::new(Box::new(packet), None, None, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_cut_at_the_last_character_that_fits_in_json() {
+        let text: String = ('\0'..='\u{7f}').chain(['é', '€', '😀']).cycle().take(400).collect();
+        let json_len = |len: usize| json!(text[..len]).to_string().len() - 2;
+        for room in 0..=json_len(text.len()) {
+            let len = fitting_len(&text, room);
+            assert!(json_len(len) <= room, "{room}");
+            assert!(len == text.len() || json_len(text.ceil_char_boundary(len + 1)) > room, "{room}");
+        }
+        assert_eq!(fitting_len(&text, usize::MAX), text.len());
+    }
 }

@@ -13,7 +13,7 @@ use crate::amqp::{Entering, ExchangeRoute, Reach};
 use crate::apply::{Apply, Outcome};
 use crate::state::{Data, Index};
 use crate::store::Quota;
-use crate::{Audience, FromAmqp, ListedUser, Message, Publication, Refusal, Retain, State, events};
+use crate::{Audience, FromAmqp, ListedUser, Matches, Message, Publication, Refusal, Retain, State, events};
 
 impl State {
     /// Whether a session of this user has a subscription in the log that matches a topic.
@@ -44,6 +44,7 @@ pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publication, qu
                 Entering { expiry_millis: from_amqp.expiry_millis, is_refusable: true, route: Some(route), ..entering };
         }
         let is_unreached = !user.is_reached_directly
+            && !includes_user(cx.data, &matches, &user.userid)
             && events::wants_push(cx, message, &user.userid)
             && !has_subscriber(cx.data, cx.index, &user.userid, &message.topic);
         legs.push(Leg { userid: Some((*user.userid).into()), is_unreached, ..Leg::new(message, matches, entering) });
@@ -82,6 +83,13 @@ impl<'a> UserCopy<'a> {
             priority: from_amqp.priority,
         })
     }
+}
+
+/// Whether a session of this user is among the recipients. That is the usual case, and it spares the slower
+/// [`has_subscriber`], which also finds the members of groups.
+fn includes_user(data: &Data, matches: &Matches, userid: &str) -> bool {
+    let mut sessions = matches.route.recipients.iter().filter_map(|recipient| data.sessions.get(&recipient.session));
+    sessions.any(|session| session.owner.userid.as_deref() == Some(userid))
 }
 
 fn has_subscriber(data: &Data, index: &Index, userid: &str, topic: &str) -> bool {
