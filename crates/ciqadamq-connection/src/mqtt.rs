@@ -260,13 +260,20 @@ impl Client {
         Ok(true)
     }
 
+    #[inline]
     fn may_read(&self) -> bool {
         self.may_handle() && self.held.as_ref().is_none_or(|held| held.has_room()) && !self.is_stopped_by_alarm()
     }
 
+    #[inline]
     fn has_due_packet(&self) -> bool {
-        let is_paused = |held: &Held| held.awaits_memory() && self.broker.env().memory().pauses(&self.session.mailbox);
-        self.held.as_deref().is_some_and(|held| held.is_due() && !is_paused(held)) && self.may_handle()
+        self.held.as_deref().is_some_and(|held| self.may_release(held))
+    }
+
+    #[cold]
+    fn may_release(&self, held: &Held) -> bool {
+        let is_paused = || held.awaits_memory() && self.broker.env().memory().pauses(&self.session.mailbox);
+        held.is_due() && !is_paused() && self.may_handle()
     }
 
     /// Whether reading must stop until the memory alarm ends. The task is signalled when it ends.
@@ -276,6 +283,7 @@ impl Client {
         is_full && self.broker.env().memory().pauses(&self.session.mailbox)
     }
 
+    #[inline]
     fn count_buffers(&self) {
         let bytes = self.socket.buffered_bytes() + self.held.as_ref().map_or(0, |held| held.message_bytes());
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);

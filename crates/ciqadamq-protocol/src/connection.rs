@@ -143,6 +143,7 @@ impl Connection {
     }
 
     /// The number of buffered input bytes that have not been decoded.
+    #[inline]
     pub fn input_bytes(&self) -> usize {
         self.input.pending().len()
     }

@@ -15,6 +15,13 @@ use crate::sessions::close::Close;
 const PACKETS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 * 1024;
 
+/// What a PUBLISH waits for.
+pub(super) enum Wait {
+    /// The end of the memory alarm. The packet then asks for its turn.
+    Memory,
+    Turn(Instant),
+}
+
 #[derive(Default)]
 pub(super) struct Held {
     packets: VecDeque<Event>,
@@ -69,18 +76,14 @@ impl Held {
         None
     }
 
-    /// Holds a PUBLISH ahead of all other packets until its turn.
-    pub(super) fn hold(&mut self, event: Event, turn: Instant) {
+    /// Holds a PUBLISH ahead of all other packets.
+    pub(super) fn hold(&mut self, event: Event, wait: Wait) {
         self.bytes += weight(&event);
         self.packets.push_front(event);
-        self.turn = Some(turn);
-    }
-
-    /// Holds a PUBLISH ahead of all other packets until the memory alarm ends. The packet then asks for its turn.
-    pub(super) fn hold_for_memory(&mut self, event: Event) {
-        self.bytes += weight(&event);
-        self.packets.push_front(event);
-        self.awaits_memory = true;
+        match wait {
+            Wait::Memory => self.awaits_memory = true,
+            Wait::Turn(turn) => self.turn = Some(turn),
+        }
     }
 
     /// Returns the first packet, and whether it has had its turn.

@@ -8,6 +8,7 @@ use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
 
+use super::held::Wait;
 use super::responses::{Ack, Response};
 use super::{Client, Flow};
 use crate::delivery::message::clears_retained;
@@ -45,7 +46,19 @@ impl Client {
     }
 
     /// The next packet that need not wait.
+    #[inline]
     fn next_packet(&mut self) -> Flow<Option<Event>> {
+        if self.held.is_none() {
+            let Some(event) = self.decode_packet()? else { return Ok(None) };
+            let Some(wait) = self.wait_for(&event) else { return Ok(Some(event)) };
+            self.held.get_or_insert_default().hold(event, wait);
+        }
+        self.next_packet_beside_held()
+    }
+
+    /// Like [`Self::next_packet`], while packets are held. Most connections never get here.
+    #[cold]
+    fn next_packet_beside_held(&mut self) -> Flow<Option<Event>> {
         loop {
             if let Some(end) = self.held.take_if(|held| held.is_empty()).and_then(|held| held.end) {
                 return Err(end);
@@ -69,6 +82,7 @@ impl Client {
     }
 
     /// Decodes the next packet. Returns `None` if there is no whole packet, or if reading must pause.
+    #[inline]
     fn decode_packet(&mut self) -> Flow<Option<Event>> {
         if !self.has_input || !self.may_read() {
             return Ok(None);
@@ -84,21 +98,23 @@ impl Client {
         Ok(event.inspect(|event| self.broker.recorder().received(&self.engine.id, event)))
     }
 
-    /// Holds a PUBLISH until the end of a memory alarm, and until its user's turn. Returns the packet if it need not wait.
+    /// Holds a packet that must wait. Returns the packet if it need not.
     fn hold_for_turn(&mut self, event: Event) -> Option<Event> {
-        if self.broker.env().memory().has_alarm()
-            && matches!(&event, Event::Publish(packet) if !clears_retained(packet))
-        {
-            self.held.get_or_insert_default().hold_for_memory(event);
-            return None;
-        }
-        let (Event::Publish(packet), Some(account)) = (&event, &self.session.account) else { return Some(event) };
-        let Some(turn) = account.take_turn(|| self.broker.publisher().logged_work(&packet.topic)) else {
-            return Some(event);
-        };
-        self.broker.metrics().throttled.inc();
-        self.held.get_or_insert_default().hold(event, turn);
+        let Some(wait) = self.wait_for(&event) else { return Some(event) };
+        self.held.get_or_insert_default().hold(event, wait);
         None
+    }
+
+    /// A PUBLISH waits for the end of a memory alarm, and then for its user's turn, which this call takes.
+    #[inline]
+    fn wait_for(&self, event: &Event) -> Option<Wait> {
+        let Event::Publish(packet) = event else { return None };
+        if self.broker.env().memory().has_alarm() && !clears_retained(packet) {
+            return Some(Wait::Memory);
+        }
+        let turn = self.session.account.as_ref()?.take_turn(|| self.broker.publisher().logged_work(&packet.topic))?;
+        self.broker.metrics().throttled.inc();
+        Some(Wait::Turn(turn))
     }
 
     fn violation(&self, violation: Violation) -> Box<Close> {

@@ -90,8 +90,9 @@ impl Publisher {
         }
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let plan = Plan { users, flush, ..Plan::to(Audience::All) };
-        let staged = Staged::new(routed, &origin);
-        self.with_commit(staged, origin, Retain::No, plan).await
+        let mut staged = Staged::new(routed, &origin);
+        self.add_commit(&mut staged, origin, Retain::No, plan).await?;
+        Ok(staged)
     }
 
     /// Looks at the users that have no subscription to their topic in the log. Returns those without any subscription,

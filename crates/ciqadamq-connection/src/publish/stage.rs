@@ -118,7 +118,7 @@ impl Publisher {
         }
         let mut staged = Staged::new(routed, &origin);
         if let Some(plan) = plan {
-            staged = self.with_commit(staged, origin, retain, plan).await?;
+            self.add_commit(&mut staged, origin, retain, plan).await?;
         }
         if staged.routed.must_follow_log && staged.commit.is_none() && staged.result.is_none() {
             // Wait for the log to deliver the earlier QoS 0 message. A failure is harmless, because without a quorum
@@ -129,19 +129,19 @@ impl Publisher {
     }
 
     /// Proposes a routed message.
-    pub(super) async fn with_commit(
+    pub(super) async fn add_commit(
         &self,
-        mut staged: Staged,
+        staged: &mut Staged,
         origin: Origin<'_>,
         retain: Retain,
         plan: Plan,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<(), Failure> {
         match boxed(|| self.propose(&staged.routed.message, origin, retain, plan)).await {
             Ok(commit) => staged.commit = commit,
             Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
             Err(failure) => return Err(failure),
         }
-        Ok(staged)
+        Ok(())
     }
 
     /// Gives a message to rmqtt-message-storage if its origin calls for that, and returns its id there.
