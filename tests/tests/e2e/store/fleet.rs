@@ -6,7 +6,7 @@ use std::time::Instant;
 use ciqadamq_tests::mqtt::{Publish, kind};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version};
 
-use crate::chat::{leave_session, resume};
+use crate::chat::resume;
 
 const LOGINS_AT_ONCE: usize = 20;
 const BROADCAST: &str = "chat/fleet/all";
@@ -20,7 +20,9 @@ fn options() -> BrokerOptions {
 fn leave_sessions(broker: &Broker, fleet: &Account, count: usize, filters_of: impl Fn(usize) -> Vec<String> + Sync) {
     let leave = |device: usize| {
         let filters = filters_of(device);
-        leave_session(broker, fleet, &format!("d{device}"), &filters.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut client = resume(broker, fleet, &format!("d{device}"));
+        client.subscribe(&filters.iter().map(String::as_str).collect::<Vec<_>>());
+        client.disconnect();
     };
     thread::scope(|scope| {
         for first in 0..LOGINS_AT_ONCE {
