@@ -222,7 +222,7 @@ impl Client {
             keep_alive.into_iter().chain(silence).min().map(|at| self.socket.instant(at)),
             stall,
             self.throttled_until,
-            self.held.as_ref().and_then(|held| held.turn).filter(|_| self.may_handle()),
+            self.held.as_ref().and_then(|held| held.turn).filter(|_| self.may_take_turn()),
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
@@ -273,7 +273,14 @@ impl Client {
     #[cold]
     fn may_release(&self, held: &Held) -> bool {
         let is_paused = || held.awaits_memory() && self.broker.env().memory().pauses(&self.session.mailbox);
-        held.is_due() && !is_paused() && self.may_handle()
+        let is_ready = if held.turn.is_some() { self.may_take_turn() } else { self.may_handle() };
+        held.is_due() && !is_paused() && is_ready
+    }
+
+    /// A costly message also waits for the commits of the connection's earlier ones. Its turns would otherwise go on while
+    /// the log is slow, and pile up work ahead of everybody's messages.
+    fn may_take_turn(&self) -> bool {
+        self.pipeline.is_empty() && self.may_handle()
     }
 
     /// Whether reading must stop until the memory alarm ends. The task is signalled when it ends.
