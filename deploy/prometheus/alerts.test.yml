@@ -337,6 +337,22 @@ tests:
         eval_time: 12m
         exp_samples: []
 
+  - name: a Kafka ingress needs a partition on one node
+    interval: 1m
+    input_series:
+      - series: ciqadamq_kafka_partitions{job="ciqadamq",instance="a",bridge="news"}
+        values: 0+0x20
+      - series: ciqadamq_kafka_partitions{job="ciqadamq",instance="b",bridge="news"}
+        values: 1+0x9 0+0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqKafkaIngressIdle"}', value: 1}
+
   - name: an upgrade that was never finished
     interval: 5m
     input_series:

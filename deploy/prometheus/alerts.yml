@@ -268,6 +268,11 @@ groups:
         for: 4m
         annotations:
           summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; the nodes' logs have the reason"
+      - alert: CiqadamqKafkaIngressIdle
+        expr: sum by (job, bridge) (ciqadamq_kafka_partitions) == 0
+        for: 5m
+        annotations:
+          summary: "no node reads a partition for the Kafka ingress {{ $labels.bridge }}; check its consumer group in Kafka"
       - alert: CiqadamqKafkaRecordsSkipped
         expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_skipped_total[5m])) > 0
         annotations:

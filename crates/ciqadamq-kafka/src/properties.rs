@@ -85,6 +85,12 @@ impl Effective {
         self.values.get(name).map(String::as_str)
     }
 
+    /// Fails if the client would have no server. librdkafka would then wait for ever, and report nothing.
+    pub(crate) fn check_servers(&self) -> Result<(), &'static str> {
+        let mut lists = ["bootstrap.servers", "metadata.broker.list"].into_iter().filter_map(|name| self.get(name));
+        if lists.any(|list| !list.trim().is_empty()) { Ok(()) } else { Err("servers must name at least one host:port") }
+    }
+
     /// All names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(name, value)| (&**name, &**value))

@@ -1,6 +1,7 @@
 //! A consumer's part in its group: which partitions it takes, and where it begins to read them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +25,8 @@ pub(super) struct Member {
     /// By `auto.offset.reset`.
     default_start: Option<Start>,
     changes: Mutex<Changes>,
+    /// This member's part of the gauge, which the bridge's other consumers share.
+    counted_partitions: AtomicI64,
 }
 
 /// What the rebalances have done since the worker last asked.
@@ -36,7 +39,16 @@ pub(super) struct Changes {
 
 impl Member {
     pub(super) fn new(worker: Arc<Worker>, source: Arc<Source>, default_start: Option<Start>) -> Self {
-        Self { worker, source, default_start, changes: Mutex::default() }
+        let member =
+            Self { worker, source, default_start, changes: Mutex::default(), counted_partitions: AtomicI64::new(0) };
+        // An alert needs the series before the group has assigned anything.
+        member.count_partitions(0);
+        member
+    }
+
+    fn count_partitions(&self, count: usize) {
+        let before = self.counted_partitions.swap(count as i64, Ordering::Relaxed);
+        self.worker.counters.partitions.with_label_values(&[&self.worker.bridge]).add(count as i64 - before);
     }
 
     pub(super) fn take_changes(&self) -> Changes {
@@ -123,5 +135,12 @@ impl ConsumerContext for Member {
         if let Err(error) = outcome {
             self.changes.lock().failure = Some(error);
         }
+        self.count_partitions(consumer.assignment().map_or(0, |assigned| assigned.count()));
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.count_partitions(0);
     }
 }

@@ -83,6 +83,7 @@ impl Settings {
 impl Route {
     fn new(bridge: &Bridge, index: usize) -> Result<Self, String> {
         let Entry { local: Local { topic_filter: filter }, remote } = &bridge.entries[index];
+        bridge.properties.of_producer(&bridge.servers, None).check_servers()?;
         if is_valid_filter(filter).is_err() {
             return Err("local.topic_filter must be a Topic Filter".into());
         }

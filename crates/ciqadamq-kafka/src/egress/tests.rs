@@ -95,6 +95,9 @@ fn an_invalid_entry_is_named_with_its_key() {
         let problem = routes("out", &[(filter, remote)]).err().unwrap();
         assert!(problem.starts_with(&format!("bridge `out`, entry 1: {key}")), "{problem}");
     }
+    let entries = json!([{"local": {"topic_filter": "a"}, "remote": {"topic": "x"}}]);
+    let serverless = json!({"enable": true, "name": "out", "servers": " ", "entries": entries});
+    assert!(crate::check(crate::EGRESS, json!({"bridges": [serverless]})).unwrap_err().contains("servers must name"));
     let twin = json!({"enable": true, "name": "out", "servers": "kafka:9092"});
     assert!(crate::check(crate::EGRESS, json!({"bridges": [twin, twin]})).unwrap_err().contains("rename one"));
 }

@@ -95,6 +95,7 @@ impl Settings {
                 let in_entry = |problem| format!("bridge `{}`, entry {}: {problem}", bridge.name, index + 1);
                 let target = Target::new(entry).map_err(in_entry)?;
                 let Remote { topic, group_id, .. } = entry.remote.clone();
+                bridge.properties.of_consumer(&bridge.servers, None, &group_id).check_servers().map_err(in_entry)?;
                 let is_same = |source: &&mut Source| {
                     source.bridge.name == bridge.name && source.topic == topic && source.group_id == group_id
                 };

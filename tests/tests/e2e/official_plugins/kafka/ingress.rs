@@ -55,6 +55,7 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
     let pairs: Vec<_> = message.properties.0.into_iter().filter(|(kind, _)| *kind == id::USER_PROPERTY).collect();
     assert_eq!((message.qos, pairs), (1, vec![pair("trace", "7"), pair("_message_key", "sport")]));
     wait_for_count(&broker, "skipped", 5);
+    assert_eq!(broker.rest.metric("ciqadamq_kafka_partitions", &[]), 4.0);
     kafka.wait_for_offsets(4, 6);
     assert!(!broker.log().contains("confidential"));
 }
