@@ -45,7 +45,7 @@ pub(super) struct Sample {
     pub(super) connections: u64,
 }
 
-pub(super) struct Verdict {
+pub(super) struct Countermeasures {
     /// Publishers must pause.
     pub(super) has_alarm: bool,
     pub(super) refuses_clients: bool,
@@ -59,7 +59,7 @@ pub(super) struct Verdict {
 }
 
 impl Pressure {
-    pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Verdict {
+    pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Countermeasures {
         let Sample { used_bytes: used, limit_bytes, buffered_bytes, connections } = sample;
         let limit = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
         let percent = limit / 100;
@@ -80,7 +80,7 @@ impl Pressure {
         }
 
         let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(buffered_bytes));
-        Verdict {
+        Countermeasures {
             has_alarm: self.has_alarm,
             refuses_clients: is_at_cap || used > REFUSE_ALL_FROM_PERCENT * percent,
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),

@@ -48,7 +48,7 @@ pub(crate) struct Access {
 }
 
 /// What becomes of a message that a queue has assigned to the connection.
-pub(crate) enum Verdict {
+pub(crate) enum DeliveryVerdict {
     Deliver,
     /// Drop the message. The queue is the user's own, and its binding should never have matched the message.
     Discard,
@@ -182,7 +182,7 @@ impl Access {
         topic: &str,
         content: &Content,
         provenance: &Provenance,
-    ) -> Verdict {
+    ) -> DeliveryVerdict {
         let mqtt_key = provenance.mqtt_key.as_deref();
         let is_ambiguous = match mqtt_key {
             Some(key) => key.contains('/'),
@@ -190,12 +190,12 @@ impl Access {
             None => content.exchange != ExchangeName::Default && (topic.contains('.') || content.key.contains(&b'/')),
         };
         if !is_ambiguous && !provenance.is_relayed {
-            return Verdict::Deliver;
+            return DeliveryVerdict::Deliver;
         }
         let key = || mqtt_key.map_or_else(|| whole_key(topic, content), Into::into);
         let topic: &str = &mqtt_key.map_or_else(|| topic.into(), |key| key.replace('.', "/"));
         let verdict = match self.rights(session) {
-            Rights::Native if !session.may_subscribe(topic).await => return Verdict::Discard,
+            Rights::Native if !session.may_subscribe(topic).await => return DeliveryVerdict::Discard,
             Rights::Imported(principal, permissions) if provenance.is_relayed => {
                 imported::read_key(principal, &permissions, &key())
             }
@@ -207,7 +207,7 @@ impl Access {
         };
         verdict
             .inspect_err(|error| report(session, "subscribe", &key(), error))
-            .map_or_else(Verdict::Refuse, |()| Verdict::Deliver)
+            .map_or_else(DeliveryVerdict::Refuse, |()| DeliveryVerdict::Deliver)
     }
 
     async fn may_read_replies(&self, session: &Session) -> bool {

@@ -21,7 +21,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, info};
 
-use crate::access::{Access, Verdict};
+use crate::access::{Access, DeliveryVerdict};
 use crate::plugin::Server;
 use crate::protocol::{
     Code, Config, Connection, DIRECT_REPLY_TO, Delivery, Ending, Event, Exception, ExchangeCall, Published, Request,
@@ -39,7 +39,7 @@ const KERNEL_BYTES_MAX: usize = 256 * 1024;
 const UNAVAILABLE: &str =
     "logins are throttled, or the broker or its authentication service is not ready; try again later";
 
-struct Client {
+struct AmqpClient {
     server: Arc<Server>,
     stream: Stream,
     peer: SocketAddr,
@@ -86,7 +86,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
     let reply_prefix = format!("{DIRECT_REPLY_TO}.{:032x}-", rand::random::<u128>());
     let (product, version) =
         if config.announces_rabbitmq { ("RabbitMQ", RABBITMQ_VERSION) } else { ("ciqadamq", config.version) };
-    let mut client = Client {
+    let mut client = AmqpClient {
         access: Access::new(config.clone(), server.deps.queues.clone(), name_prefix.clone()),
         amqp: Connection::new(Config {
             body_bytes_max: config.body_bytes_max,
@@ -112,7 +112,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
     client.finish(end.unwrap_or_else(|_| End::Lost("internal error".into()))).await;
 }
 
-impl Client {
+impl AmqpClient {
     async fn run(&mut self) -> End {
         loop {
             if let Err(end) = self.step().await {
@@ -422,7 +422,7 @@ impl Client {
             let topic = message.message.topic.clone();
             let mut content = mapping::to_amqp(message);
             match self.access.check_delivery(&**session, &topic, &content, &provenance).await {
-                Verdict::Deliver => {
+                DeliveryVerdict::Deliver => {
                     // As in RabbitMQ, a dead letter that enters a quorum queue counts as redelivered.
                     if delivery.is_quorum && delivery.assignment.deliveries == 0 {
                         delivery.assignment.deliveries = self.server.quorum_rejections(&provenance);
@@ -434,11 +434,11 @@ impl Client {
                     self.server.metrics.delivered.inc();
                     self.amqp.deliver(delivery, Some(content));
                 }
-                Verdict::Discard => {
+                DeliveryVerdict::Discard => {
                     session.settle(&[delivery.assignment.position], Settlement::Remove);
                     self.amqp.deliver(delivery, None);
                 }
-                Verdict::Refuse(error) => {
+                DeliveryVerdict::Refuse(error) => {
                     self.amqp.refuse_delivery(delivery, Exception::of(&error, "a message from the MQTT exchange"));
                     // Closing the channel creates events for the broker.
                     self.has_input = true;

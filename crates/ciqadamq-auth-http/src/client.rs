@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::config::{AuthHttpConfig, Method};
 use crate::metrics::Metrics;
-use crate::protocol::{Path, Request, Verdict};
+use crate::protocol::{Path, Request, ServiceVerdict};
 
 /// A longer request is denied without being sent. The limit is needed because the client chooses most of the content.
 const FORM_BYTES_MAX: usize = 32 * 1024;
@@ -83,7 +83,7 @@ impl From<reqwest::Error> for Failure {
     }
 }
 
-pub(crate) struct Client {
+pub(crate) struct ServiceClient {
     http: reqwest::Client,
     config: AuthHttpConfig,
     /// Logins have their own permits, so a storm of logins does not disconnect the clients that are online. A
@@ -94,7 +94,7 @@ pub(crate) struct Client {
     log: LogBudget,
 }
 
-impl Client {
+impl ServiceClient {
     pub(crate) fn new(config: AuthHttpConfig, metrics: Arc<Metrics>) -> Result<Self, SetupError> {
         Ok(Self {
             http: http_client(&config)?,
@@ -126,8 +126,8 @@ impl Client {
         let outcome = self.send_in_turn(request, turn).await;
         self.metrics.seconds.observe(began.elapsed().as_secs_f64());
         let (result, verdict) = match outcome {
-            Ok(Verdict::Allow { tags }) => ("allow", Ok(tags)),
-            Ok(Verdict::Deny) => ("deny", Err(ServiceRefusal::Denied)),
+            Ok(ServiceVerdict::Allow { tags }) => ("allow", Ok(tags)),
+            Ok(ServiceVerdict::Deny) => ("deny", Err(ServiceRefusal::Denied)),
             Err(error) => {
                 if let Some(suppressed) = self.log.spend() {
                     warn!(path, %error, suppressed, "authentication service unavailable");
@@ -141,7 +141,7 @@ impl Client {
 
     /// The wait for a permit and the request each get the full timeout. With a shared one, a request in a storm would
     /// be sent with almost no time left, and then abandoned.
-    async fn send_in_turn(&self, request: &Request, turn: &mut Option<Turn>) -> Result<Verdict, Failure> {
+    async fn send_in_turn(&self, request: &Request, turn: &mut Option<Turn>) -> Result<ServiceVerdict, Failure> {
         if turn.is_none() {
             let turns = if request.path.is_for_login() { &self.login_turns } else { &self.permission_turns };
             let next = timeout(self.config.timeout, turns.clone().acquire_owned()).await;
@@ -150,7 +150,7 @@ impl Client {
         timeout(self.config.timeout, self.send(request)).await.map_err(|_| Failure::Timeout)?
     }
 
-    async fn send(&self, request: &Request) -> Result<Verdict, Failure> {
+    async fn send(&self, request: &Request) -> Result<ServiceVerdict, Failure> {
         let response = match self.build(request).send().await {
             // Retry once, because the service may have closed an idle connection just as it was reused.
             Err(error) if !error.is_connect() => self.build(request).send().await?,
@@ -158,11 +158,13 @@ impl Client {
         };
         match response.status() {
             StatusCode::OK | StatusCode::CREATED => {
-                Verdict::parse(request.path, &read_body(response).await?).ok_or(Failure::Body)
+                ServiceVerdict::parse(request.path, &read_body(response).await?).ok_or(Failure::Body)
             }
-            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY => Ok(Verdict::Deny),
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY => {
+                Ok(ServiceVerdict::Deny)
+            }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.config.authorization.is_none() => {
-                Ok(Verdict::Deny)
+                Ok(ServiceVerdict::Deny)
             }
             // If the broker sends its own credentials, 401 and 403 may refuse those rather than the user, so they count
             // as failures.

@@ -24,7 +24,7 @@ pub(crate) struct Request {
 
 /// What a response says.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ServiceVerdict {
     /// The tags are in lower case, with spaces between them.
     Allow {
         tags: String,
@@ -59,7 +59,7 @@ impl Path {
     }
 }
 
-impl Verdict {
+impl ServiceVerdict {
     /// Reads the body of a successful response. `None` if it is no verdict, like the page of a proxy.
     pub(crate) fn parse(path: Path, body: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(body).to_ascii_lowercase();

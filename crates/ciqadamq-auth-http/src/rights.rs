@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{LoginService, ServiceAction, ServiceRefusal, ServiceRights, escape_sparkplug};
 
 use crate::cache::{Allowed, Slot};
-use crate::client::{Client, SetupError, Turn};
+use crate::client::{ServiceClient, SetupError, Turn};
 use crate::config::AuthHttpConfig;
 use crate::metrics::Metrics;
 use crate::protocol::{Caller, Request};
@@ -19,7 +19,7 @@ pub(crate) struct HttpLogins {
 }
 
 struct Shared {
-    client: Client,
+    client: ServiceClient,
     allowed: Allowed,
     metrics: Arc<Metrics>,
 }
@@ -37,7 +37,7 @@ impl HttpLogins {
     pub(crate) fn new(config: AuthHttpConfig, metrics: Metrics) -> Result<Self, SetupError> {
         let allowed = Allowed::new(&config);
         let metrics = Arc::new(metrics);
-        let client = Client::new(config, metrics.clone())?;
+        let client = ServiceClient::new(config, metrics.clone())?;
         Ok(Self { shared: Arc::new(Shared { client, allowed, metrics }), next_number: AtomicU64::new(0) })
     }
 

@@ -13,7 +13,7 @@ use rmqtt::Result;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
 use tracing::{info, warn};
 
-use self::gauges::{Gauges, Totals};
+use self::gauges::{StoreGauges, Totals};
 use self::retained::RetainedMessages;
 use crate::env::Env;
 use crate::publish::retention::Retention;
@@ -28,7 +28,7 @@ pub(crate) async fn register(
     retention: &Arc<Retention>,
     registry: &Registry,
 ) -> Result<()> {
-    registry.register(Box::new(Gauges::new(sessions.clone(), env.metrics(), retention.tracks_retained())?))?;
+    registry.register(Box::new(StoreGauges::new(sessions.clone(), env.metrics(), retention.tracks_retained())?))?;
     if retention.logs_retained() {
         let store = RetainedMessages::new(env.clone(), sessions.clone(), retention.clone());
         *env.scx().extends.retain_mut().await = Box::new(store);

@@ -6,6 +6,6 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use self::outbox::{Fault, Outbox, Verdict};
+pub use self::outbox::{Disposition, Fault, Outbox};
 pub use self::record::{Record, headers};
-pub use self::settings::{Route, Settings};
+pub use self::settings::{EgressRoute, Settings};

@@ -34,7 +34,7 @@ pub(crate) struct Lap<'a> {
 
 impl Stopwatch {
     pub(crate) fn start(&self, bytes: usize) -> Lap<'_> {
-        let allowance: Duration = transfer_time(bytes);
+        let allowance = transfer_time(bytes);
         let mut timings = self.0.lock();
         timings.allowance += allowance;
         let due = Instant::now() + timings.allowance;

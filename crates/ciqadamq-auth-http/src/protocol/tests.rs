@@ -17,17 +17,17 @@ fn values(requests: &[Request], field: &str) -> Vec<String> {
 
 #[test]
 fn only_the_word_allow_allows() {
-    let allow = |tags: &str| Some(Verdict::Allow { tags: tags.into() });
-    assert_eq!(Verdict::parse(Path::User, b"allow"), allow(""));
-    assert_eq!(Verdict::parse(Path::User, b" ALLOW Management  x\r\n"), allow("management x"));
-    assert_eq!(Verdict::parse(Path::User, b"allow[management]"), allow("[management]"));
+    let allow = |tags: &str| Some(ServiceVerdict::Allow { tags: tags.into() });
+    assert_eq!(ServiceVerdict::parse(Path::User, b"allow"), allow(""));
+    assert_eq!(ServiceVerdict::parse(Path::User, b" ALLOW Management  x\r\n"), allow("management x"));
+    assert_eq!(ServiceVerdict::parse(Path::User, b"allow[management]"), allow("[management]"));
     for path in [Path::Vhost, Path::Resource, Path::Topic] {
-        assert_eq!(Verdict::parse(path, b"allow\n"), allow(""));
-        assert_eq!(Verdict::parse(path, b"allow management"), Some(Verdict::Deny));
+        assert_eq!(ServiceVerdict::parse(path, b"allow\n"), allow(""));
+        assert_eq!(ServiceVerdict::parse(path, b"allow management"), Some(ServiceVerdict::Deny));
     }
-    assert_eq!(Verdict::parse(Path::User, b"Deny allow"), Some(Verdict::Deny));
+    assert_eq!(ServiceVerdict::parse(Path::User, b"Deny allow"), Some(ServiceVerdict::Deny));
     for body in ["", "allowed", "\"allow\"", "not allow", "<html>allow</html>"] {
-        assert_eq!(Verdict::parse(Path::User, body.as_bytes()), None, "{body}");
+        assert_eq!(ServiceVerdict::parse(Path::User, body.as_bytes()), None, "{body}");
     }
 }
 

@@ -19,7 +19,7 @@ use rmqtt::types::Id;
 use tracing::warn;
 
 pub(crate) use self::hooks::add_hooks;
-use self::rules::{Client, Rules};
+use self::rules::{Requester, Rules};
 use super::official::{self, ACL};
 use crate::env::Env;
 use crate::sessions::session::Session;
@@ -104,7 +104,7 @@ async fn allows(env: &Env, engine: &EngineSession, principal: Option<&Principal>
     let has_own_rules = principal.login.is_external() && principal.service().is_none();
     is_exempt
         || has_own_rules
-        || rules.allows(&Client::of(engine).await, action, topic)
+        || rules.allows(&Requester::of(engine).await, action, topic)
         || official::asks_http_about_topics(env.scx()).await
 }
 

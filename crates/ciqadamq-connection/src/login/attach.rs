@@ -48,7 +48,7 @@ pub(crate) struct Login {
 }
 
 /// The session that has the login's Client Identifier.
-struct Holder {
+struct IdHolder {
     view: View,
     epoch: Epoch,
     identity: state::SessionIdentity,
@@ -158,7 +158,7 @@ impl Logins {
 
 impl Attempt<'_> {
     /// Commits `Attach`. Also returns the session that had the Client Identifier before.
-    async fn commit(&self) -> Result<(Attached, Option<Holder>), Failure> {
+    async fn commit(&self) -> Result<(Attached, Option<IdHolder>), Failure> {
         let (replica, command, began) = (self.sessions.replica(), self.command()?, Instant::now());
         let mut has_waited_for_room = false;
         loop {
@@ -223,11 +223,11 @@ impl Attempt<'_> {
         })
     }
 
-    fn holder(&self) -> Option<Holder> {
+    fn holder(&self) -> Option<IdHolder> {
         self.sessions.replica().read(|state| {
             let session = state.session(&self.who.client_id)?;
             let has_expired = session.expires_at() <= self.sessions.replica().log.now();
-            Some(Holder {
+            Some(IdHolder {
                 view: View::brief(session),
                 epoch: session.attach_epoch,
                 identity: session.identity(),
@@ -241,7 +241,7 @@ impl Attempt<'_> {
 
     /// Decides whether the login resumes or replaces the holder's session, or is refused. Returns `None` if the user
     /// directory cannot tell yet, or if the user's topic permissions are being replaced.
-    fn claim(&self, holder: &Holder) -> Option<state::Claim> {
+    fn claim(&self, holder: &IdHolder) -> Option<state::Claim> {
         let Some(admission) = self.owners.admission() else { return Some(state::Claim::Resume) };
         let (owner, standing) = self.owners.judge(&holder.view.client_id, &holder.view.owner);
         let is_same_person = owner.username == self.who.username
@@ -275,7 +275,7 @@ impl Attempt<'_> {
 
     /// Checks that a service user may discard another user's session, as happens when offline Client Identifiers are
     /// reused.
-    async fn check_service_user(&self, holder: &Holder) -> Result<(), Failure> {
+    async fn check_service_user(&self, holder: &IdHolder) -> Result<(), Failure> {
         let Some(service) = self.who.principal.as_deref().and_then(Principal::service) else { return Ok(()) };
         let owner = &holder.view.owner;
         if *owner.username == *self.who.username || holder.has_expired {
@@ -297,7 +297,7 @@ impl Attempt<'_> {
 
     /// Gives the holder's connection time to read what has arrived, and to commit it: acknowledgements, or a
     /// DISCONNECT that cancels its Will.
-    async fn let_holder_leave(&self, holder: &Holder, sessions_max: u32) -> Result<(), Failure> {
+    async fn let_holder_leave(&self, holder: &IdHolder, sessions_max: u32) -> Result<(), Failure> {
         let (replica, username) = (self.sessions.replica(), &*self.who.username);
         let Some(predecessor) = &self.predecessor else {
             if holder.has_will || holder.view.counts.1 > 0 {
@@ -324,7 +324,7 @@ impl Attempt<'_> {
     }
 
     /// Adds the attached connection to the table, and registers its principal under the Client Identifier.
-    async fn enter(&self, attached: Attached, holder: Option<Holder>) -> Result<Arc<Session>, Failure> {
+    async fn enter(&self, attached: Attached, holder: Option<IdHolder>) -> Result<Arc<Session>, Failure> {
         let login = self.login;
         let replica = self.sessions.replica();
         self.close_predecessor().await?;

@@ -28,16 +28,16 @@ pub(crate) struct Backlogs {
 #[derive(Default)]
 pub(crate) struct Sample {
     /// The queues that need attention come first, and then the longest.
-    pub(crate) queues: Vec<Backlog>,
+    pub(crate) queues: Vec<QueueSample>,
     /// The number of the backend's queues, including those that are not listed.
     pub(crate) queue_count: usize,
     /// Some of the users who are near their quota.
-    pub(crate) senders: Vec<Sender>,
+    pub(crate) senders: Vec<SenderNearQuota>,
     pub(crate) object_limits: Vec<ObjectLimit>,
 }
 
 /// One of the backend's queues. See [`SharedQueue`] for the fields.
-pub(crate) struct Backlog {
+pub(crate) struct QueueSample {
     pub(crate) holder: Holder,
     pub(crate) load: Usage,
     pub(crate) consumers: usize,
@@ -47,7 +47,7 @@ pub(crate) struct Backlog {
     pub(crate) oldest_secs: u64,
 }
 
-pub(crate) struct Sender {
+pub(crate) struct SenderNearQuota {
     pub(crate) userid: Box<str>,
     /// `None` if the quota is summed over all queues.
     pub(crate) queue: Option<Holder>,
@@ -74,7 +74,7 @@ impl Backlogs {
             let (queues, queue_count) = select(state);
             let first_of = |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, queue.first?.clone())));
             let firsts: Vec<_> = queues.iter().map(first_of).collect();
-            let queues = queues.iter().map(Backlog::new).collect();
+            let queues = queues.iter().map(QueueSample::new).collect();
             let object_limits = state.object_limits().into();
             (Sample { queues, queue_count, senders: senders(state), object_limits }, firsts)
         });
@@ -90,7 +90,7 @@ impl Backlogs {
     }
 }
 
-impl Backlog {
+impl QueueSample {
     fn new(queue: &SharedQueue<'_>) -> Self {
         let SharedQueue { holder, load, consumers, is_delaying, length_ratio, .. } = *queue;
         Self { holder: Holder::of(holder), load, consumers, is_delaying, length_ratio, oldest_secs: 0 }
@@ -113,9 +113,9 @@ fn select(state: &State) -> (Vec<SharedQueue<'_>>, usize) {
     (queues, count)
 }
 
-fn senders(state: &State) -> Vec<Sender> {
+fn senders(state: &State) -> Vec<SenderNearQuota> {
     let near = state.senders_above(NEAR_LIMIT).take(SENDERS_MAX);
-    near.map(|sender| Sender {
+    near.map(|sender| SenderNearQuota {
         userid: sender.userid.into(),
         queue: sender.queue.and_then(|id| state.shared_queue(id)).map(|queue| Holder::of(queue.holder)),
         ratio: sender.ratio,

@@ -7,14 +7,14 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, IntGauge, IntGaugeVec, Opts};
 
-use super::backlogs::{Backlog, Backlogs};
+use super::backlogs::{Backlogs, QueueSample};
 use super::incidents::{Incidents, Severity};
 
 /// The longest `name` label. A group's filter can be far longer than a queue's name.
 const LABEL_BYTES_MAX: usize = 255;
 
 /// A name, its help text and its value.
-type QueueGauge = (&'static str, &'static str, fn(&Backlog) -> f64);
+type QueueGauge = (&'static str, &'static str, fn(&QueueSample) -> f64);
 
 const QUEUE_GAUGES: [QueueGauge; 6] = [
     ("ciqadamq_backend_queue_messages", "Messages that wait for a consumer", |queue| queue.load.messages as f64),

@@ -24,7 +24,7 @@ use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
 
 /// A valid CONNECT.
-struct Request {
+struct ConnectRequest {
     info: ConnectInfo,
     is_bridge: bool,
     has_assigned_id: bool,
@@ -50,7 +50,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         Id::new(broker.scx().node.id(), listener, Some(local), Some(peer), client_id.to_string().into(), username)
     };
     let request = read_connect(&mut socket, broker.owners().admission(), identify).await;
-    let Request { info, is_bridge, has_assigned_id } = match request {
+    let ConnectRequest { info, is_bridge, has_assigned_id } = match request {
         Ok(request) => request,
         Err(violation) => {
             broker.metrics().violations.inc();
@@ -114,7 +114,7 @@ async fn read_connect(
     socket: &mut Socket,
     admission: Option<&dyn Admission>,
     identify: impl Fn(&str, Option<&str>) -> Id,
-) -> Result<Request, Violation> {
+) -> Result<ConnectRequest, Violation> {
     // The gate hands a connection over with its whole first packet.
     let Some(Event::Connect { mut connect, bridge }) = socket.mqtt.poll_event()? else {
         return Err(Violation { code: code::PROTOCOL_ERROR, reason: "CONNECT is incomplete" });
@@ -142,7 +142,7 @@ async fn read_connect(
         Connect::V3(packet) => ConnectInfo::V3(id, packet),
         Connect::V5(packet) => ConnectInfo::V5(id, packet),
     };
-    Ok(Request { info, is_bridge: bridge, has_assigned_id })
+    Ok(ConnectRequest { info, is_bridge: bridge, has_assigned_id })
 }
 
 /// Reports a denial, sends the refusing CONNACK and closes the socket. Always returns `None`.

@@ -15,7 +15,7 @@ use super::responses::{Ack, Response};
 use super::{Client, Flow};
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
-use crate::publish::delays::Verdict;
+use crate::publish::delays::DelayVerdict;
 use crate::publish::{Origin, Refused, Sender, Staged};
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
@@ -171,15 +171,15 @@ impl Client {
             // disconnected.
             return Ok(Err(Refused { disconnect: !self.is_v5, ..refused }));
         }
-        if !delays.logs(publish) || delays.verdict(self.pipeline.len()).await == Verdict::Delay {
+        if !delays.logs(publish) || delays.verdict(self.pipeline.len()).await == DelayVerdict::Delay {
             return Ok(Ok(()));
         }
         // The replica counts the earlier messages only after their commit.
         self.drain_pipeline().await?;
         match delays.verdict(0).await {
-            Verdict::Delay => {}
-            Verdict::PublishNow => publish.delay_interval = None,
-            Verdict::Drop => return Ok(Err(Refused::new(code::QUOTA_EXCEEDED, "too many delayed messages"))),
+            DelayVerdict::Delay => {}
+            DelayVerdict::PublishNow => publish.delay_interval = None,
+            DelayVerdict::Drop => return Ok(Err(Refused::new(code::QUOTA_EXCEEDED, "too many delayed messages"))),
         }
         Ok(Ok(()))
     }

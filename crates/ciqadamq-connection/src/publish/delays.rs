@@ -18,7 +18,7 @@ use rmqtt::types::{Publish, QoS};
 use tokio::time::sleep;
 use tracing::debug;
 
-use self::sender::Sender;
+use self::sender::LogSender;
 use super::{Publisher, Refused};
 use crate::access::owners::Owners;
 use crate::delivery::Dispatcher;
@@ -41,13 +41,13 @@ const UNIX_TIME_MIN: u32 = 1_000_000_000;
 
 /// What to do with a new delayed message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum DelayVerdict {
     Delay,
     PublishNow,
     Drop,
 }
 
-struct Due {
+struct DueMessage {
     delayed: Delayed,
     payload: Option<Payload>,
     owner: Option<Owner>,
@@ -125,13 +125,13 @@ impl Delays {
     }
 
     /// Applies the plugin's `publish_max` and `publish_immediate`, as if `uncommitted` more messages were stored.
-    pub(crate) async fn verdict(&self, uncommitted: usize) -> Verdict {
+    pub(crate) async fn verdict(&self, uncommitted: usize) -> DelayVerdict {
         let settings = self.env.scx().plugins.get_config(PLUGIN).await.unwrap_or_default();
         let count = self.sessions.replica().read(|state| state.delayed_count()) + uncommitted;
         match settings["publish_max"].as_u64() {
-            Some(max) if count as u64 >= max && settings["publish_immediate"] == false => Verdict::Drop,
-            Some(max) if count as u64 >= max => Verdict::PublishNow,
-            _ => Verdict::Delay,
+            Some(max) if count as u64 >= max && settings["publish_immediate"] == false => DelayVerdict::Drop,
+            Some(max) if count as u64 >= max => DelayVerdict::PublishNow,
+            _ => DelayVerdict::Delay,
         }
     }
 
@@ -165,7 +165,7 @@ impl Delays {
             // Install our sender again if it is gone. The plugin replaces rmqtt's sender whenever it is started or
             // stopped.
             if installed.strong_count() == 0 && self.env.scx().extends.delayed_sender().await.enable() {
-                installed = Sender::install(&self).await;
+                installed = LogSender::install(&self).await;
             }
             let due = self.due();
             let is_idle = due.len() < BATCH;
@@ -178,7 +178,7 @@ impl Delays {
         }
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<DueMessage> {
         let log = &self.sessions.replica().log;
         if !log.leads() || log.fault().is_some() {
             return Vec::new();
@@ -188,7 +188,7 @@ impl Delays {
             // Nothing is due during a restore, which may not have brought the recipients back yet.
             let is_due = |delayed: &Delayed| delayed.due_at <= now && !state.is_restoring();
             let due = state.delayed_after(None).map(|(delayed, _)| delayed).take_while(is_due).take(BATCH);
-            let describe = |delayed: Delayed| Due {
+            let describe = |delayed: Delayed| DueMessage {
                 delayed,
                 payload: log.payload(delayed.payload),
                 owner: state.delayed_owner(delayed).cloned(),
@@ -197,9 +197,9 @@ impl Delays {
         })
     }
 
-    async fn publish(&self, due: Vec<Due>) -> Result<(), Failure> {
+    async fn publish(&self, due: Vec<DueMessage>) -> Result<(), Failure> {
         let mut commits = Vec::with_capacity(due.len());
-        for Due { delayed, payload, owner } in due {
+        for DueMessage { delayed, payload, owner } in due {
             let content = content::read(vec![payload]).await?.pop().unwrap_or_default();
             let mut message = content::decode(&content.0);
             if let Some((owner, Message { from, publish, .. })) = owner.as_ref().zip(message.as_ref())

@@ -43,7 +43,7 @@ pub(super) struct Totals {
     usage: Usage,
 }
 
-pub(super) struct Gauges {
+pub(super) struct StoreGauges {
     sessions: Arc<Sessions>,
     gauges: Vec<IntGauge>,
     ratios: Vec<Gauge>,
@@ -68,7 +68,7 @@ impl Totals {
     }
 }
 
-impl Gauges {
+impl StoreGauges {
     pub(super) fn new(sessions: Arc<Sessions>, metrics: &Metrics, tracks_retained: bool) -> prometheus::Result<Self> {
         let name = |name: &str| format!("ciqadamq_session_store_{name}");
         let mut gauges =
@@ -92,7 +92,7 @@ impl Gauges {
     }
 }
 
-impl Collector for Gauges {
+impl Collector for StoreGauges {
     fn desc(&self) -> Vec<&Desc> {
         self.all().flat_map(Collector::desc).collect()
     }

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::writer::{Report, Writer, fault_of};
 use super::{RETRY_DELAY, TICK, Worker};
-use crate::egress::{Outbox, Route, Verdict};
+use crate::egress::{Disposition, EgressRoute, Outbox};
 
 /// How long a worker that stops waits for Kafka's confirmations. The next consumer repeats the other records.
 const FLUSH_WAIT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const STALL_WAIT: Duration = Duration::from_secs(60);
 const REPORTS_MAX: usize = 4096;
 
 /// Ends when the plugin stops or the node drains.
-pub(crate) async fn run(worker: Arc<Worker>, route: Route, mut queue: BridgeQueue) {
+pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: BridgeQueue) {
     worker.report_ignored(&route.properties(worker.node));
     while !worker.is_stopped() && !queue.is_draining() {
         match queue.try_consume().await {
@@ -56,7 +56,7 @@ enum Handover {
 
 struct Forwarder<'a> {
     worker: &'a Arc<Worker>,
-    route: &'a Route,
+    route: &'a EgressRoute,
     queue: &'a BridgeQueue,
     consumer: BridgeConsumer,
     outbox: Outbox<BridgeMessage>,
@@ -150,15 +150,15 @@ impl Forwarder<'_> {
         let verdict = self.outbox.report(id, result.map_err(|code| fault_of(code, is_local, self.route)));
         let reason = result.err().unwrap_or(Code::NoError);
         let message = match verdict {
-            Verdict::Written(message) => {
+            Disposition::Written(message) => {
                 self.worker.counters.records.inc();
                 message
             }
-            Verdict::Refused(message) => {
+            Disposition::Refused(message) => {
                 self.report_refusal(&message, reason);
                 message
             }
-            Verdict::Kept => {
+            Disposition::Kept => {
                 // A producer that is closed or has failed purges its other records.
                 if is_first_failure && !matches!(reason, Code::PurgeQueue | Code::PurgeInflight) {
                     self.worker

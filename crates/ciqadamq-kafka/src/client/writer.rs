@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::spawn_blocking;
 
 use super::{Worker, create};
-use crate::egress::{Fault, Route, headers};
+use crate::egress::{EgressRoute, Fault, headers};
 
 /// The most headers that a record has.
 const HEADERS: usize = 12;
@@ -33,14 +33,14 @@ struct Reporter {
 }
 
 impl Writer {
-    pub(super) fn new(worker: &Arc<Worker>, route: &Route) -> Result<Self, String> {
+    pub(super) fn new(worker: &Arc<Worker>, route: &EgressRoute) -> Result<Self, String> {
         let (sender, reports) = unbounded_channel();
         let producer = create(&route.properties(worker.node), Reporter { worker: worker.clone(), reports: sender })?;
         Ok(Self { producer, reports })
     }
 
     /// Never waits. A report follows unless it fails.
-    pub(super) fn send(&self, route: &Route, id: usize, message: &BridgeMessage) -> Result<(), Code> {
+    pub(super) fn send(&self, route: &EgressRoute, id: usize, message: &BridgeMessage) -> Result<(), Code> {
         let (from, publish) = (message.from(), message.publish());
         let address = route.record(from, &publish.topic);
         let topic = address.topic.as_deref().ok_or(Code::InvalidTopic)?;
@@ -71,7 +71,7 @@ impl Writer {
 }
 
 /// `is_local` says that the producer has not even taken the record.
-pub(super) fn fault_of(code: Code, is_local: bool, route: &Route) -> Fault {
+pub(super) fn fault_of(code: Code, is_local: bool, route: &EgressRoute) -> Fault {
     match code {
         // These would refuse every record of an entry with one topic, until an operator acts.
         Code::UnknownTopic

@@ -38,7 +38,7 @@ pub enum Fault {
 
 /// What became of a message.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict<T> {
+pub enum Disposition<T> {
     /// Kafka has it.
     Written(T),
     /// Kafka will never take it.
@@ -92,18 +92,18 @@ impl<T> Outbox<T> {
     }
 
     /// Takes the current producer's report on a message.
-    pub fn report(&mut self, id: usize, result: Result<(), Fault>) -> Verdict<T> {
+    pub fn report(&mut self, id: usize, result: Result<(), Fault>) -> Disposition<T> {
         self.in_flight = self.in_flight.saturating_sub(1);
-        let Some(Waiting { message, is_suspect }) = self.waiting.remove(&id) else { return Verdict::Kept };
+        let Some(Waiting { message, is_suspect }) = self.waiting.remove(&id) else { return Disposition::Kept };
         let fault = match result {
-            Ok(()) => return Verdict::Written(message),
-            Err(Fault::Record) => return Verdict::Refused(message),
-            Err(Fault::Batch) if self.is_isolating => return Verdict::Refused(message),
+            Ok(()) => return Disposition::Written(message),
+            Err(Fault::Record) => return Disposition::Refused(message),
+            Err(Fault::Batch) if self.is_isolating => return Disposition::Refused(message),
             Err(fault) => fault,
         };
         self.waiting.insert(id, Waiting { message, is_suspect: is_suspect || fault == Fault::Batch });
         self.needs_new_producer = true;
-        Verdict::Kept
+        Disposition::Kept
     }
 
     /// Whether the producer must be replaced before anything more is sent.

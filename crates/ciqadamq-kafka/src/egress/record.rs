@@ -2,7 +2,7 @@
 
 use rmqtt::types::{From, Publish};
 
-use super::Route;
+use super::EgressRoute;
 
 pub(super) const LOCAL_TOPIC: &str = "${local.topic}";
 /// Kafka's limit.
@@ -29,7 +29,7 @@ enum Part {
     Username,
 }
 
-impl Route {
+impl EgressRoute {
     /// The record for a message with this topic.
     pub fn record<'a>(&self, from: &From, topic: &'a str) -> Record<'a> {
         let local_topic =

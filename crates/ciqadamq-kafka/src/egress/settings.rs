@@ -51,7 +51,7 @@ struct Remote {
 }
 
 /// One entry of an enabled bridge.
-pub struct Route {
+pub struct EgressRoute {
     bridge: Bridge,
     /// The entry's place in its bridge, from 0.
     pub index: usize,
@@ -68,19 +68,19 @@ pub struct Route {
 
 impl Settings {
     /// The entries of the enabled bridges, or what is wrong with one.
-    pub fn routes(&self) -> Result<Vec<Route>, String> {
+    pub fn routes(&self) -> Result<Vec<EgressRoute>, String> {
         let enabled = || self.bridges.iter().filter(|bridge| bridge.enable);
         check_unique(enabled().map(|bridge| &*bridge.name))?;
         let entries = enabled().flat_map(|bridge| (0..bridge.entries.len()).map(move |index| (bridge, index)));
         let route = |(bridge, index): (&Bridge, usize)| {
-            Route::new(bridge, index)
+            EgressRoute::new(bridge, index)
                 .map_err(|problem| format!("bridge `{}`, entry {}: {problem}", bridge.name, index + 1))
         };
         entries.map(route).collect()
     }
 }
 
-impl Route {
+impl EgressRoute {
     fn new(bridge: &Bridge, index: usize) -> Result<Self, String> {
         let Entry { local: Local { topic_filter: filter }, remote } = &bridge.entries[index];
         bridge.properties.of_producer(&bridge.servers, None).check_servers()?;

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn routes(name: &str, entries: &[(&str, Value)]) -> Result<Vec<Route>, String> {
+fn routes(name: &str, entries: &[(&str, Value)]) -> Result<Vec<EgressRoute>, String> {
     let entry = |(filter, remote): &(&str, Value)| json!({"local": {"topic_filter": filter}, "remote": remote});
     let entries: Vec<_> = entries.iter().map(entry).collect();
     let bridge = json!({"enable": true, "name": name, "servers": "kafka:9092", "entries": entries});
     serde_json::from_value::<Settings>(json!({"task_queue_capacity": 1, "bridges": [bridge]})).unwrap().routes()
 }
 
-fn route(filter: &str, remote: Value) -> Route {
+fn route(filter: &str, remote: Value) -> EgressRoute {
     routes("out", &[(filter, remote)]).unwrap().remove(0)
 }
 
@@ -122,8 +122,8 @@ fn send(outbox: &mut Outbox<char>) -> String {
 fn nothing_is_sent_behind_a_failed_record_until_it_is_sent_again() {
     let mut outbox = outbox("abc");
     assert_eq!(send(&mut outbox), "abc");
-    assert_eq!(outbox.report(0, Ok(())), Verdict::Written('a'));
-    assert_eq!(outbox.report(1, Err(Fault::Passing)), Verdict::Kept);
+    assert_eq!(outbox.report(0, Ok(())), Disposition::Written('a'));
+    assert_eq!(outbox.report(1, Err(Fault::Passing)), Disposition::Kept);
     outbox.push('d');
     assert!(outbox.needs_new_producer());
     assert_eq!(send(&mut outbox), "");
@@ -136,18 +136,18 @@ fn a_refused_batch_loses_only_the_record_that_is_refused_by_itself() {
     let mut outbox = outbox("aXbcd");
     send(&mut outbox);
     for id in 0..3 {
-        assert_eq!(outbox.report(id, Err(Fault::Batch)), Verdict::Kept);
+        assert_eq!(outbox.report(id, Err(Fault::Batch)), Disposition::Kept);
     }
     outbox.rewind();
     assert_eq!(send(&mut outbox), "a");
-    assert_eq!(outbox.report(0, Ok(())), Verdict::Written('a'));
+    assert_eq!(outbox.report(0, Ok(())), Disposition::Written('a'));
     assert_eq!(send(&mut outbox), "X");
-    assert_eq!(outbox.report(1, Err(Fault::Batch)), Verdict::Refused('X'));
+    assert_eq!(outbox.report(1, Err(Fault::Batch)), Disposition::Refused('X'));
     assert_eq!(send(&mut outbox), "b");
-    assert_eq!(outbox.report(2, Err(Fault::Passing)), Verdict::Kept);
+    assert_eq!(outbox.report(2, Err(Fault::Passing)), Disposition::Kept);
     outbox.rewind();
     assert_eq!(send(&mut outbox), "b");
-    assert_eq!(outbox.report(2, Ok(())), Verdict::Written('b'));
+    assert_eq!(outbox.report(2, Ok(())), Disposition::Written('b'));
     assert_eq!(send(&mut outbox), "cd");
 }
 
@@ -155,7 +155,7 @@ fn a_refused_batch_loses_only_the_record_that_is_refused_by_itself() {
 fn a_record_that_can_never_be_written_holds_nothing_up() {
     let mut outbox = outbox("Xa");
     send(&mut outbox);
-    assert_eq!(outbox.report(0, Err(Fault::Record)), Verdict::Refused('X'));
-    assert_eq!(outbox.report(1, Ok(())), Verdict::Written('a'));
+    assert_eq!(outbox.report(0, Err(Fault::Record)), Disposition::Refused('X'));
+    assert_eq!(outbox.report(1, Ok(())), Disposition::Written('a'));
     assert!(outbox.is_empty() && !outbox.needs_new_producer());
 }

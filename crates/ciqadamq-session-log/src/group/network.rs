@@ -30,13 +30,13 @@ type CallError<E = Infallible> = RPCError<NodeId, Member, RaftError<NodeId, E>>;
 
 pub(super) struct Network(pub(super) Weak<Group>);
 
-pub(super) struct Client {
+pub(super) struct PeerClient {
     link: Link,
     group: Weak<Group>,
     known_commit: KnownCommit,
 }
 
-impl Client {
+impl PeerClient {
     /// Raises the commit index of the request if possible. Returns whether this member has acknowledged the entry that
     /// precedes the request's entries.
     fn prepare(&self, request: &mut AppendEntriesRequest<Types>) -> Option<bool> {
@@ -53,16 +53,16 @@ impl Client {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Client;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, node: NodeId, member: &Member) -> Client {
+    async fn new_client(&mut self, node: NodeId, member: &Member) -> PeerClient {
         let link = self.0.upgrade().map(|group| group.link(node, member.incarnation));
         let link = link.unwrap_or(Link { from: None, to: (node, member.incarnation) });
-        Client { link, group: self.0.clone(), known_commit: KnownCommit::default() }
+        PeerClient { link, group: self.0.clone(), known_commit: KnownCommit::default() }
     }
 }
 
-impl RaftNetwork<Types> for Client {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         mut request: AppendEntriesRequest<Types>,

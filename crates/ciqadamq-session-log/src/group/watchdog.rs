@@ -74,7 +74,7 @@ pub(super) struct Observation {
 
 /// What the monitor must do.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Verdict {
+pub(super) struct Intervention {
     /// Ask the other voters for canaries.
     pub(super) raises_doubt: bool,
     /// Report that this node has just given up its leader.
@@ -120,10 +120,10 @@ impl Watchdog {
 
     /// Decides whether to ask for canaries or to give up the leader. Waits that began under another leader, or without
     /// one, count from the time at which this one was confirmed.
-    pub(super) fn review(&mut self, seen: &Observation) -> Verdict {
+    pub(super) fn review(&mut self, seen: &Observation) -> Intervention {
         self.follow(seen);
         if self.leader.is_none() {
-            return Verdict::default();
+            return Intervention::default();
         }
         let own_share = seen.delay * SPEED_RATIO;
         let led_for = seen.now - self.leader_since;
@@ -139,11 +139,11 @@ impl Watchdog {
         let doublings = (self.failed_leaders + 1).saturating_sub(FAULTY_LEADERS_MAX).min(DOUBLINGS_MAX);
         let patience = own_share.max(GIVE_UP_AFTER * (1 << doublings));
         let doubt_after = (2 * self.last_wait).clamp(DOUBT_AFTER, patience);
-        let Some(wait) = &mut self.wait else { return Verdict::default() };
+        let Some(wait) = &mut self.wait else { return Intervention::default() };
         // The allowances do not add up, so a leader cannot delay the verdict with one entry after another.
         wait.allowance = wait.allowance.max(seen.leader_allowance);
         let waited = (seen.now - wait.since).min(led_for).saturating_sub(wait.allowance);
-        let verdict = Verdict {
+        let verdict = Intervention {
             raises_doubt: wait.may_raise_doubt && waited > doubt_after,
             gives_up: self.gave_up_at.is_none() && seen.can_elect && waited > patience,
         };

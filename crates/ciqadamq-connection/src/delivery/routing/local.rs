@@ -14,7 +14,7 @@ use crate::sessions::table::Table;
 type Subscribers = Vec<(Arc<Mailbox>, Delivery)>;
 
 /// Turns the subscriptions that match one message into deliveries.
-struct Search<'a> {
+struct LocalSearch<'a> {
     table: &'a Table,
     /// Only sessions with a lower serial number get the message. A route names a Client Identifier, and a newer session
     /// may take that identifier during the search.
@@ -27,7 +27,7 @@ impl Routing {
     pub(crate) async fn local_subscribers(&self, message: &Arc<Message>) -> Subscribers {
         let table = self.sessions.table();
         let template = message.delivery(self.env.config().listener.message_expiry_interval);
-        let search = Search { table, horizon: table.next_serial(), template };
+        let search = LocalSearch { table, horizon: table.next_serial(), template };
         match self.cached_subscribers(&search) {
             Some(subscribers) => subscribers,
             None => self.matched_subscribers(&search).await,
@@ -38,7 +38,7 @@ impl Routing {
     /// filter, in which case no subscriptions need merging.
     ///
     /// The cache knows a topic with a `$` level only in its escaped form, so such a topic always needs a full search.
-    fn cached_subscribers(&self, search: &Search<'_>) -> Option<Subscribers> {
+    fn cached_subscribers(&self, search: &LocalSearch<'_>) -> Option<Subscribers> {
         let mut found = Some(Vec::new());
         let mut visit = |filter: &str| found = self.subscribers_of(filter, search);
         let is_known = self.env.filter_cache()?.visit_sole_filter(&search.template.message.publish.topic, &mut visit);
@@ -46,7 +46,7 @@ impl Routing {
     }
 
     /// The subscribers of one filter. `None` if the filter is gone, or if the router must choose a member of a group.
-    fn subscribers_of(&self, filter: &str, search: &Search<'_>) -> Option<Subscribers> {
+    fn subscribers_of(&self, filter: &str, search: &LocalSearch<'_>) -> Option<Subscribers> {
         let relations = self.router.relations().get(filter)?;
         let node = self.env.scx().node.id();
         let mut subscribers = Vec::with_capacity(relations.len());
@@ -62,7 +62,7 @@ impl Routing {
         Some(subscribers)
     }
 
-    async fn matched_subscribers(&self, search: &Search<'_>) -> Subscribers {
+    async fn matched_subscribers(&self, search: &LocalSearch<'_>) -> Subscribers {
         let Message { from, publish, .. } = &*search.template.message;
         let relations = match self.router.matches(from.id.clone(), &publish.topic).await {
             Ok(mut nodes) => nodes.remove(&self.env.scx().node.id()).unwrap_or_default(),
@@ -82,7 +82,7 @@ impl Routing {
     }
 }
 
-impl Search<'_> {
+impl LocalSearch<'_> {
     fn delivery(
         &self,
         client_id: &str,

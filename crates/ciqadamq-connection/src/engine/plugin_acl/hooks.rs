@@ -11,7 +11,7 @@ use rmqtt::session::Session;
 use rmqtt::types::{Publish, PublishAclResult, Subscribe, SubscribeAclResult};
 use serde::Deserialize;
 
-use super::rules::Client;
+use super::rules::Requester;
 use super::{Action, FileAcl, lists, report};
 use crate::engine::dollar_levels::has_dollar_level;
 use crate::engine::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
@@ -21,7 +21,7 @@ use crate::env::Env;
 const PLUGINS: [(&str, Priority); 3] = [(AUTH_HTTP, 100), (AUTH_JWT, 50), (ACL, 10)];
 
 #[derive(Deserialize)]
-struct Order {
+struct HookPriority {
     priority: Option<Priority>,
 }
 
@@ -34,14 +34,14 @@ pub(crate) async fn add_hooks(env: &Env) {
             continue;
         }
         // A plugin whose settings cannot be read does not start.
-        let order = scx.plugins.read_config_with_required::<Order>(plugin, false, &[]).ok();
+        let order = scx.plugins.read_config_with_required::<HookPriority>(plugin, false, &[]).ok();
         let priority = order.and_then(|(order, _)| order.priority).unwrap_or(default).saturating_add(1);
         let rules = if plugin == ACL {
             let acl = Arc::new(FileAcl::new(scx.clone()).await);
             env.set_file_acl(acl.clone());
-            Rules::File(acl)
+            RuleSource::File(acl)
         } else {
-            Rules::List { scx: scx.clone(), plugin }
+            RuleSource::List { scx: scx.clone(), plugin }
         };
         for hook in [Type::MessagePublishCheckAcl, Type::ClientSubscribeCheckAcl] {
             register.add_priority(hook, priority, Box::new(rules.clone())).await;
@@ -52,7 +52,7 @@ pub(crate) async fn add_hooks(env: &Env) {
 
 /// Where a plugin has its rules.
 #[derive(Clone)]
-enum Rules {
+enum RuleSource {
     File(Arc<FileAcl>),
     /// The rules are a list in the credential of each login.
     List {
@@ -68,7 +68,7 @@ pub(super) enum Request<'a> {
 }
 
 #[async_trait]
-impl Handler for Rules {
+impl Handler for RuleSource {
     async fn hook(&self, param: &Parameter, acc: Option<HookResult>) -> ReturnType {
         let (session, request) = match param {
             Parameter::MessagePublishCheckAcl(session, publish) => (session, Request::Publish(publish)),
@@ -90,7 +90,7 @@ impl Handler for Rules {
 
 async fn decide_by_file(acl: &FileAcl, session: &Session, request: Request<'_>) -> Option<HookResult> {
     let rules = acl.rules().await?;
-    let is_allowed = rules.allows(&Client::of(session).await, request.action(), request.topic());
+    let is_allowed = rules.allows(&Requester::of(session).await, request.action(), request.topic());
     if is_allowed {
         return Some(request.allow());
     }

@@ -18,7 +18,7 @@ pub(super) struct Rules {
     pub(super) disconnects: bool,
 }
 
-pub(super) struct Client<'a> {
+pub(super) struct Requester<'a> {
     id: &'a Id,
     password: Option<&'a Password>,
     protocol: Option<u8>,
@@ -56,13 +56,13 @@ impl Rules {
     }
 
     /// The first rule that applies decides. Without one, the request is refused.
-    pub(super) fn allows(&self, client: &Client<'_>, action: Action, topic: &str) -> bool {
+    pub(super) fn allows(&self, client: &Requester<'_>, action: Action, topic: &str) -> bool {
         let mut own = self.all.iter().filter(|rule| rule.actions.contains(&action) && rule.who.includes(client));
         own.find(|rule| rule.applies_to(client.id, topic)).is_some_and(|rule| rule.is_allow)
     }
 }
 
-impl<'a> Client<'a> {
+impl<'a> Requester<'a> {
     pub(super) async fn of(session: &'a Session) -> Self {
         Self { id: &session.id, password: session.password(), protocol: session.protocol().await.ok() }
     }
@@ -100,7 +100,7 @@ impl Who {
         }
     }
 
-    fn includes(&self, Client { id, password, protocol }: &Client<'_>) -> bool {
+    fn includes(&self, Requester { id, password, protocol }: &Requester<'_>) -> bool {
         let has_password = |wanted: &String| password.is_some_and(|actual| **actual == *wanted.as_bytes());
         let has_address = |wanted: &String| id.remote_addr.is_some_and(|actual| actual.ip().to_string() == *wanted);
         self.user.as_deref().is_none_or(|wanted| Some(wanted) == id.username.as_deref())
@@ -153,7 +153,7 @@ mod tests {
     fn allows(rules: Value, client_id: &str, action: Action, topic: &str) -> bool {
         let id = Id::new(1, 0, None, Some(([192, 0, 2, 1], 1).into()), client_id.into(), Some("ann".into()));
         let password = Password::from("secret");
-        let client = Client { id: &id, password: Some(&password), protocol: Some(5) };
+        let client = Requester { id: &id, password: Some(&password), protocol: Some(5) };
         Rules::new(&json!({"rules": rules})).allows(&client, action, topic)
     }
 

@@ -10,21 +10,21 @@ use rmqtt::Result;
 use rmqtt::delayed::{DefaultDelayedSender, DelayedSender};
 use rmqtt::types::{DelayedPublishDetail, DelayedPublishInfo, From, Publish, Reason, TimestampMillis};
 
-use super::{Delays, Verdict};
+use super::{DelayVerdict, Delays};
 use crate::delivery::message::Message;
 use crate::replica::content;
 
 /// Delayed messages that a listing visits under one lock.
 const PAGE: usize = 1000;
 
-pub(super) struct Sender {
+pub(super) struct LogSender {
     delays: Arc<Delays>,
     plugin: Box<dyn DelayedSender>,
     /// Tells [`Delays`] that this sender is still installed.
     _installed: Arc<()>,
 }
 
-impl Sender {
+impl LogSender {
     pub(super) async fn install(delays: &Arc<Delays>) -> Weak<()> {
         let installed = Arc::new(());
         let watch = Arc::downgrade(&installed);
@@ -66,7 +66,7 @@ impl Sender {
 }
 
 #[async_trait]
-impl DelayedSender for Sender {
+impl DelayedSender for LogSender {
     fn enable(&self) -> bool {
         self.plugin.enable()
     }
@@ -86,12 +86,12 @@ impl DelayedSender for Sender {
             return self.plugin.delay_publish(from, publish, has_archive, expiry).await;
         }
         match self.delays.verdict(0).await {
-            Verdict::PublishNow => return Ok(Some((from, publish))),
-            Verdict::Drop => {
+            DelayVerdict::PublishNow => return Ok(Some((from, publish))),
+            DelayVerdict::Drop => {
                 let hooks = self.delays.env.scx().extends.hook_mgr();
                 hooks.message_dropped(None, from, publish, Reason::DelayedPublishRefused).await;
             }
-            Verdict::Delay => {
+            DelayVerdict::Delay => {
                 let message = Message::new(from, self.delays.sessions.replica().in_log_time(publish));
                 self.delays.propose(&message, None).await?.done().await?.durable()?;
             }

@@ -28,13 +28,13 @@ impl Rig {
         self.watchdog.proposed(self.seen.now, allowance);
     }
 
-    fn step(&mut self) -> Verdict {
+    fn step(&mut self) -> Intervention {
         self.seen.now += STEP;
         self.watchdog.review(&self.seen)
     }
 
     /// The milliseconds until the condition holds, or `None` after two minutes.
-    fn until(&mut self, holds: impl Fn(&Verdict, &Self) -> bool) -> Option<u32> {
+    fn until(&mut self, holds: impl Fn(&Intervention, &Self) -> bool) -> Option<u32> {
         (1..=1200).find(|_| holds(&self.step(), self)).map(|steps| steps * 100)
     }
 
@@ -51,7 +51,7 @@ impl Rig {
 #[test]
 fn an_idle_node_sends_nothing_and_keeps_its_leader() {
     let mut rig = Rig::new();
-    assert_eq!(rig.until(|verdict, rig| *verdict != Verdict::default() || rig.watchdog.needs_canary()), None);
+    assert_eq!(rig.until(|verdict, rig| *verdict != Intervention::default() || rig.watchdog.needs_canary()), None);
 }
 
 #[test]
