@@ -144,7 +144,8 @@ fn is_routine(cause: DiscardCause) -> bool {
 /// Whether messages have expired in one of the backend's groups, which held their only copies.
 fn is_expired_input(state: &State, discard: &Discard) -> bool {
     let is_backend = |(name, filter): (&str, &str)| {
-        state.is_backend_group(&SubscriptionKey { filter: filter.into(), share: Some(name.into()) })
+        let id = state.share(&SubscriptionKey { filter: filter.into(), share: Some(name.into()) });
+        id.and_then(|id| state.shared_queue(id)).is_some_and(|group| group.is_backend)
     };
     let has_expired_in_group = discard.cause == DiscardCause::Expired && discard.holder == HolderKind::Group;
     has_expired_in_group && discard.name.split_once('/').is_some_and(is_backend)

@@ -54,12 +54,6 @@ impl State {
         Some(describe(id, self.data.shares.get(&id)?))
     }
 
-    /// Whether a group exists and holds the backend's input.
-    pub fn is_backend_group(&self, key: &crate::SubscriptionKey) -> bool {
-        let share = self.index.shares.get(key).and_then(|id| self.data.shares.get(id));
-        share.is_some_and(|share| share.kind().is_backend)
-    }
-
     /// The identifier of a named queue.
     pub fn queue_id(&self, name: &str) -> Option<ShareId> {
         self.index.queues.get(name).copied()
