@@ -14,6 +14,7 @@
 //! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
 //! | [`Cgroup`] | a memory limit that the kernel enforces |
 //! | [`Front`] | a real HAProxy in front of brokers |
+//! | [`kafka`] | librdkafka's mock cluster, and its clients |
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
 //! | [`vault`] | a mock vault that can simulate failures, and a real OpenBao |
@@ -37,6 +38,7 @@ mod haproxy;
 mod host;
 mod http;
 pub mod interface;
+pub mod kafka;
 pub mod mosquitto;
 pub mod mqtt;
 mod options;

@@ -5,22 +5,18 @@ mod egress;
 mod failover;
 mod ingress;
 mod security;
-mod service;
 
 use std::fs;
-use std::time::Duration;
 
+use ciqadamq_tests::kafka::{Kafka, WAIT};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, eventually_within};
 
-use self::service::Kafka;
 use super::shipped;
 
 const EGRESS: &str = "rmqtt-bridge-egress-kafka";
 const INGRESS: &str = "rmqtt-bridge-ingress-kafka";
 /// The session of the queue that the egress's sample has.
 const QUEUE: &str = "$bridge/kafka+to_kafka/updates";
-/// The mock takes a whole session timeout for a rebalance.
-const WAIT: Duration = Duration::from_secs(90);
 
 /// A sample that is enabled and uses this server and its topic, after further replacements. Its group has the topic's name.
 #[track_caller]

@@ -4,9 +4,10 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::programs::output;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, WAIT, eventually, programs};
 
-use super::server::{Server, output};
+use super::server::Server;
 use super::storage::replayed;
 use super::{backend, start_sample};
 

@@ -42,11 +42,3 @@ impl Drop for Server {
         self.child.wait().ok();
     }
 }
-
-/// Runs a client of the server and returns its output.
-#[track_caller]
-pub fn output(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}

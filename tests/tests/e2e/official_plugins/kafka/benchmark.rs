@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use ciqadamq_tests::kafka::{Record, Script};
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind, packet};
 use ciqadamq_tests::{Broker, BrokerOptions, Signal, Version, env_number};
 
-use super::service::{Record, Script};
 use super::{EGRESS, INGRESS, Kafka, WAIT, sample};
 use crate::official_plugins::backend;
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::kafka::{Record, Script};
 use ciqadamq_tests::mqtt::{self, Answer, Event, Packet, Publish, kind};
 use ciqadamq_tests::{Account, BrokerOptions, Client, Cluster, Connect, Version, eventually_within};
 
-use super::service::{Record, Script};
 use super::{EGRESS, INGRESS, Kafka, WAIT, queue_session, repeats_in, sample, start_cluster, wait_for_log};
 
 /// The number of publishers, and also of partitions.

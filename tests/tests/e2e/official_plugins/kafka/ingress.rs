@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::mqtt::{Value, id};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version};
 
-use super::service::Record;
 use super::{INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, wait_for_count, wait_for_log};
 use crate::official_plugins::backend;
 

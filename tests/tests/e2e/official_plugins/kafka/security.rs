@@ -1,9 +1,9 @@
 //! TLS and SCRAM, through a proxy in front of the mock. No password or payload is logged.
 
+use ciqadamq_tests::kafka::{Record, python};
 use ciqadamq_tests::{Broker, BrokerOptions, Version};
 use tempfile::NamedTempFile;
 
-use super::service::{Record, python};
 use super::{EGRESS, INGRESS, Kafka, wait_for_log};
 use crate::official_plugins::server::Server;
 

@@ -3,23 +3,31 @@
 use std::env;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::time::Duration;
 
-use ciqadamq_tests::{eventually_within, programs, random_token};
+use crate::programs::{self, output};
+use crate::{eventually_within, random_token};
 
-use super::WAIT;
-use crate::official_plugins::server::output;
+/// The mock takes a whole session timeout for a rebalance.
+pub const WAIT: Duration = Duration::from_secs(90);
 
+/// A server that ends with the test.
 pub struct Kafka {
+    /// Its `host:port`.
     pub addr: String,
+    /// The topic that the methods read and write, and the name of that topic's consumer group.
     pub topic: String,
     control: Script,
 }
 
-/// An empty key stands for none.
+/// A record of the topic. No text may contain a tab or a line break.
 #[derive(Debug, Default)]
 pub struct Record {
+    /// From 0 to 3.
     pub partition: usize,
+    /// An empty key stands for none.
     pub key: String,
+    /// Its payload.
     pub value: String,
     /// `name=value`, separated by spaces.
     pub headers: String,
@@ -57,12 +65,14 @@ impl Kafka {
         self.control.line();
     }
 
+    /// `kafka_client.py` for the topic, with this command.
     pub fn client(&self, args: &[&str]) -> Command {
         let mut command = python("kafka_client.py");
         command.args([&self.addr, &self.topic]).args(args);
         command
     }
 
+    /// Writes records, and waits until the server has them.
     pub fn write(&self, records: impl IntoIterator<Item = Record>) {
         let mut writer = Script::start(&mut self.client(&["write"]));
         records.into_iter().for_each(|record| writer.write(&record));
@@ -96,7 +106,7 @@ impl Kafka {
         eventually_within(WAIT, &format!("the offsets are {expected}"), || {
             let is_reached = self.offsets() == expected;
             // Poll slowly, because each query starts a program.
-            std::thread::sleep(std::time::Duration::from_millis(if is_reached { 0 } else { 1000 }));
+            std::thread::sleep(Duration::from_millis(if is_reached { 0 } else { 1000 }));
             is_reached.then_some(())
         });
     }
@@ -108,21 +118,25 @@ impl Kafka {
 }
 
 impl Record {
+    /// A record without headers.
     pub fn new(partition: usize, key: impl ToString, value: impl ToString) -> Self {
         Self { partition, key: key.to_string(), value: value.to_string(), headers: String::new() }
     }
 }
 
 impl Script {
+    /// Starts a program with pipes for its input and output.
     pub fn start(command: &mut Command) -> Self {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         Self { input: child.stdin.take().map(BufWriter::new), child }
     }
 
+    /// Gives a record to the command `write` of `kafka_client.py`.
     pub fn write(&mut self, Record { partition, key, value, headers }: &Record) {
         self.send(&format!("{partition}\t{key}\t{value}\t{headers}"));
     }
 
+    /// Sends the buffered input.
     pub fn flush(&mut self) {
         self.input.as_mut().unwrap().flush().unwrap();
     }
@@ -134,6 +148,7 @@ impl Script {
         line.strip_suffix('\n').expect("the script has failed").into()
     }
 
+    /// Closes the input, and waits until the program has succeeded.
     pub fn finish(mut self) {
         self.input = None;
         assert!(self.child.wait().unwrap().success());
@@ -152,6 +167,7 @@ impl Drop for Script {
     }
 }
 
+/// A command that runs one of the Kafka scripts in `tests/clients`.
 pub fn python(script: &str) -> Command {
     let mut command = programs::kafka_python();
     command.arg(programs::script(script));
