@@ -9,8 +9,9 @@ const SHED_TO_PERCENT: u64 = 60;
 /// Queues may always take this much. Otherwise every client would be disconnected when something other than the queues
 /// fills the memory.
 const KEPT_PERCENT: u64 = 6;
-/// The connections' buffers may fill the memory up to here, within the next two limits on their own size.
-const BUFFER_TO_PERCENT: u64 = 80;
+/// The connections' buffers may fill the memory up to here, within the next two limits on their own size. This is below
+/// [`SHED_FROM_PERCENT`], so that the buffers of slow clients get nobody disconnected.
+const BUFFER_TO_PERCENT: u64 = 70;
 const BUFFERS_MIN_PERCENT: u64 = 4;
 const BUFFERS_MAX_PERCENT: u64 = 25;
 /// From here on, further connections get only [`LATE_CLIENTS_PERCENT`]. That lets the consumers in, and keeps a flood of
@@ -137,7 +138,7 @@ mod tests {
 
     #[test]
     fn buffers_get_the_memory_that_is_left_within_their_limits() {
-        let budgets = [(100, 0), (700, 0), (750, 50), (950, 10)].map(|(used, buffered)| {
+        let budgets = [(100, 0), (600, 0), (650, 50), (950, 10)].map(|(used, buffered)| {
             let sample = Sample { buffered_bytes: buffered * MB, ..using(used) };
             Pressure::default().review(sample, Instant::now()).buffered_bytes_max / MB
         });

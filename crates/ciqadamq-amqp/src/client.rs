@@ -42,6 +42,7 @@ const UNAVAILABLE: &str =
 struct AmqpClient {
     server: Arc<Server>,
     stream: Stream,
+    traffic: socket::Traffic,
     peer: SocketAddr,
     local: SocketAddr,
     amqp: Connection,
@@ -99,6 +100,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         vhost: Ok(config.default_vhost.clone()),
         server,
         stream,
+        traffic: socket::Traffic::default(),
         peer,
         local,
         session: None,
@@ -167,7 +169,7 @@ impl AmqpClient {
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Work>> {
         // A failed write does not end the connection at once. The input that has arrived is still handled, and the end
         // of the input follows.
-        let written = socket::poll_write(&mut self.stream, &mut self.amqp, cx);
+        let written = socket::poll_write(&mut self.stream, &mut self.amqp, &mut self.traffic, cx);
         self.is_full = written.is_pending();
         let write_error = match written {
             Poll::Ready(Err(error)) => Some(error),
@@ -176,7 +178,7 @@ impl AmqpClient {
         self.count_buffers();
         let may_read = self.may_take_input();
         if may_read && !self.has_input {
-            self.has_input = socket::poll_read(&mut self.stream, &mut self.amqp, cx)?.is_ready();
+            self.has_input = socket::poll_read(&mut self.stream, &mut self.amqp, &mut self.traffic, cx)?.is_ready();
         }
         if let Some(error) = write_error.filter(|_| !self.amqp.has_room() || self.blocked.is_some()) {
             return Poll::Ready(Err(error));
@@ -197,6 +199,8 @@ impl AmqpClient {
         let in_kernel = if self.is_full { self.stream.unsent_bytes().unwrap_or(0) } else { 0 };
         let blocked = self.blocked.as_ref().map_or(0, |published| published.body.len());
         session.set_buffered(self.amqp.buffer_bytes() + in_kernel + blocked);
+        let socket::Traffic { read, written } = self.traffic;
+        session.set_transferred(if self.is_full { written.saturating_sub(in_kernel as u64) } else { written + read });
     }
 
     /// A message is read from the store only when the socket and the node's memory have room for it.
@@ -522,11 +526,11 @@ impl AmqpClient {
         loop {
             // A closing connection yields no events, but polling makes it read the client's response.
             self.amqp.poll_event();
-            poll_fn(|cx| socket::poll_write(&mut self.stream, &mut self.amqp, cx)).await?;
+            poll_fn(|cx| socket::poll_write(&mut self.stream, &mut self.amqp, &mut self.traffic, cx)).await?;
             if self.amqp.is_closed() {
                 break;
             }
-            poll_fn(|cx| socket::poll_read(&mut self.stream, &mut self.amqp, cx)).await?;
+            poll_fn(|cx| socket::poll_read(&mut self.stream, &mut self.amqp, &mut self.traffic, cx)).await?;
         }
         self.stream.shutdown().await?;
         // Read until the client closes. Closing with unread input would reset the connection, and the client could lose

@@ -201,15 +201,19 @@ impl QueueConnection<Publish> for QueueClient {
 
     fn read_bytes_max(&self) -> u32 {
         let memory = self.broker.env().memory();
-        let bytes_max = memory.message_bytes_max();
+        let bytes_max = memory.message_bytes_max(self.session.lane());
         if !self.unread.is_empty() && bytes_max < u32::MAX {
-            memory.signal_when_there_is_room(&self.session.mailbox);
+            memory.wait_for_turn(self.session.lane(), &self.session.mailbox);
         }
         bytes_max
     }
 
     fn set_buffered(&mut self, bytes: usize) {
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
+    }
+
+    fn set_transferred(&mut self, bytes: u64) {
+        self.session.mailbox.measure_progress(|| bytes);
     }
 
     fn set_credit(&mut self, queue: u64, limit: u64) {
@@ -290,7 +294,8 @@ impl QueueClient {
 
     /// Whether a deadline may have passed.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
-        let deadlines = [self.throttled_until, self.expires_at, self.pipeline.deadline()];
+        let measurement = self.session.mailbox.next_measurement();
+        let deadlines = [self.throttled_until, self.expires_at, self.pipeline.deadline(), measurement];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return false };
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(earliest)));
         if earliest < timer.deadline() {

@@ -262,7 +262,8 @@ impl Connections {
     /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
     /// their number.
     ///
-    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay.
+    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Buffers
+    /// count only if their connection makes no progress.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
         shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
     }
@@ -272,8 +273,8 @@ impl Connections {
         self.env.memory().buffered_bytes()
     }
 
-    /// Makes messages above 16 KiB wait while the buffers take more than `bytes_max`. If a message waits, this closes
-    /// slow receivers as [`Self::shed_queues`] does, and returns their number.
+    /// Makes messages above 16 KiB wait for their turn, so that the buffers stay within `bytes_max`. If a message waits,
+    /// this closes stalled connections as [`Self::shed_queues`] does, and returns their number.
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {

@@ -2,9 +2,11 @@
 //! memory, and not through the log.
 
 pub(crate) mod backlog;
+pub(crate) mod list_property;
 pub(crate) mod mailbox;
 pub(crate) mod memory;
 pub(crate) mod message;
+pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod retained;
 pub(crate) mod routing;
@@ -150,7 +152,7 @@ impl Dispatcher {
             Some((Header::DeliverToUsers { barrier, copies }, message)) => {
                 self.replica.reach(barrier).await;
                 for copy in copies {
-                    self.deliver_to_subscribers(&Arc::new(message.for_user(&copy.userid)), copy.msg_id).await;
+                    self.deliver_to_subscribers(&message.share_with(&copy.userid), copy.msg_id).await;
                 }
             }
             Some((Header::Retain { msg_id, expiry }, message)) => {

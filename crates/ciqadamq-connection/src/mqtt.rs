@@ -200,18 +200,21 @@ impl Client {
         if self.session.is_revoked() {
             return (false, Some(Close::revoked()));
         }
-        self.session.mailbox.with(|state| {
+        let mut waits_for_memory = false;
+        let polled = self.session.mailbox.with(|state| {
             let can_send =
                 is_writable && state.close.is_none() && state.subscribing == 0 && self.logged.can_send(state, window);
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
-                if is_writable && window.message_bytes_max < u32::MAX && state.queue.has_waiting() {
-                    self.broker.env().memory().signal_when_there_is_room(&self.session.mailbox);
-                }
+                waits_for_memory = is_writable && window.message_bytes_max < u32::MAX && state.queue.has_waiting();
             }
             (can_send, state.close.clone())
-        })
+        });
+        if waits_for_memory {
+            self.broker.env().memory().wait_for_turn(self.session.lane(), &self.session.mailbox);
+        }
+        polled
     }
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.
@@ -226,6 +229,7 @@ impl Client {
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
+            self.session.mailbox.next_measurement(),
         ];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };
         match &mut self.timer {
@@ -294,6 +298,7 @@ impl Client {
     fn count_buffers(&self) {
         let bytes = self.socket.buffered_bytes() + self.held.as_ref().map_or(0, |held| held.message_bytes());
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
+        self.session.mailbox.measure_progress(|| self.socket.transferred());
     }
 
     fn may_handle(&self) -> bool {

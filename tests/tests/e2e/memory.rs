@@ -2,6 +2,7 @@
 
 mod alarm;
 mod receivers;
+mod slow;
 mod stalled;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Version};

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
 
+use crate::delivery::progress::{MEASURE_EVERY, Progress};
 use crate::delivery::queue::Queue;
 use crate::sessions::close::Close;
 
@@ -40,8 +41,7 @@ pub(crate) struct State {
     pub(crate) waker: Option<Waker>,
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
-    /// When the connection's buffers last began to fill or shrank by more than half. `None` while they are empty.
-    pub(crate) buffered_since: Option<Instant>,
+    pub(crate) progress: Progress,
     pub(crate) close: Option<Box<Close>>,
     /// Whether the connection has ended, so that the mailbox accepts no more messages.
     pub(crate) has_ended: bool,
@@ -112,13 +112,27 @@ impl Mailbox {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records the size of the connection's buffers. A buffer keeps its memory until it is empty, so a small change
-    /// does not show that the client keeps up, and does not reset [`State::buffered_since`].
     pub(crate) fn set_buffered_bytes(&self, bytes: usize) {
-        let before = self.buffered_bytes.swap(bytes, Ordering::Relaxed);
-        if before == 0 || bytes < before / 2 {
-            self.state.lock().buffered_since = (bytes > 0).then(Instant::now);
+        if self.buffered_bytes() == 0 {
+            // This comes first, so that the shedding never sees new buffers with the time of earlier ones.
+            self.state.lock().progress.note_filled(Instant::now());
         }
+        self.buffered_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Records the progress of a connection that holds large buffers. `transferred` may cost a system call.
+    #[inline]
+    pub(crate) fn measure_progress(&self, transferred: impl FnOnce() -> u64) {
+        if self.buffered_bytes() > 0 {
+            let bytes = transferred();
+            self.state.lock().progress.note_transferred(bytes, Instant::now());
+        }
+    }
+
+    /// The latest time for the next [`Self::measure_progress`], if one is needed.
+    #[inline]
+    pub(crate) fn next_measurement(&self) -> Option<tokio::time::Instant> {
+        (self.buffered_bytes() > 0).then(|| tokio::time::Instant::now() + MEASURE_EVERY)
     }
 
     /// The session's waiting and unacknowledged messages, given the lengths of its backlog and window in the log.

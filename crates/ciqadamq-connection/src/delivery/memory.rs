@@ -5,7 +5,8 @@
 //! mailbox has both figures, and the shedding reads them there.
 //!
 //! All buffers share one budget. While that is spent, only small messages are written, so many slow receivers cannot fill
-//! the memory between two measurements. The launcher sets the budget and the alarm. Without it, nothing waits.
+//! the memory between two measurements. A connection with a larger message waits for its turn, in the order of arrival.
+//! The launcher sets the budget and the alarm. Without it, nothing waits.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,7 +23,10 @@ use crate::delivery::mailbox::Mailbox;
 pub(crate) const SMALL_BYTES: usize = 16 * 1024;
 /// A stored message is in memory this many times while it is read, decoded and encoded.
 const LOAD_COPIES: usize = 3;
-/// The time between two searches for slow receivers, each of which visits all connections.
+/// Devices leave this fraction of the budget to the backend, so that a worker does not wait behind slow phones. Once they
+/// wait, they resume only when twice as much is free, because all of them are woken each time.
+const BACKEND_RESERVE_DIVISOR: usize = 8;
+/// The time between two searches for stalled connections, each of which visits all connections.
 const SEARCH_EVERY: Duration = Duration::from_millis(250);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -30,16 +34,27 @@ pub(crate) struct Memory {
     buffered: IntGauge,
     buffered_max: AtomicUsize,
     has_alarm: AtomicBool,
-    /// The connections that wait for the budget.
-    receivers: Waiters,
+    /// The connections that wait for the budget, by [`Lane`].
+    receivers: [Waiters; 2],
     /// The connections that wait for the end of the alarm.
     publishers: Waiters,
     last_search: Mutex<Option<Instant>>,
 }
 
-/// By the address of the mailbox. A connection that is added too late for one signal gets that of the next measurement.
+/// The line in which a receiver waits for the budget.
+#[derive(Clone, Copy)]
+pub(crate) enum Lane {
+    Backend,
+    Device,
+}
+
+/// A connection that is added too late for one signal gets that of the next measurement.
 #[derive(Default)]
-struct Waiters(Mutex<BTreeMap<usize, Weak<Mailbox>>>);
+struct Waiters {
+    by_address: Mutex<BTreeMap<usize, Weak<Mailbox>>>,
+    /// Spares each delivery the lock.
+    is_occupied: AtomicBool,
+}
 
 impl Memory {
     pub(crate) fn new(buffered: IntGauge) -> Self {
@@ -47,7 +62,7 @@ impl Memory {
             buffered,
             buffered_max: AtomicUsize::new(usize::MAX),
             has_alarm: AtomicBool::new(false),
-            receivers: Waiters::default(),
+            receivers: Default::default(),
             publishers: Waiters::default(),
             last_search: Mutex::default(),
         }
@@ -75,7 +90,7 @@ impl Memory {
     /// Forgets a connection that has ended.
     pub(crate) fn release(&self, mailbox: &Arc<Mailbox>) {
         self.set_buffered(mailbox, 0);
-        self.receivers.remove(mailbox);
+        self.receivers.iter().for_each(|waiters| waiters.remove(mailbox));
         self.publishers.remove(mailbox);
     }
 
@@ -83,24 +98,31 @@ impl Memory {
         self.buffered_bytes() <= self.buffered_max.load(Ordering::Relaxed)
     }
 
-    /// The size of the largest message that may be written now.
-    pub(crate) fn message_bytes_max(&self) -> u32 {
-        if self.has_room() { u32::MAX } else { SMALL_BYTES as u32 }
+    /// The size of the largest message that may be written now. A large message does not overtake those that wait.
+    pub(crate) fn message_bytes_max(&self, lane: Lane) -> u32 {
+        let budget = self.buffered_max.load(Ordering::Relaxed);
+        let is_open = self.buffered_bytes() <= budget - lane.reserve(budget) && self.waiters(lane).is_empty();
+        if is_open { u32::MAX } else { SMALL_BYTES as u32 }
     }
 
-    pub(crate) fn signal_when_there_is_room(&self, mailbox: &Arc<Mailbox>) {
-        self.receivers.add(mailbox);
+    pub(crate) fn wait_for_turn(&self, lane: Lane, mailbox: &Arc<Mailbox>) {
+        self.waiters(lane).add(mailbox);
     }
 
-    /// Sets the budget. Returns the bytes that slow receivers must free, if others wait for them.
+    /// Sets the budget, and resumes the receivers that have room. Returns the bytes that stalled connections must free,
+    /// if others still wait.
     pub(crate) fn limit_buffers(&self, bytes_max: usize) -> Option<usize> {
         self.buffered_max.store(bytes_max, Ordering::Relaxed);
-        if self.has_room() {
-            self.receivers.signal_all();
-            return None;
+        let mut has_waiters = false;
+        for lane in [Lane::Backend, Lane::Device] {
+            if self.buffered_bytes() <= bytes_max - 2 * lane.reserve(bytes_max) {
+                self.waiters(lane).signal_all();
+            } else {
+                has_waiters |= !self.waiters(lane).is_empty();
+            }
         }
         let mut last_search = self.last_search.lock();
-        if self.receivers.is_empty() || last_search.is_some_and(|at| at.elapsed() < SEARCH_EVERY) {
+        if !has_waiters || last_search.is_some_and(|at| at.elapsed() < SEARCH_EVERY) {
             return None;
         }
         *last_search = Some(Instant::now());
@@ -136,23 +158,49 @@ impl Memory {
         };
         timeout(limit, waiting).await.ok();
     }
+
+    fn waiters(&self, lane: Lane) -> &Waiters {
+        &self.receivers[lane as usize]
+    }
+}
+
+impl Lane {
+    /// The part of a budget that this lane may not use.
+    fn reserve(self, budget: usize) -> usize {
+        match self {
+            Self::Backend => 0,
+            Self::Device => budget / BACKEND_RESERVE_DIVISOR,
+        }
+    }
 }
 
 impl Waiters {
     fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+        !self.is_occupied.load(Ordering::Relaxed)
     }
 
     fn add(&self, mailbox: &Arc<Mailbox>) {
-        self.0.lock().entry(Arc::as_ptr(mailbox).addr()).or_insert_with(|| Arc::downgrade(mailbox));
+        self.change(|all| {
+            all.entry(Arc::as_ptr(mailbox).addr()).or_insert_with(|| Arc::downgrade(mailbox));
+        });
+        mailbox.with(|state| state.progress.note_waiting(Instant::now()));
     }
 
     fn remove(&self, mailbox: &Arc<Mailbox>) {
-        self.0.lock().remove(&Arc::as_ptr(mailbox).addr());
+        self.change(|all| all.remove(&Arc::as_ptr(mailbox).addr()));
     }
 
+    /// Signals the connection that has waited longest first. One that finds no room again keeps its place.
     fn signal_all(&self) {
-        let all = std::mem::take(&mut *self.0.lock());
-        all.values().filter_map(Weak::upgrade).for_each(|mailbox| mailbox.signal());
+        let mut all: Vec<_> = self.change(std::mem::take).values().filter_map(Weak::upgrade).collect();
+        all.sort_by_cached_key(|mailbox| mailbox.with(|state| state.progress.waiting_since()));
+        all.iter().for_each(|mailbox| mailbox.signal());
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut BTreeMap<usize, Weak<Mailbox>>) -> T) -> T {
+        let mut all = self.by_address.lock();
+        let result = change(&mut all);
+        self.is_occupied.store(!all.is_empty(), Ordering::Relaxed);
+        result
     }
 }

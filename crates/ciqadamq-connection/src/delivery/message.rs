@@ -23,6 +23,8 @@ pub(crate) struct Message {
     pub(crate) from: From,
     pub(crate) publish: Publish,
     charge: OnceLock<Charge>,
+    /// For a user's copy in a queue: the message with the list, whose references count the copies that share its payload.
+    original: Option<Arc<Self>>,
 }
 
 /// A message's share of the backlog's budget. It is returned when the last queue drops the message.
@@ -39,7 +41,7 @@ impl Drop for Charge {
 
 impl Message {
     pub(crate) fn new(from: From, publish: Publish) -> Self {
-        Self { from, publish, charge: OnceLock::new() }
+        Self { from, publish, charge: OnceLock::new(), original: None }
     }
 
     /// An empty message, for a hook that needs a message whose content is gone.
@@ -64,6 +66,17 @@ impl Message {
             publish.topic = topic.into();
         }
         Self::new(self.from.clone(), publish)
+    }
+
+    /// Like [`Self::for_user`], for a copy that may wait in a queue of direct messages.
+    pub(crate) fn share_with(self: &Arc<Self>, userid: &str) -> Arc<Self> {
+        Arc::new(Self { original: Some(self.clone()), ..self.for_user(userid) })
+    }
+
+    /// The part of the payload that the other users' copies account for.
+    pub(crate) fn bytes_of_other_copies(&self) -> usize {
+        let bytes = self.publish.payload.len();
+        self.original.as_ref().map_or(0, |original| bytes - bytes / Arc::strong_count(original))
     }
 
     /// The Message Expiry Interval that the publisher set, in seconds.

@@ -355,7 +355,8 @@ fn own_share<'a>(bytes: usize, samples: impl Iterator<Item = &'a Delivery>) -> u
     let mut own: f64 = 0.0;
     for delivery in samples {
         sampled += f64::from(delivery.size);
-        own += f64::from(delivery.size) / Arc::strong_count(&delivery.message) as f64;
+        let of_message = (delivery.size as usize).saturating_sub(delivery.message.bytes_of_other_copies());
+        own += of_message as f64 / Arc::strong_count(&delivery.message) as f64;
     }
     (bytes as f64 * own / sampled.max(1.0)) as usize
 }

@@ -1,11 +1,12 @@
 //! Frees memory by closing the connections that hold the most, in their queues of direct messages and in their buffers.
 //!
 //! Dropping only the messages would leave the buffers, and the queue would fill again at once. The queues are
-//! measured only here, so a delivery does no accounting for this.
+//! measured only here, so a delivery does no accounting for this. Buffers count only if their connection has stalled:
+//! those of a slow client empty by themselves, and their budget limits them meanwhile.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 
@@ -14,8 +15,12 @@ use crate::env::Env;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
-/// A connection's buffers count only after this time, because a client that keeps up has emptied them by then.
-const BUFFER_GRACE: Duration = Duration::from_secs(1);
+/// A connection has stalled after this time without progress. A mobile link can pause for three seconds, and TCP then
+/// waits as long again before it retransmits. A proxy takes bytes in bursts.
+const STALL: Duration = Duration::from_secs(10);
+/// The same during the memory alarm, when all publishers wait. The budget does not limit incomplete uploads, so they can
+/// be its cause.
+const STALL_IN_ALARM: Duration = Duration::from_secs(3);
 
 /// The memory that is to be freed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +44,9 @@ pub(crate) fn shed(
     excess_bytes: usize,
     kept_bytes: usize,
 ) -> usize {
-    let candidates = sessions.filter_map(|session| measure(&session.mailbox, scope));
+    let stall = if scope == Scope::All && env.memory().has_alarm() { STALL_IN_ALARM } else { STALL };
+    let now = Instant::now();
+    let candidates = sessions.filter_map(|session| measure(&session.mailbox, scope, stall, now));
     let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
         owner.request_close(Close::shed());
@@ -52,10 +59,10 @@ pub(crate) fn shed(
 }
 
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
-fn measure(mailbox: &Arc<Mailbox>, scope: Scope) -> Option<Candidate<Arc<Mailbox>>> {
+fn measure(mailbox: &Arc<Mailbox>, scope: Scope, stall: Duration, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
     mailbox.with(|state| {
-        let is_slow = state.buffered_since.is_some_and(|since| since.elapsed() >= BUFFER_GRACE);
-        let buffered = if is_slow { mailbox.buffered_bytes() } else { 0 };
+        let has_stalled = state.progress.stalled_for(now) >= stall;
+        let buffered = if has_stalled { mailbox.buffered_bytes() } else { 0 };
         let (in_queue, of_queue) = match scope {
             Scope::All => (state.queue.bytes(), state.queue.memory_bytes()),
             Scope::Buffers => (0, 0),

@@ -10,7 +10,6 @@ use tracing::error;
 
 use super::{Client, Flow};
 use crate::delivery::mailbox::State;
-use crate::delivery::memory::SMALL_BYTES;
 use crate::delivery::message::{Delivery, DropCause};
 use crate::delivery::queue::{BATCH, Outbound, Queue, Window};
 use crate::replica::content::Stored;
@@ -106,7 +105,7 @@ impl Client {
         Window {
             quota,
             bytes_max: env.config().queue_bytes_max,
-            message_bytes_max: env.memory().message_bytes_max(),
+            message_bytes_max: env.memory().message_bytes_max(self.session.lane()),
             keeps_sent: !(unused.delivery && unused.undelivered),
         }
     }
@@ -235,7 +234,7 @@ impl Client {
             0 => batch_bytes,
             room => batch_bytes.min(room),
         };
-        let queued = if self.broker.env().memory().has_room() { BATCH_BYTES } else { SMALL_BYTES };
+        let queued = BATCH_BYTES.min(self.broker.env().memory().message_bytes_max(self.session.lane()) as usize);
         Budget { queued, encoded }
     }
 
@@ -347,7 +346,7 @@ impl Client {
             }
         });
         if waits_for_memory {
-            broker.env().memory().signal_when_there_is_room(&session.mailbox);
+            broker.env().memory().wait_for_turn(session.lane(), &session.mailbox);
         } else if logged.next.is_some() && window.quota > 0 && !logged.is_due {
             // Only the session's window in the log holds the next message back, so commit the acknowledgements now.
             broker.replica().hurry();

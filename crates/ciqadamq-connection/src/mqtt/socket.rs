@@ -29,6 +29,8 @@ pub(super) struct Socket {
     /// Zero on the protocol machine's clock.
     opened: Instant,
     last_read: Millis,
+    read_bytes: u64,
+    written_bytes: u64,
     batching: Batching,
     /// Set while the socket is full.
     stall: Option<Stall>,
@@ -52,6 +54,8 @@ impl Socket {
             stream,
             opened: Instant::now(),
             last_read: 0,
+            read_bytes: 0,
+            written_bytes: 0,
             batching: Batching::default(),
             stall: None,
             needs_flush: false,
@@ -97,6 +101,7 @@ impl Socket {
             Ok(()) if buffer.filled().is_empty() => Err(Reason::ConnectRemoteClose.into()),
             Ok(()) => {
                 self.last_read = self.now();
+                self.read_bytes += buffer.filled().len() as u64;
                 self.mqtt.receive(buffer.filled(), self.last_read);
                 Ok(())
             }
@@ -126,6 +131,14 @@ impl Socket {
     /// The memory of the input and the output, and of the kernel's send queue if that is full.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.mqtt.buffer_bytes() + self.stall.as_ref().and_then(|stall| stall.unsent_bytes).unwrap_or(0)
+    }
+
+    /// See [`ciqadamq_core::QueueConnection::set_transferred`].
+    pub(super) fn transferred(&self) -> u64 {
+        match self.stall {
+            Some(_) => self.written_bytes.saturating_sub(self.stream.unsent_bytes().unwrap_or(0) as u64),
+            None => self.written_bytes + self.read_bytes,
+        }
     }
 
     /// Frees the output of a full socket, here and in the kernel. A DISCONNECT would not reach the client in time.
@@ -198,7 +211,10 @@ impl Socket {
         while !self.mqtt.output().is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, self.mqtt.output()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.mqtt.consume(written),
+                written => {
+                    self.mqtt.consume(written);
+                    self.written_bytes += written as u64;
+                }
             }
             (self.stall, self.needs_flush) = (None, true);
         }

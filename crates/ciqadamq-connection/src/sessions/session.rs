@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::accounts::{Account, Trust};
 use crate::delivery::mailbox::Mailbox;
+use crate::delivery::memory::Lane;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
 pub(crate) type EngineSession = rmqtt::session::Session;
@@ -54,6 +55,10 @@ impl Session {
     /// replaced the number may name another session.
     pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
         state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
+    }
+
+    pub(crate) fn lane(&self) -> Lane {
+        if self.trust == Trust::None { Lane::Device } else { Lane::Backend }
     }
 
     pub(crate) fn is_revoked(&self) -> bool {

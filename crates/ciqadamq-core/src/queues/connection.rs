@@ -151,8 +151,15 @@ pub trait QueueConnection<M>: Send + Sync {
         u32::MAX
     }
 
-    /// Reports the memory of the connection's buffers. A node that is short of memory closes the connections with the most.
+    /// Reports the memory of the connection's buffers. A node that is short of memory closes the stalled connections
+    /// with the most.
     fn set_buffered(&mut self, _bytes: usize) {}
+
+    /// Reports the bytes that have reached the client, after each [`Self::set_buffered`]. Unless the socket is full, the
+    /// figure includes the bytes that have been read. A connection has stalled if the figure hardly changes.
+    ///
+    /// While the buffers are large, [`Self::poll_progress`] is ready once a second, so that the figure stays current.
+    fn set_transferred(&mut self, _bytes: u64) {}
 }
 
 /// The route of a [`Publication`]. The order of the fields is part of the session log's format.

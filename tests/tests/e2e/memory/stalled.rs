@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_tests::amqp::{self, Queue};
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cgroup, Client, Connect, WAIT};
+use ciqadamq_tests::{BrokerOptions, Cgroup, Client, Connect};
 
 use super::{
     LIMIT_BYTES, assert_peak_within_limit, clean, connect, limited, number_of, options, payload, persistent, subscriber,
@@ -16,6 +16,8 @@ use crate::amqp::native::Native;
 
 /// Near the default limit of a packet, so that each stalled connection has as much in its buffers as it can.
 const BYTES: usize = 1_000_000;
+/// A reader's turn comes after those of the stalled receivers, which leave one budget at a time, after 10 s each.
+const TURN_WAIT: Duration = Duration::from_secs(240);
 const CHAT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
@@ -123,7 +125,7 @@ fn amqp_consumers(node: &Native, size: Size) {
     let queue = |stream: usize| format!("queue-{stream}");
     let consumer = |stream| {
         let mut client = node.backend();
-        client.timeout = 4 * WAIT;
+        client.timeout = TURN_WAIT;
         client.declare(&Queue::durable(&queue(stream))).unwrap();
         client.consume(&queue(stream)).unwrap();
         client
@@ -196,7 +198,7 @@ fn reconnect(node: &Native, old: Client, login: &Connect) -> Client {
 fn expect_all(client: &mut Client, stream: usize, messages: usize) {
     let mut missing = BTreeSet::from_iter(0..messages);
     while !missing.is_empty() {
-        let message = client.message_within(4 * WAIT).unwrap_or_else(|event| panic!("stream {stream}: {event:?}"));
+        let message = client.message_within(TURN_WAIT).unwrap_or_else(|event| panic!("stream {stream}: {event:?}"));
         missing.remove(&number_of(&message.payload, stream, BYTES));
     }
     assert!(client.ping());

@@ -136,6 +136,23 @@ fn queues_share_the_memory_of_a_common_message() {
 }
 
 #[test]
+fn the_copies_for_a_room_share_the_memory_of_their_payload() {
+    let mut original = crate::delivery::message::Message::placeholder();
+    original.publish.payload = vec![0; 100_000].into();
+    let original = Arc::new(original);
+    let queue_for = |userid: &str| {
+        let mut queue = Queue::default();
+        queue.append(original.share_with(userid).delivery(Duration::ZERO));
+        queue
+    };
+    let [first, second] = ["ann", "bob"].map(queue_for);
+    drop(original);
+    assert_eq!([first.memory_bytes() / 1000, second.memory_bytes() / 1000], [50, 50]);
+    drop(second);
+    assert_eq!(first.memory_bytes() / 1000, 100);
+}
+
+#[test]
 fn a_sent_message_is_kept_only_for_a_hook() {
     for (keeps_sent, bytes) in [(true, 10), (false, 0)] {
         let mut queue = queue_of(1, AtLeastOnce);
