@@ -25,7 +25,9 @@ pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_br
 pub use self::dead_letters::StoredMessages;
 pub(crate) use self::history::add_history;
 pub(crate) use self::user_list::{attach_list, take_list};
-use crate::protocol::{Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked};
+use crate::protocol::{
+    COPY_HEADERS, Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked,
+};
 
 const CORRELATION_HEADER: &str = "x-correlation-id";
 const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
@@ -76,13 +78,14 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
     Ok(Publication { message, reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed })
 }
 
-/// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published.
+/// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published, but without a
+/// list of users.
 pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) -> Content {
     let (exchange, key, properties) = annex::split(&annex).unwrap_or_else(|| {
         let key = ShortString::truncated(message.topic.replace('/', "."));
         (ExchangeName::Mqtt, String::from(key).into_bytes(), encode(&amqp_properties(&message)))
     });
-    Content { exchange, key, properties, body: message.payload.clone() }
+    Content { exchange, key, properties: user_list::without_list(properties), body: message.payload.clone() }
 }
 
 /// Drops the headers if the properties exceed `properties_max` bytes. A frame that is too large would stop one consumer
@@ -179,7 +182,9 @@ fn amqp_properties(message: &Publish) -> AMQPProperties {
             amqp = amqp.with_expiration((u64::from(secs.get()) * 1000).to_string().into());
             amqp = amqp.with_timestamp(message.create_time.unwrap_or_default().unsigned_abs() / 1000);
         }
-        for (name, value) in mqtt.user_properties.iter().filter(|(name, _)| !is_broker_header(name)) {
+        // A worker that forwarded one of the copy headers would be refused for it, each time that it got the message.
+        let is_reserved = |name: &str| is_broker_header(name) || COPY_HEADERS.contains(&name);
+        for (name, value) in mqtt.user_properties.iter().filter(|(name, _)| !is_reserved(name)) {
             if let Some(name) = short(name) {
                 add(name, value.as_bytes());
             }

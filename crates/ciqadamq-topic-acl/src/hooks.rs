@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ciqadamq_core::{
     AccessRules, FilterPrefix, Grant, MALFORMED, Principal, Principals, PublishRefusal, Rate, RetainedQuota,
-    ServiceAction, ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX,
+    ServiceAction, ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX, USERIDS_PROPERTY,
     has_malformed_properties,
 };
 use rmqtt::codec::v5::{PublishAckReason, SubscribeAckReason};
@@ -163,7 +163,7 @@ impl Acl {
         if publish.retain {
             self.judge_retain(principal, publish)?;
         }
-        judge_properties(publish)?;
+        judge_properties(publish, grant == Some(Grant::Superuser))?;
         Ok(grant)
     }
 
@@ -317,9 +317,11 @@ fn size_of_message(publish: &Publish) -> usize {
 }
 
 /// Refuses properties that would make a strict subscriber close its connection.
-fn judge_properties(publish: &Publish) -> Result<(), PublishRefusal> {
+fn judge_properties(publish: &Publish, may_have_list: bool) -> Result<(), PublishRefusal> {
     let Some(properties) = &publish.properties else { return Ok(()) };
-    if properties.user_properties.len() > USER_PROPERTIES_MAX {
+    // A list of users does not count, because no subscriber gets it.
+    let has_list = may_have_list && properties.user_properties.iter().any(|(name, _)| &**name == USERIDS_PROPERTY);
+    if properties.user_properties.len() > USER_PROPERTIES_MAX + usize::from(has_list) {
         return Err(PublishRefusal::TooManyProperties);
     }
     // Only a server may send Subscription Identifiers (MQTT-3.3.4-6). rmqtt would forward them and mislead subscribers

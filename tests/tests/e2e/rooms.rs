@@ -2,6 +2,7 @@
 
 mod amqp;
 mod cluster;
+mod forwarding;
 mod http;
 mod libraries;
 mod mqtt;

@@ -4,7 +4,7 @@ use amq_protocol::types::AMQPValue;
 use ciqadamq_core::{ExchangeName, ListFault, Publication, QueueError, USERIDS_PROPERTY, UserList};
 use rmqtt::types::Publish;
 
-use crate::protocol::{Published, integer};
+use crate::protocol::{Property, Published, RawProperties, integer};
 
 /// Removes the list from a superuser's message for the MQTT exchange, because no recipient may see it.
 ///
@@ -31,6 +31,17 @@ pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserLis
     let properties = publication.message.properties.get_or_insert_default();
     properties.user_properties.push((USERIDS_PROPERTY.into(), list.to_value().into()));
     Ok(())
+}
+
+/// Removes the header from the encoded properties of a delivery, so that a backend cannot forward a user's list as its own.
+pub(super) fn without_list(encoded: Vec<u8>) -> Vec<u8> {
+    let Some(mut properties) = RawProperties::split(&encoded) else { return encoded };
+    if !properties.has_header(USERIDS_PROPERTY) {
+        return encoded;
+    }
+    let headers = properties.headers_without(|name| name == USERIDS_PROPERTY);
+    properties.set(Property::Headers, Some(&headers));
+    properties.encode()
 }
 
 fn text(value: &AMQPValue) -> Option<String> {

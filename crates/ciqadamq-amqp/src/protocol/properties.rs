@@ -75,6 +75,11 @@ impl<'a> RawProperties<'a> {
         encoded
     }
 
+    pub(crate) fn has_header(&self, name: &str) -> bool {
+        let table = self.get(Property::Headers).unwrap_or_default();
+        fields(table, true).any(|field| table[field.name] == *name.as_bytes())
+    }
+
     /// The value of [`Property::Headers`] without the headers whose names meet a condition.
     pub(crate) fn headers_without(&self, is_removed: impl Fn(&str) -> bool) -> Vec<u8> {
         let table = self.get(Property::Headers).unwrap_or_default();

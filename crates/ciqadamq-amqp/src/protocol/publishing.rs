@@ -11,6 +11,8 @@ use super::frames::{ContentHeader, MethodId};
 use super::properties::{Property, RawProperties};
 use super::{Code, Connection, Event, Exception};
 
+/// RabbitMQ routes a copy by each key in these headers. We refuse them.
+pub(crate) const COPY_HEADERS: [&str; 2] = ["CC", "BCC"];
 /// The reply code 312 and its text.
 const NO_ROUTE: &[u8] = b"\x01\x38\x08NO_ROUTE";
 /// Parsed properties can take this many times the memory of encoded ones.
@@ -192,7 +194,7 @@ impl Connection {
         if properties.user_id().as_ref().is_some_and(|user| user.as_str() != self.username) {
             return Err(Code::PreconditionFailed.with("the property user_id is not the name of the connection's user"));
         }
-        if properties.headers().as_ref().is_some_and(|all| all.contains_key("CC") || all.contains_key("BCC")) {
+        if properties.headers().as_ref().is_some_and(|all| COPY_HEADERS.iter().any(|name| all.contains_key(name))) {
             return Err(Exception::unsupported("the headers CC and BCC"));
         }
         Ok(())

@@ -12,6 +12,7 @@ use rmqtt::types::{ClientId, From, Publish};
 use tokio::time::Instant;
 
 use super::QueueClient;
+use crate::delivery::list_property::disregard_list;
 use crate::delivery::message::{Message, validate};
 use crate::mqtt::THROTTLE_MAX;
 use crate::operations::named_queues::unavailable;
@@ -33,10 +34,13 @@ impl QueueClient {
         let from = From::from_custom(self.session.engine.id.clone());
         let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
+        let may_have_list = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt && self.is_superuser();
+        if !may_have_list {
+            disregard_list(&mut publish);
+        }
         if reaches_mqtt {
             publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
         }
-        let may_have_list = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt && self.is_superuser();
         let list = may_have_list.then(|| broker.publisher().take_list(&mut publish, Some(&routing.address.key)));
         let message = Arc::new(Message::new(from, publish));
         let list = match list.unwrap_or(Ok(None)) {

@@ -1,5 +1,6 @@
 //! Takes the messages of a bridge's queue, and acknowledges them.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use rmqtt::types::{From, Publish};
 use super::BridgeError;
 use super::queue::{WINDOW, WINDOW_BYTES};
 use crate::broker::Broker;
+use crate::delivery::list_property::without_list;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::message::{Delivery, Message};
 use crate::replica::content::Stored;
@@ -30,7 +32,7 @@ pub struct BridgeConsumer {
     unstored_bytes: u64,
 }
 
-/// A message as its publisher sent it, after the hooks.
+/// A message as its publisher sent it, after the hooks, and without the property `x-userids`.
 pub struct BridgeMessage {
     message: Arc<Message>,
     receipt: BridgeReceipt,
@@ -169,7 +171,11 @@ impl BridgeConsumer {
             self.unstored_messages += 1;
             self.unstored_bytes += u64::from(delivery.size);
         }
-        BridgeMessage { message: delivery.message, receipt: BridgeReceipt(receipt) }
+        let message = match without_list(&delivery.message.publish) {
+            Cow::Borrowed(_) => delivery.message.clone(),
+            Cow::Owned(publish) => Arc::new(Message::new(delivery.message.from.clone(), publish)),
+        };
+        BridgeMessage { message, receipt: BridgeReceipt(receipt) }
     }
 }
 

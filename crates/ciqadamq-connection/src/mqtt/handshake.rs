@@ -13,6 +13,7 @@ use rmqtt::types::{ConnectAckReason, ConnectInfo, Id, Publish, Reason};
 use super::socket::Socket;
 use super::{Client, Flow};
 use crate::broker::Broker;
+use crate::delivery::list_property::PROPERTIES_WITH_LIST_MAX;
 use crate::delivery::message::validate;
 use crate::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::login::attach::Login;
@@ -38,7 +39,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         max_packet_size: listener.max_packet_size,
         receive_max: listener.max_inflight,
         topic_alias_max: listener.max_topic_aliases,
-        user_properties_max: USER_PROPERTIES_MAX,
+        user_properties_max: PROPERTIES_WITH_LIST_MAX,
     };
     let mut socket = Socket::new(stream, &first_bytes, config);
     socket.mqtt.set_lenient_v311(broker.env().is_v311_lenient());

@@ -13,6 +13,7 @@ use rmqtt::types::{CodecPublish, From, Publish, QoS};
 
 use super::responses::{Ack, Response};
 use super::{Client, Flow};
+use crate::delivery::list_property::disregard_list;
 use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
 use crate::publish::delays::DelayVerdict;
@@ -42,6 +43,9 @@ impl Client {
             if delayed.enable() {
                 publish = delayed.parse(publish).map_err(|error| Close::new(code::TOPIC_NAME_INVALID, error.into()))?;
             }
+        }
+        if !self.may_send_list() {
+            disregard_list(&mut publish);
         }
         let from = From::from_custom(self.engine.id.clone());
         if !self.broker.env().unused_hooks().publish
@@ -109,10 +113,13 @@ impl Client {
         Ok(())
     }
 
-    /// Removes the list of userids from a superuser's message, and returns it. For any other login, the list's User
-    /// Property is an ordinary one.
+    fn may_send_list(&self) -> bool {
+        self.is_superuser || self.principal.as_ref().is_some_and(|principal| principal.subject().superuser)
+    }
+
+    /// Removes the list of userids from a superuser's message, and returns it.
     fn take_list(&self, publish: &mut Publish) -> Result<Option<UserList>, Refused> {
-        if !self.is_superuser && !self.principal.as_ref().is_some_and(|principal| principal.subject().superuser) {
+        if !self.may_send_list() {
             return Ok(None);
         }
         // QoS 0 has no acknowledgement, so only a DISCONNECT can tell the backend that its list is invalid.

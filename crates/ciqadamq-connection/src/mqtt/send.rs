@@ -9,6 +9,7 @@ use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 
 use super::Client;
 use crate::access::kept;
+use crate::delivery::list_property::without_list;
 use crate::delivery::message::{Delivery, DropCause, seconds};
 use crate::delivery::queue::Outbound;
 use crate::replica::SKEW_TOLERATED;
@@ -84,6 +85,7 @@ impl Client {
     ) -> Result<(), Dropped> {
         let &Outbound { ref delivery, packet_id, dup } = next;
         let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
+        let message = &*without_list(message);
         let outgoing = Outgoing { message, qos: delivery.qos, retain, dup, packet_id, subscription_ids, expiry };
         if self.socket.mqtt.publish(outgoing).is_err() {
             // Discarded as if it had been sent (MQTT-3.1.2-25).

@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ciqadamq_core::{
-    ListFault, QUEUE_NAME_BYTES_MAX, USER_PROPERTIES_MAX, USERIDS_PROPERTY, UserId, UserList, key_of_user,
-    topic_of_user,
-};
+use ciqadamq_core::{ListFault, QUEUE_NAME_BYTES_MAX, USERIDS_PROPERTY, UserId, UserList, key_of_user, topic_of_user};
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Audience, Feature, ListedUser, NodeId, Retain, State};
 use futures::future::join_all;
@@ -14,6 +11,7 @@ use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Publisher, Refused, Staged};
 use crate::cluster::surveys::Call;
+use crate::delivery::list_property::{PROPERTIES_WITH_LIST_MAX, remove_list};
 use crate::delivery::message::Message;
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::replica::Flush;
@@ -38,7 +36,7 @@ impl Publisher {
             return Ok(None);
         }
         // The decoder has cut off the further properties, which may have held part of the list.
-        if properties.len() > USER_PROPERTIES_MAX {
+        if properties.len() > PROPERTIES_WITH_LIST_MAX {
             return Err(ListFault::TooManyProperties);
         }
         if publish.retain {
@@ -52,12 +50,10 @@ impl Publisher {
         if self.replica.has(Feature::UserLists) { Ok(Some(list)) } else { Err(ListFault::OldCluster) }
     }
 
-    /// Like [`Self::read_list`], but also removes the list from the message, because no recipient may see it.
+    /// Like [`Self::read_list`], but also removes the list from the message, so that it is not stored.
     pub(crate) fn take_list(&self, publish: &mut Publish, key: Option<&str>) -> Result<Option<UserList>, ListFault> {
         let list = self.read_list(publish, key);
-        if let Some(properties) = publish.properties.as_mut().filter(|_| list != Ok(None)) {
-            properties.user_properties.retain(|(name, _)| &**name != USERIDS_PROPERTY);
-        }
+        remove_list(publish);
         list
     }
 
@@ -75,7 +71,7 @@ impl Publisher {
         let mut routed = Routed::to_list(message.clone(), without_session);
         let mut users = Vec::with_capacity(list.userids().len());
         for userid in list.userids().iter().map(UserId::as_str) {
-            let copy = Arc::new(message.for_user(userid));
+            let copy = message.share_with(userid);
             let msg_id = self.archive_for(&origin, &copy).await;
             let (leg, plan) = self.routing.route(copy, msg_id, Logging::Always).await;
             if leg.count == 0 {

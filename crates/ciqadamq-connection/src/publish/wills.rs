@@ -11,6 +11,7 @@ use tracing::error;
 
 use super::Publisher;
 use crate::access::owners::{Owners, Standing};
+use crate::delivery::list_property::disregard_list;
 use crate::delivery::message::Message;
 use crate::engine::plugin_acl;
 use crate::env::{Env, guarded};
@@ -51,7 +52,8 @@ impl Wills {
         is_revoked: impl Fn() -> bool,
     ) -> Option<Box<state::Message>> {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
-        let will = will.create_time(self.sessions.replica().log.now());
+        let mut will = will.create_time(self.sessions.replica().log.now());
+        disregard_list(&mut will);
         let from = From::from_lastwill(engine.id.clone());
         let publish = self
             .env

@@ -13,6 +13,7 @@ use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::delivery::list_property::without_list;
 use crate::delivery::message::{Delivery, Message};
 use crate::replica::failure::{COMMIT_WAIT, Failure};
 
@@ -92,7 +93,7 @@ impl Stored {
     fn derive(&self, stored: &Message) -> Option<Message> {
         let for_user = self.delivery.userid().map(|userid| stored.for_user(userid));
         let Some(event) = self.delivery.event() else { return for_user };
-        let (from, publish) = event_message(event, &for_user.as_ref().unwrap_or(stored).publish);
+        let (from, publish) = event_message(event, &without_list(&for_user.as_ref().unwrap_or(stored).publish));
         Some(Message::new(from, publish))
     }
 

@@ -37,13 +37,14 @@ fn consumers_and_dead_letters_get_each_users_key_and_no_list() {
 }
 
 #[test]
-fn on_another_exchange_the_header_is_an_ordinary_one() {
+fn on_another_exchange_the_header_is_no_list_and_is_not_delivered() {
     let node = Native::start(BrokerOptions::new());
     let mut backend = node.backend();
     backend.declare(&Queue::durable("jobs")).unwrap();
     let message = listed(amqp::Message::direct("jobs", "job"), "a b");
     assert_eq!(backend.publish(&message), Ok(Confirm::Routed));
-    assert_eq!(backend.get("jobs", true).unwrap().unwrap().message, message);
+    let without_list = message.with(|properties| properties.headers = table([("id", "7".into())]));
+    assert_eq!(backend.get("jobs", true).unwrap().unwrap().message, without_list);
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_users_list_property_and_a_placeholder_level_without_a_list_have_no_special_
     let mut watcher = broker.watch();
     let mut device = broker.client(&broker.user("eve"), Version::V5, "eve");
     assert_eq!(device.publish(&with_property(Publish::new("chatsync", "x", 1), "x-userids", "a b")), Outcome::Acked(0));
-    assert_eq!(user_properties(&watcher.expect("chatsync", "x")), [("x-userids", "a b")]);
+    assert_eq!(user_properties(&watcher.expect("chatsync", "x")), []);
     assert_ne!(device.publish(&to_users("ann", "forged", 1)), Outcome::Acked(0));
     broker.client(&broker.superuser("root"), Version::V5, "backend").publish_ok(TOPIC, "plain", 1);
     assert_eq!(watcher.seen(), [(TOPIC.to_owned(), "plain".to_owned())]);

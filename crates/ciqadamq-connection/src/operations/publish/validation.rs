@@ -9,6 +9,7 @@ use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
 use crate::broker::Broker;
+use crate::delivery::list_property::without_list;
 use crate::delivery::message::{is_too_deep, validate};
 
 /// The most that a PUBLISH without properties adds to its topic and payload.
@@ -76,7 +77,7 @@ pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) 
         return Err(control_character("properties"));
     }
     broker.publisher().read_list(&publish, None).map_err(Fault::List)?;
-    validate(&publish, true).map_err(|_| Fault::Field("payload", "is marked as UTF-8 and is not"))?;
+    validate(&without_list(&publish), true).map_err(|_| Fault::Field("payload", "is marked as UTF-8 and is not"))?;
     Ok(publish.create_time(broker.replica().log.now()))
 }
 
