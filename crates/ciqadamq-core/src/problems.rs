@@ -20,6 +20,8 @@ pub struct Problems {
 pub struct Problem {
     /// A stable code, such as `no_consumer`. The runbook has a row for each.
     pub kind: &'static str,
+    /// The kinds of its effects, such as `refused` beside `no_consumer`.
+    pub other_kinds: Vec<&'static str>,
     /// What it is about: `group`, `queue`, `user` or `store`.
     pub holder: String,
     /// A group's `NAME/FILTER`, a queue's name or a userid. Empty for the store.

@@ -15,6 +15,8 @@ use crate::reply::{Answer, Reply};
 struct ProblemView {
     /// names a row of the runbook, such as `node`, `no_consumer`, `old_backlog`, `near_limit`, `refused` or `discarded`
     kind: &'static str,
+    /// the kinds of its effects, such as `refused` beside `no_consumer`
+    other_kinds: Vec<&'static str>,
     /// what it is about: `group`, `queue` (AMQP), `user`, `store` or `node`
     holder: String,
     /// the group's `NAME/FILTER`, the queue's name, the userid or the node's id; empty for the store
@@ -39,7 +41,7 @@ struct ProblemList {
 /// List the cluster's current problems
 ///
 /// These are nodes that do not work fully, backend queues that are not served, limits that are nearly reached, and the
-/// refusals and losses of the last five minutes.
+/// refusals and losses of the last five minutes. All that is wrong with one queue is one problem.
 #[endpoint(
     operation_id = "list_problems", tags("node"),
     responses((status_code = 200, description = "the problems", body = ProblemList))
@@ -61,6 +63,7 @@ pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
 fn of_node(node: &ClusterNode) -> Vec<ProblemView> {
     let problem = |cause: String, remedy: &str| ProblemView {
         kind: "node",
+        other_kinds: Vec::new(),
         holder: "node".into(),
         name: node.id.to_string(),
         cause,
@@ -81,15 +84,15 @@ fn of_node(node: &ClusterNode) -> Vec<ProblemView> {
 fn remedy_of(condition: &str) -> &'static str {
     match condition {
         "memory" | "memory-alarm" => {
-            "Start the consumers, or purge queues. To allow more, raise the container's limit or limits.memory_bytes, \
-             which needs a restart."
+            "Start the consumers. Purging a queue frees memory too, but deletes its messages. To allow more, raise the \
+             container's limit or limits.memory_bytes, which needs a restart."
         }
         _ => "Read the node's log and its /ready.",
     }
 }
 
 impl From<Problem> for ProblemView {
-    fn from(Problem { kind, holder, name, cause, remedy, .. }: Problem) -> Self {
-        Self { kind, holder, name, cause, remedy }
+    fn from(Problem { kind, other_kinds, holder, name, cause, remedy, .. }: Problem) -> Self {
+        Self { kind, other_kinds, holder, name, cause, remedy }
     }
 }

@@ -42,7 +42,10 @@ fn store(broker: &Broker) -> Value {
 fn wait_for_problem(broker: &Broker, kind: &str, name: &str) -> Value {
     eventually(&format!("{name} has the problem {kind}"), || {
         let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
-        problems.as_array()?.iter().find(|problem| problem["kind"] == kind && problem["name"] == name).cloned()
+        let has_kind = |problem: &Value| {
+            problem["kind"] == kind || problem["other_kinds"].as_array().is_some_and(|all| all.contains(&kind.into()))
+        };
+        problems.as_array()?.iter().find(|problem| has_kind(problem) && problem["name"] == name).cloned()
     })
 }
 

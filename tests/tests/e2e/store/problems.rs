@@ -49,11 +49,50 @@ fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     assert_eq!([(); 2].map(|()| phone.publish(&message)), [(); 2].map(|()| Outcome::Acked(QUOTA_EXCEEDED)));
     expect_problem(other, "refused", GROUP, &["ann", "2 times", "10 messages", "limits.input_messages_per_user"]);
     assert!(run(other, "status", 1).contains("no_consumer: The group workers/chatsync has no connected worker"));
+    let [problem] = &problems(other)[..] else { panic!("one dead worker is one problem: {:?}", problems(other)) };
+    assert_eq!(problem["other_kinds"], json!(["refused", "near_limit"]));
+    assert!(problem["remedy"].as_str().unwrap().starts_with("Start a worker."), "{problem}");
     let page = run(other, "queues show --group -- workers/chatsync", 0);
     assert!(page.contains("worker of root, offline") && page.contains("TOPIC") && !page.contains("private"), "{page}");
 
     let _worker = resume(entry, &root, "worker");
-    eventually("only the refusal is left", || (problems(other).len() == 1).then_some(()));
+    let is_only_refusal = |all: &[Value]| all.len() == 1 && all[0]["kind"] == "refused";
+    eventually("only the refusal is left", || is_only_refusal(&problems(other)).then_some(()));
+}
+
+#[test]
+fn a_user_at_its_quota_is_one_problem_whose_remedy_deletes_nothing() {
+    let broker = Broker::start(BrokerOptions::new().set("limits.input_messages_per_user", 3));
+    let login = broker.superuser("root").connect(Version::V5, "worker").persistent(3600).receive_maximum(1);
+    let mut worker = broker.connect(&login).accepted().0;
+    worker.subscribe(&["$share/workers/chatsync"]);
+    let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
+    assert!(
+        (0..2000).any(|_| phone.publish(&Publish::new("chatsync", "private", 1)) == Outcome::Acked(QUOTA_EXCEEDED))
+    );
+
+    expect_problem(
+        &broker,
+        "refused",
+        "workers/chatsync",
+        &["ann", "only this user", "limits.input_messages_per_user"],
+    );
+    assert_eq!(problems(&broker).len(), 1);
+    let status = run(&broker, "status", 1).to_lowercase();
+    assert!(!status.contains("purg") && !status.contains("delete"), "{status}");
+}
+
+#[test]
+fn a_dead_worker_that_fills_the_store_is_one_problem() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100));
+    leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chatsync"]);
+    let mut backend = super::backend(&broker);
+    let outcomes: Vec<_> = (0..100).map(|_| backend.publish(&Publish::new("chatsync", "private", 1))).collect();
+    assert!(outcomes.contains(&Outcome::Acked(QUOTA_EXCEEDED)));
+
+    let parts = ["no connected worker", "has refused messages", "The store is", "Start a worker", "mqtt.msg_max_msgs"];
+    expect_problem(&broker, "no_consumer", "workers/chatsync", &parts);
+    assert_eq!(problems(&broker).len(), 1);
 }
 
 #[test]

@@ -1,0 +1,135 @@
+//! Joins the findings that have one cause into one problem, so that the operator gets one remedy for them.
+
+use std::collections::HashMap;
+
+use ciqadamq_core::Problem;
+
+use crate::monitor::Holder;
+
+/// The most facts in the text of one problem. A dead worker can bring thousands of users to their quota.
+const FACTS_MAX: usize = 5;
+
+/// The kinds that explain the others come first. The first finding of a problem gives it its kind and its remedy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    NoConsumer,
+    OldBacklog,
+    Discarded,
+    Refused,
+    NearLimit,
+}
+
+/// One thing that is wrong. Findings about one holder have one cause, unless they name their own.
+pub(super) struct Finding {
+    kind: Kind,
+    holder: Holder,
+    own_cause: String,
+    fact: String,
+    /// What to do first.
+    step: &'static str,
+    /// A sentence that names a setting.
+    hint: Option<String>,
+}
+
+impl Kind {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::NoConsumer => "no_consumer",
+            Self::OldBacklog => "old_backlog",
+            Self::Discarded => "discarded",
+            Self::Refused => "refused",
+            Self::NearLimit => "near_limit",
+        }
+    }
+}
+
+impl Finding {
+    pub(super) fn new(kind: Kind, holder: &Holder, fact: String, step: &'static str) -> Self {
+        Self { kind, holder: holder.clone(), own_cause: String::new(), fact, step, hint: None }
+    }
+
+    /// Keeps this finding apart from the holder's others.
+    pub(super) fn with_own_cause(self, cause: &str) -> Self {
+        Self { own_cause: cause.into(), ..self }
+    }
+
+    pub(super) fn raised_by(self, setting: Option<&str>) -> Self {
+        Self { hint: setting.map(|setting| format!("To allow more, change {setting}.")), ..self }
+    }
+
+    pub(super) fn influenced_by(self, setting: Option<&str>) -> Self {
+        Self { hint: setting.map(|setting| format!("Also check {setting}.")), ..self }
+    }
+}
+
+/// The problems keep the order of their earliest findings.
+pub(super) fn into_problems(findings: Vec<Finding>) -> Vec<Problem> {
+    let mut positions = HashMap::new();
+    let mut causes: Vec<Vec<Finding>> = Vec::new();
+    for finding in findings {
+        let position = *positions.entry((finding.holder.clone(), finding.own_cause.clone())).or_insert_with(|| {
+            causes.push(Vec::new());
+            causes.len() - 1
+        });
+        causes[position].push(finding);
+    }
+    causes.into_iter().filter_map(join).collect()
+}
+
+fn join(mut findings: Vec<Finding>) -> Option<Problem> {
+    findings.sort_by_key(|finding| finding.kind);
+    let first = findings.first()?;
+    let mut problem = Problem::default();
+    problem.kind = first.kind.as_str();
+    problem.holder.clone_from(&first.holder.kind);
+    problem.name.clone_from(&first.holder.name);
+
+    let facts: Vec<_> = findings.iter().take(FACTS_MAX).map(|finding| finding.fact.as_str()).collect();
+    problem.cause = facts.join(" ");
+    if findings.len() > FACTS_MAX {
+        problem.cause += &format!(" Further effects are not shown ({}).", findings.len() - FACTS_MAX);
+    }
+
+    let mut remedy = vec![first.step];
+    for finding in &findings {
+        let kind = finding.kind.as_str();
+        if kind != problem.kind && !problem.other_kinds.contains(&kind) {
+            problem.other_kinds.push(kind);
+        }
+        if let Some(hint) = finding.hint.as_deref().filter(|hint| !remedy.contains(hint)) {
+            remedy.push(hint);
+        }
+    }
+    problem.remedy = remedy.join(" ");
+    Some(problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use ciqadamq_session_state::HolderKind;
+
+    use super::*;
+
+    #[test]
+    fn a_dead_worker_with_many_refused_users_is_one_problem_that_names_its_loss() {
+        let group = Holder::new(HolderKind::Group, "workers/chatsync");
+        let refusal =
+            |user| Finding::new(Kind::Refused, &group, format!("U{user}."), "Check.").raised_by(Some("quota"));
+        let mut findings: Vec<_> = (0..1000).map(refusal).collect();
+        findings.push(Finding::new(Kind::NearLimit, &Holder::store(), "Full.".into(), "Serve."));
+        findings
+            .push(Finding::new(Kind::NearLimit, &Holder::store(), "Many.".into(), "Delete.").with_own_cause("queues"));
+        findings.push(Finding::new(Kind::Discarded, &group, "Lost.".into(), "Look.").influenced_by(Some("expiry")));
+        findings.push(Finding::new(Kind::NoConsumer, &group, "Dead.".into(), "Start."));
+
+        let problems = into_problems(findings);
+        let texts: Vec<_> = problems.iter().map(|problem| (problem.kind, &*problem.cause, &*problem.remedy)).collect();
+        let cause = "Dead. Lost. U0. U1. U2. Further effects are not shown (997).";
+        let remedy = "Start. Also check expiry. To allow more, change quota.";
+        assert_eq!(
+            texts,
+            [("no_consumer", cause, remedy), ("near_limit", "Full.", "Serve."), ("near_limit", "Many.", "Delete.")]
+        );
+        assert_eq!(problems[0].other_kinds, ["discarded", "refused"]);
+    }
+}
