@@ -19,6 +19,10 @@ const PBKDF2_ROUNDS_MAX: u64 = 1_000_000;
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=14;
 /// A wrong password could match a shorter key.
 const KEY_BYTES_MIN: usize = 16;
+/// bcrypt ignores the rest of a longer password.
+const BCRYPT_PASSWORD_BYTES: usize = 72;
+/// A shorter salt could be guessed together with the password.
+const STRONG_SALT_BYTES: usize = 8;
 const MALFORMED: &str = "the imported hash is malformed";
 
 /// A stored hash, taken apart and within limits.
@@ -53,6 +57,25 @@ pub(crate) struct Function {
 /// Whether `stored` comes from another broker, or marks a user without a password.
 pub(crate) fn is_imported(stored: &PasswordHash) -> bool {
     Imported::parse(stored).is_some()
+}
+
+/// Whether `stored` accepts every password that begins like this one.
+pub(crate) fn checks_only_start_of(stored: &PasswordHash, password: &[u8]) -> bool {
+    password.len() >= BCRYPT_PASSWORD_BYTES && matches!(Imported::parse(stored), Some(Ok(Imported::Bcrypt(_))))
+}
+
+/// Whether a digest of `stored` may outlive it. Without a strong salt, that digest would allow fast password guessing.
+pub(crate) fn may_leave_digest(stored: &PasswordHash) -> bool {
+    // The profile of such a user holds a digest of the hash already.
+    if stored.verifier().starts_with(PasswordHash::RABBITMQ_PREFIX) {
+        return stored.profile().is_some_and(|profile| profile.hash_digest.is_some());
+    }
+    match Imported::parse(stored) {
+        None | Some(Ok(Imported::Bcrypt(_) | Imported::Argon2(_))) => true,
+        Some(Ok(Imported::Salted { prefix, suffix, .. })) => prefix.len() + suffix.len() >= STRONG_SALT_BYTES,
+        Some(Ok(Imported::Pbkdf2 { salt, .. })) => salt.len() >= STRONG_SALT_BYTES,
+        Some(Ok(Imported::Locked) | Err(_)) => false,
+    }
 }
 
 impl<'a> Imported<'a> {
@@ -173,6 +196,15 @@ mod tests {
 
     fn problem(text: &str) -> Option<String> {
         Imported::parse(&PasswordHash(format!("$imported-{text}"))).unwrap().err()
+    }
+
+    #[test]
+    fn only_a_hash_with_a_strong_salt_may_leave_a_digest() {
+        for (salt, is_strong) in [("", false), ("c2FsdA==", false), (KEY, true)] {
+            for text in [format!("salted$md5${salt}$${KEY}"), format!("pbkdf2$md5$1${salt}${KEY}")] {
+                assert_eq!(may_leave_digest(&PasswordHash(format!("$imported-{text}"))), is_strong, "{text}");
+            }
+        }
     }
 
     #[test]

@@ -451,7 +451,7 @@ impl Judge {
     fn upgrade(&self, user: Arc<User>, password: Secret) {
         let (pool, directory, fast) = (self.pool.clone(), self.directory.clone(), self.fast.clone());
         tokio::spawn(async move {
-            let Ok(hash) = pool.hash(password.clone()).await else { return };
+            let Ok(hash) = pool.rehash(&user.password, password.clone()).await else { return };
             let rehash = Command::Rehash { username: user.username.clone(), expected: user.revision, password: hash };
             match directory.execute(rehash).await {
                 Ok(_) => {

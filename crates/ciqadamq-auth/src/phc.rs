@@ -3,6 +3,7 @@
 use argon2::password_hash::{Encoding, PasswordHash as Phc, PasswordHasher, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use ciqadamq_core::PasswordHash;
+use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
@@ -151,13 +152,39 @@ pub fn verify(text: &str, password: &[u8], scratch: &mut Scratch) -> Result<bool
 
 /// Hashes `password` with a fresh salt.
 pub fn hash(password: &[u8], params: HashParams) -> Result<PasswordHash, PhcError> {
+    hash_with_salt(password, params, &fresh_salt())
+}
+
+/// A random salt.
+pub(crate) fn fresh_salt() -> Vec<u8> {
+    rand::random::<[u8; SALT_BYTES]>().into()
+}
+
+/// A random salt that ends with a digest of the verifier that the new hash replaces; see [`has_replaced`].
+pub(crate) fn salt_after(replaced: &str) -> Vec<u8> {
+    with_digest(&fresh_salt(), replaced)
+}
+
+/// Whether the salt of the hash `text` comes from [`salt_after`] with this verifier.
+pub(crate) fn has_replaced(text: &str, verifier: &str) -> bool {
+    let Ok(Parsed { salt, .. }) = parse(text) else { return false };
+    salt.get(..SALT_BYTES).is_some_and(|random| with_digest(random, verifier) == salt)
+}
+
+fn with_digest(random: &[u8], verifier: &str) -> Vec<u8> {
+    let digest = Sha256::new().chain_update(random).chain_update(verifier).finalize();
+    [random, &digest[..SALT_BYTES]].concat()
+}
+
+/// Hashes `password` with a salt from [`fresh_salt`] or [`salt_after`].
+pub(crate) fn hash_with_salt(password: &[u8], params: HashParams, salt: &[u8]) -> Result<PasswordHash, PhcError> {
     let bounds = |e: argon2::Error| PhcError::Bounds(e.to_string());
     let argon2 = Argon2::new(
         Algorithm::Argon2id,
         Version::V0x13,
         Params::new(params.m_cost, params.t_cost, params.p_cost, Some(HASH_BYTES)).map_err(bounds)?,
     );
-    let salt = SaltString::encode_b64(&rand::random::<[u8; SALT_BYTES]>()).map_err(|_| PhcError::Hashing)?;
+    let salt = SaltString::encode_b64(salt).map_err(|_| PhcError::Hashing)?;
     let phc = argon2.hash_password(password, &salt).map_err(|_| PhcError::Hashing)?;
     Ok(PasswordHash(phc.to_string()))
 }

@@ -15,21 +15,28 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::fast::FastVerdicts;
-use crate::imported::Imported;
+use crate::imported::{self, Imported};
 use crate::phc::{self, HashParams, PhcError, Scratch};
 
 enum Job {
-    Hash(Secret, oneshot::Sender<Result<PasswordHash, PhcError>>),
+    Hash { password: Secret, salt: Vec<u8>, answer: oneshot::Sender<Result<PasswordHash, PhcError>> },
     Verify { stored: PasswordHash, password: Secret, answer: oneshot::Sender<Result<bool, PhcError>> },
 }
 
 impl Job {
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Hash(_, answer) => answer.is_closed(),
+            Self::Hash { answer, .. } => answer.is_closed(),
             Self::Verify { answer, .. } => answer.is_closed(),
         }
     }
+}
+
+/// The part of the [`Queue`] in which a job waits.
+#[derive(Clone, Copy)]
+enum Lane {
+    Logins,
+    NewPasswords,
 }
 
 /// Logins have priority, because their clients wait on open connections. New passwords still get every fourth turn, so
@@ -99,13 +106,14 @@ impl HashPool {
 
     /// Whether `password` matches `stored`.
     pub async fn verify(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
-        let (answer, result) = oneshot::channel();
-        self.push(Job::Verify { stored: stored.clone(), password: password.clone(), answer })?;
-        match result.await {
-            Ok(Ok(is_right)) => Ok(is_right),
-            Ok(Err(_)) => Err(HashError::Failed),
-            Err(_) => Err(HashError::Busy),
-        }
+        self.verify_in(Lane::Logins, stored, password).await
+    }
+
+    /// Hashes the password that `stored` has accepted, with the current parameters.
+    pub(crate) async fn rehash(&self, stored: &PasswordHash, password: Secret) -> Result<PasswordHash, HashError> {
+        let salt =
+            if imported::may_leave_digest(stored) { phc::salt_after(stored.verifier()) } else { phc::fresh_salt() };
+        self.hash_with_salt(password, salt).await
     }
 
     /// Passwords waiting and being hashed.
@@ -118,9 +126,29 @@ impl HashPool {
         self.shared.params
     }
 
-    fn push(&self, job: Job) -> Result<(), HashError> {
+    async fn verify_in(&self, lane: Lane, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
+        let (answer, result) = oneshot::channel();
+        self.push(lane, Job::Verify { stored: stored.clone(), password: password.clone(), answer })?;
+        match result.await {
+            Ok(Ok(is_right)) => Ok(is_right),
+            Ok(Err(_)) => Err(HashError::Failed),
+            Err(_) => Err(HashError::Busy),
+        }
+    }
+
+    async fn hash_with_salt(&self, password: Secret, salt: Vec<u8>) -> Result<PasswordHash, HashError> {
+        let (answer, result) = oneshot::channel();
+        self.push(Lane::NewPasswords, Job::Hash { password, salt, answer })?;
+        // A dropped answer means the deadline passed in the queue.
+        result.await.map_err(|_| HashError::Busy)?.map_err(|_| HashError::Failed)
+    }
+
+    fn push(&self, lane: Lane, job: Job) -> Result<(), HashError> {
         let mut queue = self.shared.queue.lock();
-        let kind = if matches!(job, Job::Hash(..)) { &mut queue.hashes } else { &mut queue.logins };
+        let kind = match lane {
+            Lane::Logins => &mut queue.logins,
+            Lane::NewPasswords => &mut queue.hashes,
+        };
         if kind.len() >= self.shared.bound {
             return Err(HashError::Busy);
         }
@@ -140,14 +168,22 @@ impl Drop for HashPool {
 #[async_trait]
 impl PasswordHashing for HashPool {
     async fn hash(&self, password: Secret) -> Result<PasswordHash, HashError> {
-        let (answer, result) = oneshot::channel();
-        self.push(Job::Hash(password, answer))?;
-        // A dropped answer means the deadline passed in the queue.
-        result.await.map_err(|_| HashError::Busy)?.map_err(|_| HashError::Failed)
+        self.hash_with_salt(password, phc::fresh_salt()).await
     }
 
     async fn is_hash_of(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
-        self.verify(stored, password).await
+        if imported::checks_only_start_of(stored, password.expose()) {
+            return Ok(false);
+        }
+        match self.verify_in(Lane::NewPasswords, stored, password).await {
+            // Setting the password is the remedy for a hash that cannot be verified.
+            Err(HashError::Failed) => Ok(false),
+            verdict => verdict,
+        }
+    }
+
+    fn is_same_hash(&self, stored: &PasswordHash, given: &PasswordHash) -> bool {
+        stored.verifier() == given.verifier() || phc::has_replaced(stored.verifier(), given.verifier())
     }
 
     fn remember(&self, user: &User, password: &Secret) {
@@ -179,7 +215,9 @@ fn work(shared: &Shared) {
         if since.elapsed() <= shared.deadline && !job.is_abandoned() {
             match job {
                 // Sending fails only if the caller has gone, and then the result is not needed.
-                Job::Hash(password, answer) => drop(answer.send(phc::hash(password.expose(), shared.params))),
+                Job::Hash { password, salt, answer } => {
+                    drop(answer.send(phc::hash_with_salt(password.expose(), shared.params, &salt)));
+                }
                 Job::Verify { stored, password, answer } => {
                     drop(answer.send(verify(&stored, password.expose(), shared.params, &mut scratch)));
                     scratch.trim(shared.params.m_cost as usize);
@@ -229,6 +267,21 @@ mod tests {
         let hash = pool.hash(Secret::new("pw")).await.unwrap();
         assert_eq!(pool.verify(&hash, &Secret::new("pw")).await, Ok(true));
         assert_eq!(pool.verify(&hash, &Secret::new("other")).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn a_password_counts_as_the_same_only_if_the_hash_proves_it() {
+        let pool = HashPool::start(1, 16, Duration::from_secs(60), CHEAP).unwrap();
+        let of_bcrypt = |text: &str| PasswordHash(format!("$imported-bcrypt{}", bcrypt::hash(text, 4).unwrap()));
+        let start = "x".repeat(72);
+        for (stored, password, is_same) in [
+            (of_bcrypt("pw"), "pw".to_owned(), true),
+            (of_bcrypt(&format!("{start}old")), format!("{start}new"), false),
+            (PasswordHash("damaged".into()), "pw".to_owned(), false),
+            (PasswordHash(PasswordHash::LOCKED.into()), "!".to_owned(), false),
+        ] {
+            assert_eq!(pool.is_hash_of(&stored, &Secret::new(password.as_str())).await, Ok(is_same), "{password}");
+        }
     }
 
     #[tokio::test]

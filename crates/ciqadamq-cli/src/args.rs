@@ -324,10 +324,10 @@ pub struct SetArgs {
     /// Whether the user may subscribe to the admin prefixes
     #[arg(long, value_name = "true|false")]
     pub admin: Option<bool>,
-    /// Whether logins are refused
+    /// Whether logins are refused; true also ends all sessions of the user
     #[arg(long, value_name = "true|false")]
     pub disabled: Option<bool>,
-    /// Set a new password; prompts unless --password-file or --password-stdin is given
+    /// Set a password; the current one ends no session. Prompts unless --password-file or --password-stdin is given
     #[arg(long)]
     pub password: bool,
     /// With a new password: close the connections, but keep persistent sessions and their queues

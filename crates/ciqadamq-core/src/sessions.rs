@@ -31,6 +31,12 @@ pub trait PasswordHashing: Send + Sync {
         Ok(false)
     }
 
+    /// Whether `stored` has the verifier of `given`, or is known to have replaced that verifier at a login. It compares
+    /// no permissions, and hashes no password.
+    fn is_same_hash(&self, stored: &PasswordHash, given: &PasswordHash) -> bool {
+        stored.verifier() == given.verifier()
+    }
+
     /// Reports that the stored record `user` has a hash that [`Self::hash`] made of `password`, so that its first login
     /// need not hash again. The caller must have compared the hashes: a login with `password` is then accepted without
     /// a check against the stored hash.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ciqadamq_core::{
     AUDIT, ClusterParts, Command, DirectoryError, ExecuteError, HashError, InvalidName, LOGIN_PASSWORD_BYTES_MAX,
-    PROFILE_BYTES_MAX, PasswordHash, PasswordHashing, PasswordLogins, Pattern, Profile, Secret, User, UserDirectory,
-    UserId, UserQuery, Username,
+    PROFILE_BYTES_MAX, PasswordHash, PasswordHashing, PasswordLogins, Pattern, Profile, Rejection, Secret, User,
+    UserDirectory, UserId, UserQuery, Username,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -197,7 +197,12 @@ impl Accounts {
             _ => find().map_or_else(|| userid::own(name), Ok)?,
         };
         let effect = match before {
-            Some(user) if user.password.portable() == hash && user.userid == userid => Effect::Unchanged,
+            Some(user) if user.password.portable() == hash && user.userid == userid => {
+                if password.is_some() && !order.dry_run {
+                    self.confirm(&user).await?;
+                }
+                Effect::Unchanged
+            }
             Some(user) => {
                 let command = Command::amend(&user, userid.clone(), &verifier, profile);
                 self.execute(order, "user_put", if keeps_sessions { command.keeping_sessions() } else { command })
@@ -212,6 +217,15 @@ impl Accounts {
             }
         };
         Ok(Changed { effect, userid, value })
+    }
+
+    /// Fails if the user has changed on any node since it was read. A write makes this check itself.
+    async fn confirm(&self, read: &User) -> Result<(), ChangeError> {
+        self.directory.up_to_date().await?;
+        match self.directory.get(read.username.as_str())? {
+            Some(user) if user.revision == read.revision => Ok(()),
+            _ => Err(ExecuteError::Rejected(Rejection::Stale).into()),
+        }
     }
 
     /// Returns the verifier to store. The stored verifier is kept if it is known to be for the same password.

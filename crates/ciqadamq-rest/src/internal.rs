@@ -1,6 +1,8 @@
 //! `/internal/*`: users with their password hashes, for migration and backup, in the shapes of ciqadamq 1.0.
 
-use ciqadamq_core::{AUDIT, Command, PasswordHash, User, UserId, UserQuery, Username};
+use std::sync::Arc;
+
+use ciqadamq_core::{AUDIT, Command, PasswordHash, User, UserId, UserPatch, UserQuery, Username};
 use salvo::Depot;
 use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
@@ -142,7 +144,8 @@ impl From<&User> for FullUser {
 
 /// Create, replace or delete a user with its password hash
 ///
-/// A replaced user's sessions end. Deleting a user that does not exist is a success: afterwards there is none.
+/// A replaced user's sessions end. If it has this hash already, only another userid, a removed flag or `disabled`
+/// ends them. Deleting a user that does not exist is a success: afterwards there is none.
 #[endpoint(
     operation_id = "replicate", tags("internal"),
     request_body = ReplicateRequest,
@@ -156,15 +159,7 @@ pub(crate) async fn replicate(req: &mut Request, depot: &mut Depot) -> Answer {
             call.app.deps.passwords.check_phc(&user.password_hash.0).map_err(|reason| {
                 ApiError::field("user.password_hash", format!("`user.password_hash` cannot be used: {reason}"))
             })?;
-            let command = Command::Put {
-                username: user.username,
-                userid: user.userid,
-                password: user.password_hash,
-                superuser: user.superuser,
-                admin: user.admin,
-                disabled: user.disabled,
-            };
-            call.change("user_put", String::new(), command).await?;
+            upsert(call, user).await?;
         }
         Replication::Delete(username) => {
             match call.change("user_deleted", String::new(), Command::Delete { username }).await {
@@ -176,4 +171,29 @@ pub(crate) async fn replicate(req: &mut Request, depot: &mut Depot) -> Answer {
         }
     }
     Ok(Reply::no_content())
+}
+
+async fn upsert(call: &Call, user: FullUser) -> Result<(), ApiError> {
+    let FullUser { username, userid, password_hash: password, superuser, admin, disabled } = user;
+    let has_hash = |user: Option<Arc<User>>| {
+        let Some(user) = user else { return false };
+        user.password.profile() == password.profile() && call.app.deps.passwords.is_same_hash(&user.password, &password)
+    };
+    if has_hash(call.latest(username.as_str()).await?) {
+        let patch = UserPatch {
+            password: None,
+            userid: Some(userid.clone()),
+            superuser: Some(superuser),
+            admin: Some(admin),
+            disabled: Some(disabled),
+        };
+        match call.change("user_put", String::new(), Command::Update { username: username.clone(), patch }).await {
+            Ok(_) if has_hash(call.user(username.as_str())?) => return Ok(()),
+            Err(error) if error.status != StatusCode::NOT_FOUND => return Err(error),
+            // Another request has replaced the hash or deleted the user meanwhile.
+            _ => {}
+        }
+    }
+    let command = Command::Put { username, userid, password, superuser, admin, disabled };
+    call.change("user_put", String::new(), command).await.map(drop)
 }

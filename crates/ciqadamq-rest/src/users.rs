@@ -18,6 +18,9 @@ use crate::reply::{Answer, Reply};
 /// Everything but the unreserved characters of RFC 3986: the result is one path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// How often a password is compared with a hash that other requests keep replacing. After that, it counts as new.
+const COMPARISONS_MAX: usize = 3;
+
 /// A user as the API shows it: everything but the password.
 #[derive(Debug, Serialize, ToSchema)]
 #[salvo(schema(name = UserView))]
@@ -131,7 +134,7 @@ impl ChangeUser {
         if change.keep_sessions && change.password.is_none() {
             return Err(ApiError::field("keep_sessions", "`keep_sessions` needs a new `password`"));
         }
-        if change.fields().is_empty() {
+        if change.fields("password").is_empty() {
             return Err(ApiError::bad_request(
                 "nothing to change; give at least one of password, userid, superuser, admin, disabled",
             ));
@@ -158,10 +161,48 @@ impl ChangeUser {
         Ok(())
     }
 
-    /// The names of what changes, for the audit line.
-    fn fields(&self) -> String {
+    /// Makes the change. Only a password that differs from the stored one is set, because that ends the sessions.
+    async fn apply(&self, call: &Call, username: &Username) -> Result<(), ApiError> {
+        let Some(password) = &self.password else { return self.write(call, username, None).await };
+        let mut user = call.latest(username.as_str()).await?.ok_or_else(ApiError::no_such_user)?;
+        for _ in 0..COMPARISONS_MAX {
+            if !call.app.deps.passwords.is_hash_of(&user.password, password).await? {
+                break;
+            }
+            // The write has a place in the log even if it changes no field. The comparison holds only if the user
+            // still has the same hash there.
+            self.write(call, username, None).await?;
+            let written = call.user(username.as_str())?.ok_or_else(ApiError::no_such_user)?;
+            if written.password.verifier() == user.password.verifier() {
+                return Ok(());
+            }
+            user = written;
+        }
+        let hashed = hash(call, password.clone()).await?;
+        self.write(call, username, Some(hashed.clone())).await?;
+        remember(call, username.as_str(), &hashed, password);
+        Ok(())
+    }
+
+    /// Writes the given fields. Without `password`, the stored hash stays.
+    async fn write(&self, call: &Call, username: &Username, password: Option<PasswordHash>) -> Result<(), ApiError> {
+        let fields = self.fields(if password.is_some() { "password" } else { "same_password" });
+        let patch = UserPatch {
+            password,
+            userid: self.userid.clone(),
+            superuser: self.superuser,
+            admin: self.admin,
+            disabled: self.disabled,
+        };
+        let command = Command::Update { username: username.clone(), patch };
+        let command = if self.keep_sessions { command.keeping_sessions() } else { command };
+        call.change("user_changed", fields, command).await.map(drop)
+    }
+
+    /// The names of the given fields, for the audit line.
+    fn fields(&self, password_name: &str) -> String {
         let given = [
-            ("password", self.password.is_some()),
+            (password_name, self.password.is_some()),
             ("userid", self.userid.is_some()),
             ("superuser", self.superuser.is_some()),
             ("admin", self.admin.is_some()),
@@ -283,7 +324,8 @@ pub(crate) async fn read_user(depot: &mut Depot) -> Answer {
 /// Change a user
 ///
 /// A new password, another userid, a flag taken away or `disabled` ends all sessions of the user, offline ones with
-/// their queues. A flag that is granted reaches open connections.
+/// their queues. A flag that is granted reaches open connections. A value that the user already has ends nothing, and
+/// neither does its current password. To end the sessions, disable the user and enable it again.
 ///
 /// With `keep_sessions`, a new password closes the connections and keeps the persistent sessions. That is refused with
 /// 409 while the cluster is at cluster version 1. A node that does not know the version yet responds with 503.
@@ -305,27 +347,9 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
     if change.keep_sessions {
         change.check_keeping(call, &user)?;
     }
-    let username = user.username.clone();
-    let fields = change.fields();
-    let hashed = match &change.password {
-        Some(password) => Some(hash(call, password.clone()).await?),
-        None => None,
-    };
-    let patch = UserPatch {
-        password: hashed.clone(),
-        userid: change.userid,
-        superuser: change.superuser,
-        admin: change.admin,
-        disabled: change.disabled,
-    };
-    let command = Command::Update { username: username.clone(), patch };
-    call.change("user_changed", fields, if change.keep_sessions { command.keeping_sessions() } else { command })
-        .await?;
-    if let Some((hashed, password)) = hashed.zip(change.password) {
-        remember(call, username.as_str(), &hashed, &password);
-    }
+    change.apply(call, &user.username).await?;
     // If the user was deleted in between, report that.
-    let user = call.user(username.as_str())?.ok_or_else(ApiError::no_such_user)?;
+    let user = call.user(user.username.as_str())?.ok_or_else(ApiError::no_such_user)?;
     Reply::json(&UserView::from(&*user))
 }
 

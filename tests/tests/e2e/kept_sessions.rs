@@ -91,7 +91,7 @@ fn the_old_connections_lose_their_wills_and_clean_sessions() {
 fn a_later_revocation_or_another_username_gets_no_kept_queue() {
     let broker = Broker::start_default();
     let ann = broker.user("ann");
-    for change in [json!({"password": "new"}), json!({"disabled": true})] {
+    for change in [json!({"password": "newer"}), json!({"disabled": true})] {
         subscribe(&broker, &phone(&rotate(&broker, &ann, "old")));
         rotate(&broker, &ann, "new");
         broker.rest.change_user(&ann.username, &change);

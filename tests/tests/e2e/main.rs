@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `main_job`, `clients` | messages between a backend and devices, with our client and with third-party ones |
 //! | `access_rule`, `filters`, `names`, `wills`, `refusals` | who may subscribe and publish what |
-//! | `credentials`, `throttling`, `ownership`, `withdrawal`, `changes` | who may connect, and for how long |
+//! | `credentials`, `throttling`, `ownership`, `withdrawal`, `changes`, `same_password` | who may connect, and for how long |
 //! | `expiry`, `queue`, `qos`, `fanout`, `websocket` | how messages travel |
 //! | `protocol` | requirements of the MQTT standards, with and without logins, ACL and session store |
 //! | `flow_control` | bursts, backlogs, slow clients and pipelined publishing |
@@ -129,6 +129,8 @@ mod restarts;
 mod resumed;
 mod retained;
 mod rooms;
+#[cfg(unix)]
+mod same_password;
 mod secrets;
 mod shares;
 mod size;

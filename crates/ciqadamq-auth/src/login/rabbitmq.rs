@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, LoopbackUsers, PasswordHash, PasswordLogins, Secret, User,
-    UserChange, UserDirectory, UserObserver, Username,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, LoopbackUsers, PasswordHash, PasswordHashing as _, PasswordLogins,
+    Secret, User, UserChange, UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;
 use tokio::sync::Notify;
@@ -126,7 +126,7 @@ impl PasswordLogins for HttpLogins {
     }
 
     async fn matches(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
-        self.0.pool.verify(stored, password).await
+        self.0.pool.is_hash_of(stored, password).await
     }
 }
 

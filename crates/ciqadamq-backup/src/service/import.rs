@@ -1,6 +1,8 @@
 //! Creates and updates users from the rows of a file.
 
-use anyhow::ensure;
+use std::sync::Arc;
+
+use anyhow::{bail, ensure};
 use ciqadamq_core::{ClusterPart as _, Command, PasswordHash, Secret, User, UserPatch};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -10,6 +12,8 @@ use crate::user_file::{Credential, Row};
 
 /// How many passwords wait for the hashing pool at once. More could time out in its queue.
 const HASHES_AT_ONCE: usize = 16;
+/// How often a row is compared with a user that keeps changing.
+const COMPARISONS_MAX: usize = 5;
 const NEEDS_UPGRADE: &str = "version 2.1 cannot verify this hash; upgrade all nodes and leave cluster version 1 first";
 
 impl Context<'_> {
@@ -33,11 +37,40 @@ impl Context<'_> {
         if is_foreign(row.credential.as_ref()) && !self.deps.log.has_version(2)? {
             return Ok(Outcome::Invalid(NEEDS_UPGRADE.into()));
         }
-        match self.deps.directory.get(row.username.as_str())? {
-            None => self.create(row, mode).await,
-            Some(_) if skip_existing || mode == Mode::Check => Ok(Outcome::Unchanged),
-            Some(user) => self.update(&user, row, mode).await,
+        for _ in 0..COMPARISONS_MAX {
+            let Some(user) = self.stored(&row)? else { return self.create(row, mode).await };
+            if skip_existing || mode == Mode::Check {
+                return Ok(Outcome::Unchanged);
+            }
+            let is_same_password = self.has_password(&user, row.credential.as_ref()).await?;
+            if row.has_password() {
+                // Any node may have changed the user while its password was hashed.
+                self.deps.directory.up_to_date().await?;
+            }
+            if self.stored(&row)?.is_some_and(|now| now.revision == user.revision) {
+                return self.update(&user, row, is_same_password, mode).await;
+            }
         }
+        bail!("user `{}` keeps changing; run the import again", row.username)
+    }
+
+    fn stored(&self, row: &Row) -> anyhow::Result<Option<Arc<User>>> {
+        Ok(self.deps.directory.get(row.username.as_str())?)
+    }
+
+    /// Whether the user has this password already. A row without one keeps the stored password.
+    async fn has_password(&self, user: &User, credential: Option<&Credential>) -> anyhow::Result<bool> {
+        Ok(match credential {
+            None => true,
+            Some(Credential::Hash(hash)) => {
+                // A hash without permissions leaves the stored ones alone.
+                let has_same_rights = hash.profile_bytes() == 0 || hash.profile() == user.password.profile();
+                has_same_rights && self.deps.passwords.is_same_hash(&user.password, hash)
+            }
+            Some(Credential::Password(text)) => {
+                self.deps.passwords.is_hash_of(&user.password, &Secret::new(&**text)).await?
+            }
+        })
     }
 
     async fn create(&self, row: Row, mode: Mode) -> anyhow::Result<Outcome> {
@@ -58,14 +91,7 @@ impl Context<'_> {
     }
 
     /// Changes only the fields that differ, because setting a password ends the user's sessions.
-    async fn update(&self, user: &User, row: Row, mode: Mode) -> anyhow::Result<Outcome> {
-        let is_same_password = match &row.credential {
-            None => true,
-            Some(Credential::Hash(hash)) => *hash == user.password.portable() || hash.0 == user.password.verifier(),
-            Some(Credential::Password(text)) => {
-                self.deps.passwords.is_hash_of(&user.password, &Secret::new(&**text)).await?
-            }
-        };
+    async fn update(&self, user: &User, row: Row, is_same_password: bool, mode: Mode) -> anyhow::Result<Outcome> {
         let userid = row.userid.filter(|new| *new != user.userid);
         let superuser = row.superuser.filter(|new| *new != user.superuser);
         let admin = row.admin.filter(|new| *new != user.admin);
@@ -82,8 +108,8 @@ impl Context<'_> {
             return Ok(Outcome::Unchanged);
         }
         if mode == Mode::Apply {
-            // A login replaces an imported hash with the broker's own, so a differing foreign hash is probably for the
-            // same password. The user therefore keeps its sessions.
+            // A foreign hash that is not recognised may still be for the same password, because other brokers' tools
+            // salt it anew. The user therefore keeps its sessions.
             let keeps_sessions = is_foreign(row.credential.as_ref());
             let password = match row.credential.filter(|_| !is_same_password) {
                 Some(credential) => Some(self.hash(credential).await?),

@@ -121,6 +121,8 @@ impl UserDirectory for FakeDirectory {
 pub struct FakeHashing {
     pub hashed: AtomicUsize,
     pub refuses: Mutex<Option<HashError>>,
+    /// a change that another request makes during the next comparison
+    pub meanwhile: Mutex<Option<(Arc<FakeDirectory>, Command)>>,
 }
 
 #[async_trait]
@@ -131,6 +133,14 @@ impl PasswordHashing for FakeHashing {
         }
         self.hashed.fetch_add(1, Ordering::Relaxed);
         Ok(PasswordHash(format!("$fake${}", String::from_utf8_lossy(password.expose()).len())))
+    }
+
+    async fn is_hash_of(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError> {
+        let meanwhile = self.meanwhile.lock().unwrap().take();
+        if let Some((directory, command)) = meanwhile {
+            directory.execute(command).await.unwrap();
+        }
+        Ok(stored.verifier() == format!("$fake${}", password.len()))
     }
 
     fn check_phc(&self, phc: &str) -> Result<(), String> {

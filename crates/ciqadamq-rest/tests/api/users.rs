@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use ciqadamq_core::{HashError, UserDirectory};
+use ciqadamq_core::{Command, HashError, PasswordHash, UserDirectory, UserPatch};
 use reqwest::Method;
 use serde_json::json;
 
@@ -158,6 +158,28 @@ async fn a_change_updates_the_given_fields() {
     assert_ne!(before.password, after.password);
     assert!(after.valid_from > before.valid_from, "older sessions are over");
     assert_eq!((before.userid.clone(), before.admin), (after.userid.clone(), after.admin));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_password_is_compared_again_if_its_hash_changes_meanwhile() {
+    let api = start().await;
+    let body = json!({"username": "t", "userid": "u", "password": "pw"});
+    assert_eq!(api.post("/api/v1/users", &body).await.0, 201);
+    let before = api.directory.get("t").unwrap().unwrap();
+    let repeat_during = async |patch: UserPatch| {
+        let other = Command::Update { username: before.username.clone(), patch };
+        *api.passwords.meanwhile.lock().unwrap() = Some((api.directory.clone(), other));
+        assert_eq!(api.patch("/api/v1/users/t", &json!({"password": "pw"})).await.0, 200);
+        api.directory.get("t").unwrap().unwrap()
+    };
+
+    let after = repeat_during(UserPatch { admin: Some(true), ..UserPatch::default() }).await;
+    assert!(after.admin && after.valid_from == before.valid_from, "{after:?}");
+
+    let other_password = Some(PasswordHash("$fake$99".into()));
+    let after = repeat_during(UserPatch { password: other_password, ..UserPatch::default() }).await;
+    assert_eq!(after.password.verifier(), "$fake$2", "the acknowledged password is not in force");
+    assert_eq!(after.valid_from, after.revision, "a login with the other password is still valid");
 }
 
 #[tokio::test(flavor = "multi_thread")]
