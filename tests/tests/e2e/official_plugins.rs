@@ -1,6 +1,7 @@
 //! The official rmqtt plugins, with real clients.
 
 mod access;
+mod acl_without_rules;
 mod bridges;
 mod client_events;
 mod dollar_levels;

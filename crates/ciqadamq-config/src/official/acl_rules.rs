@@ -11,18 +11,34 @@ use super::validate::Findings;
 const ACCESSES: [&str; 2] = ["allow", "deny"];
 const ACTIONS: [&str; 5] = ["connect", "publish", "subscribe", "pubsub", "all"];
 const TEXT_CONDITIONS: [&str; 3] = ["user", "clientid", "ipaddr"];
+const NO_RULES_REMEDY: &str = "write your rules as in configs/plugins/rmqtt-acl.toml. To allow every topic, write \
+    rules = [[\"allow\", \"all\", \"pubsub\"]]. To allow only what another plugin grants, write \
+    rules = [[\"deny\", \"all\"]]";
 
-/// The findings never quote a rule, because it may hold a password.
-pub(super) fn inspect(settings: &Value, findings: &mut Findings) {
-    if settings["rules"].is_null() {
-        let text = "the file has no `rules`, so the plugin's built-in rules apply; they allow nearly everything";
-        findings.warnings.push(text.into());
+/// The findings never quote a rule, because it may hold a password. `has_acl` tells whether the built-in ACL is on.
+pub(super) fn inspect(settings: &Value, has_acl: bool, findings: &mut Findings) {
+    match effect_of_no_rules(&settings["rules"]) {
+        None => {}
+        Some(effect) if has_acl => findings.warnings.push(effect.into()),
+        Some(effect) => {
+            // Warnings are not shown beside an error, and an unknown key is probably the cause.
+            let causes: String = findings.warnings.iter().map(|warning| format!(" ({warning})")).collect();
+            findings.errors.push(format!("the built-in ACL is off, and {effect}{causes}; {NO_RULES_REMEDY}"));
+        }
     }
     for (index, rule) in settings["rules"].as_array().into_iter().flatten().enumerate() {
         findings.errors.extend(error_of(rule).map(|error| format!("rules[{index}] {error}")));
         if has_unmatchable_address(&rule[1]) && is_one_of(&rule[0], &["allow"]) {
             findings.warnings.push(format!("rules[{index}] allows nobody, because its ipaddr is not one IP address"));
         }
+    }
+}
+
+fn effect_of_no_rules(rules: &Value) -> Option<&'static str> {
+    match rules {
+        Value::Null => Some("the file has no `rules`, so the plugin's own rules would allow nearly everything"),
+        Value::Array(rules) if rules.is_empty() => Some("`rules` is empty, so the plugin would refuse everything"),
+        _ => None,
     }
 }
 

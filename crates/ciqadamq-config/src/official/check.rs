@@ -12,6 +12,7 @@ use thiserror::Error;
 use super::settings::{file_of, read};
 use super::validate::{Findings, is_true, text, validate};
 use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, acl_rules, external, schema};
+use crate::settings::has_acl;
 use crate::values::Config;
 
 const SECRET_LEN_MIN: usize = 16;
@@ -39,7 +40,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
 }
 
-fn inspect(config: &Config, plugin: &Official) -> Findings {
+pub(super) fn inspect(config: &Config, plugin: &Official) -> Findings {
     let (name, mut findings) = (plugin.name, Findings::default());
     match file_of(config, name).map(|path| (read(name, &path), path)) {
         None if plugin.needs_file => {
@@ -51,7 +52,7 @@ fn inspect(config: &Config, plugin: &Official) -> Findings {
             findings = validate(&schema::of(name), &settings);
             findings.errors.extend(unsafe_setting(config, name, &settings));
             if name == ACL {
-                acl_rules::inspect(&settings, &mut findings);
+                acl_rules::inspect(&settings, has_acl(config), &mut findings);
             }
             #[cfg(feature = "bridge-kafka")]
             if findings.errors.is_empty() {

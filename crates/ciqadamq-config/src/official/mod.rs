@@ -7,6 +7,7 @@
 
 mod acl_rules;
 mod check;
+mod checked_acl;
 mod external;
 mod schema;
 mod settings;
@@ -169,8 +170,13 @@ pub async fn register(scx: &ServerContext, config: &Config) -> anyhow::Result<()
         // `external` checks the login chain once, at start-up. A reload of rmqtt-auth-jwt 0.24 would also replace its
         // key with an empty one, with which anybody can sign tokens.
         let immutable = plugin.name == AUTH_JWT || plugin.name == AUTH_HTTP && !start;
-        (plugin.register)(scx, start, immutable)
-            .await
+        // Only rmqtt-http-api loads a plugin's file after the start.
+        let registered = if plugin.name == ACL && config.plugins.starts(HTTP_API, false) {
+            checked_acl::register(scx, config, plugin).await
+        } else {
+            (plugin.register)(scx, start, immutable).await
+        };
+        registered
             .with_context(|| format!("plugin `{}` does not start; correct its settings or disable it", plugin.name))?;
     }
     Ok(())
