@@ -4,3 +4,4 @@ pub(crate) mod attach;
 pub(crate) mod authentication;
 pub(crate) mod denial;
 pub(crate) mod pacing;
+mod token_times;

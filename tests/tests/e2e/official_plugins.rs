@@ -16,6 +16,7 @@ mod routing;
 mod samples;
 mod server;
 mod storage;
+mod token_claims;
 mod web_service;
 
 use std::fs;

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::settings::{file_of, read};
 use super::validate::{Findings, is_true, text, validate};
-use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, acl_rules, external, schema};
+use super::{ACL, AUTH_HTTP, AUTH_JWT, HTTP_API, Official, PLUGINS, acl_rules, external, jwt_claims, schema};
 use crate::settings::has_acl;
 use crate::values::Config;
 
@@ -53,6 +53,9 @@ pub(super) fn inspect(config: &Config, plugin: &Official) -> Findings {
             findings.errors.extend(unsafe_setting(config, name, &settings));
             if name == ACL {
                 acl_rules::inspect(&settings, has_acl(config), &mut findings);
+            }
+            if name == AUTH_JWT {
+                findings.warnings.extend(jwt_claims::warning(&settings));
             }
             #[cfg(feature = "bridge-kafka")]
             if findings.errors.is_empty() {

@@ -9,6 +9,7 @@ mod acl_rules;
 mod check;
 mod checked_acl;
 mod external;
+mod jwt_claims;
 mod schema;
 mod settings;
 #[cfg(test)]

@@ -240,6 +240,27 @@ fn settings_that_a_plugin_ignores_are_warnings() {
 }
 
 #[test]
+fn only_a_fixed_issuer_and_audience_silence_the_warning_about_tokens() {
+    let dir = tempfile::tempdir().unwrap();
+    for (claims, missing) in [
+        ("", Some("iss and aud")),
+        ("iss = 'a'", Some("aud")),
+        ("aud = ['b', 'c']", Some("iss")),
+        ("iss = true, aud = []", Some("iss and aud")),
+        ("iss = 'a', aud = ['b', '${clientid}']", Some("aud")),
+        ("iss = 'a', aud = 'b'", None),
+        ("iss = ['a'], client_id = 'b'", None),
+    ] {
+        let text = format!("hmac_base64 = false\nhmac_secret = '0123456789abcdef'\nvalidate_claims = {{ {claims} }}");
+        let config = with_files(dir.path(), &[(AUTH_JWT, &text)]);
+        assert_eq!(check(&config), [], "{claims}");
+        let warnings = warnings(&config).concat();
+        let named = warnings.split_once("does not check ").and_then(|(_, rest)| rest.split(',').next());
+        assert_eq!(named, missing, "{claims}");
+    }
+}
+
+#[test]
 fn external_users_get_a_userid_only_if_their_name_is_verified() {
     let dir = tempfile::tempdir().unwrap();
     let (jwt, http) = ((AUTH_JWT, "validate_claims.sub = '${username}'"), (AUTH_HTTP, "http_auth_req.params.u = '%u'"));

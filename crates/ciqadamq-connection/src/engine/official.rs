@@ -1,6 +1,7 @@
 //! The official plugins whose behaviour this crate completes, and their settings.
 
 use rmqtt::context::ServerContext;
+use rmqtt::types::ConnectInfo;
 use serde_json::Value;
 
 pub(crate) const ACL: &str = "rmqtt-acl";
@@ -25,12 +26,21 @@ pub(crate) async fn disconnects_at_expiry(scx: &ServerContext) -> bool {
     false
 }
 
-/// Whether rmqtt-auth-jwt is configured to refuse a token that has expired.
+/// The field of a CONNECT in which rmqtt-auth-jwt looks for a token. `None` if that plugin does not run.
+pub(crate) async fn token<'a>(scx: &ServerContext, connect: &'a ConnectInfo) -> Option<&'a [u8]> {
+    if settings(scx, AUTH_JWT).await?["from"] == "username" {
+        connect.username().map(|name| &name.as_bytes()[..])
+    } else {
+        connect.password().map(|password| &password[..])
+    }
+}
+
+/// Whether rmqtt-auth-jwt is configured to validate `claim`, which is `exp` or `nbf`.
 ///
 /// This reads the plugin's file, because the settings that the plugin reports lack this one.
-pub(crate) fn validates_token_expiry(scx: &ServerContext) -> bool {
+pub(crate) fn validates_claim(scx: &ServerContext, claim: &str) -> bool {
     let read = || scx.plugins.read_config_with_required::<Value>(AUTH_JWT, false, &[]).ok();
-    scx.plugins.is_active(AUTH_JWT) && read().is_none_or(|(settings, _)| settings["validate_claims"]["exp"] == true)
+    scx.plugins.is_active(AUTH_JWT) && read().is_none_or(|(settings, _)| settings["validate_claims"][claim] == true)
 }
 
 /// Whether rmqtt-auth-http asks its service about each topic.

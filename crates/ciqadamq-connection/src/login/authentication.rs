@@ -15,12 +15,15 @@ use crate::broker::Broker;
 use crate::engine::official;
 use crate::login::attach::Login;
 use crate::login::denial::Denial;
+use crate::login::token_times::{Time, TokenTimes};
 use crate::sessions::close::CREDENTIAL_EXPIRED;
 
 /// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
 const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
 /// The longest lifetime of a credential. It keeps the timer from overflowing for an expiry in the far future.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// How far a token's `nbf` may be ahead. rmqtt-auth-jwt allows as much for a whole number.
+const NOT_BEFORE_LEEWAY: Duration = Duration::from_secs(60);
 
 /// Runs the hooks that authenticate a login. `departure` completes if the client disconnects meanwhile.
 pub(crate) async fn authenticate(
@@ -97,13 +100,35 @@ fn discard_will(info: &mut ConnectInfo) {
 /// A credential that has already expired is refused here. rmqtt-auth-jwt accepts one for a minute or longer, and its
 /// holder could empty the session's queue in that time.
 pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
-    let Some(expire_at) = login.auth_info.as_ref().and_then(|auth| auth.expire_at) else { return Ok(None) };
-    let disconnects = official::disconnects_at_expiry(broker.scx()).await;
-    match expire_at.checked_sub(timestamp()) {
-        Some(remaining) if disconnects => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
-        None if disconnects || official::validates_token_expiry(broker.scx()) => {
-            Err(Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
-        }
+    let (scx, Some(auth)) = (broker.scx(), &login.auth_info) else { return Ok(None) };
+    let times = official::token(scx, &login.info).await.map(TokenTimes::overlooked).unwrap_or_default();
+    if let Some(denial) = times.not_before.and_then(too_early)
+        && official::validates_claim(scx, "nbf")
+    {
+        return Err(denial);
+    }
+    let Some(expires) = auth.expire_at.map(Time::At).or(times.expires) else { return Ok(None) };
+    let disconnects = official::disconnects_at_expiry(scx).await;
+    match lifetime(expires) {
+        Ok(remaining) if disconnects => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
+        Err(denial) if disconnects || official::validates_claim(scx, "exp") => Err(denial),
         _ => Ok(None),
     }
+}
+
+fn lifetime(expires: Time) -> Result<Duration, Denial> {
+    let Time::At(at) = expires else { return Err(invalid_token("the token's exp is not a number of seconds")) };
+    at.checked_sub(timestamp()).ok_or_else(|| Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
+}
+
+fn too_early(not_before: Time) -> Option<Denial> {
+    match not_before {
+        Time::At(at) if at <= timestamp() + NOT_BEFORE_LEEWAY => None,
+        Time::At(_) => Some(invalid_token("the token is not valid yet")),
+        Time::Unreadable => Some(invalid_token("the token's nbf is not a number of seconds")),
+    }
+}
+
+fn invalid_token(detail: &'static str) -> Denial {
+    Denial::new(code::NOT_AUTHORIZED, "invalid_token", detail)
 }

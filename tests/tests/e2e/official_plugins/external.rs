@@ -11,9 +11,9 @@ use super::access::{jwt, now};
 use super::web_service::WebService;
 use super::{backend, shipped, start_sample};
 
-const SECRET: &str = "the key of these tests";
+pub(super) const SECRET: &str = "the key of these tests";
 
-fn with_secret(options: BrokerOptions) -> BrokerOptions {
+pub(super) fn with_secret(options: BrokerOptions) -> BrokerOptions {
     options.env("RMQTT_PLUGIN_RMQTT_AUTH_JWT_HMAC_SECRET", SECRET)
 }
 
@@ -25,8 +25,16 @@ fn device(client_id: &str) -> Connect {
     Connect::new(Version::V5, Link::Tcp, client_id).persistent(600)
 }
 
+/// A token with these claims, and with the issuer and the audience of the sample.
+pub(super) fn token(secret: &str, claims: &Value) -> String {
+    let mut claims = claims.clone();
+    claims["iss"] = "https://id.example.com".into();
+    claims["aud"] = "ciqadamq".into();
+    jwt(secret, &claims)
+}
+
 fn with_claims(client_id: &str, claims: &Value) -> Connect {
-    device(client_id).login(claims["sub"].as_str().unwrap(), jwt(SECRET, claims))
+    device(client_id).login(claims["sub"].as_str().unwrap(), token(SECRET, claims))
 }
 
 fn login(username: &str, client_id: &str) -> Connect {
@@ -96,7 +104,7 @@ fn a_claim_can_supply_the_userid() {
 
 #[test]
 fn a_token_gives_no_access_under_another_name() {
-    let connect = device("phone").login("ub", jwt(SECRET, &json!({"sub": "ua"})));
+    let connect = device("phone").login("ub", token(SECRET, &json!({"sub": "ua"})));
     assert_eq!(start(BrokerOptions::new()).connect(&connect).refused(), 0x87);
     let unverified = start_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[("\nsub =", "\n#sub =")]);
     assert!(!unverified.connect(&connect).accepted().0.may_subscribe("chat/ub/#"));
@@ -158,7 +166,7 @@ fn the_sample_ends_a_login_with_its_token_and_the_log_gives_the_cause() {
     let broker = start(BrokerOptions::new());
     let expiring = |at: u64| with_claims("phone", &json!({"sub": "ua", "exp": at}));
     assert_eq!(broker.connect(&expiring(now() + 3)).accepted().0.expect_closed(), Some(0x87));
-    let forged = jwt("another key", &json!({"sub": "ua"}));
+    let forged = token("another key", &json!({"sub": "ua"}));
     for (connect, cause) in [
         (expiring(now() - 30), "reason=\"expired\""),
         (expiring(now() - 3600), "token refused: it has expired"),
@@ -210,7 +218,7 @@ fn a_reload_cannot_empty_the_jwt_key() {
     let node = api.get("/api/v1/nodes").json()[0]["node_id"].take();
     let response = api.call("PUT", &format!("/api/v1/plugins/{node}/rmqtt-auth-jwt/config/reload"), None);
     assert_eq!(response.status, 503);
-    assert_eq!(broker.connect(&device("phone").login("ua", jwt("", &json!({"sub": "ua"})))).refused(), 0x87);
+    assert_eq!(broker.connect(&device("phone").login("ua", token("", &json!({"sub": "ua"})))).refused(), 0x87);
     broker.connect(&login("ua", "phone")).accepted();
 }
 
