@@ -1,4 +1,4 @@
-//! Runs cargo and other tools in the root of the workspace, and provides the protobuf compiler to build scripts.
+//! Runs cargo and other tools in the root of the workspace, and provides the protobuf compiler and cmake to build scripts.
 
 use std::env;
 use std::ffi::OsStr;
@@ -9,13 +9,16 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 
-use crate::phases;
+use crate::{phases, tools};
+
+/// The feature that the packages and the image have besides the default ones.
+pub const KAFKA: &str = "--features=ciqadamq/bridge-kafka";
 
 /// Gives every package of a build the features that it has in the broker, so that our crates are compiled once. Their
 /// default feature `compat` stays off.
-pub const SHIPPED_FEATURES: [&str; 2] = ["--no-default-features", "--features=ciqadamq/default"];
+pub const SHIPPED_FEATURES: [&str; 3] = ["--no-default-features", "--features=ciqadamq/default", KAFKA];
 
 /// Makes the crate `openssl-sys` link the system's OpenSSL instead of compiling its own.
 const SYSTEM_OPENSSL: &str = "OPENSSL_NO_VENDOR";
@@ -64,7 +67,22 @@ fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
     if let Some(protoc) = protoc()? {
         command.env("PROTOC", protoc);
     }
+    // Installing cmake needs `cargo metadata`. Most builds work without cmake, and the others ask for it themselves.
+    if args.first() != Some(&"metadata")
+        && !on_path(OsStr::new("cmake"))
+        && let Some(dir) = cmake().ok().and_then(Path::parent)
+    {
+        // Setting `CMAKE` instead would make the build scripts that watch that variable run again.
+        let path = env::var_os("PATH").unwrap_or_default();
+        command.env("PATH", env::join_paths(env::split_paths(&path).chain([dir.into()]))?);
+    }
     Ok(command)
+}
+
+/// The cmake that builds librdkafka. The first call installs it if necessary.
+pub fn cmake() -> anyhow::Result<&'static Path> {
+    static CMAKE: LazyLock<anyhow::Result<PathBuf>> = LazyLock::new(|| tools::CMAKE.provide());
+    CMAKE.as_deref().map_err(|error| anyhow!("the Kafka bridges need cmake; install it ({error:#})"))
 }
 
 /// [`execute`] prints the duration of a command that takes at least this long.
@@ -139,8 +157,15 @@ pub fn broker_binary(release: bool) -> anyhow::Result<PathBuf> {
 
 /// Builds the broker for development, and returns its binary.
 pub fn build_broker() -> anyhow::Result<PathBuf> {
-    execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked"])?)?;
-    broker_binary(false)
+    build_shipped_broker(false)
+}
+
+/// Builds the broker with the features of the packages, and returns its binary. Without cmake, it omits the Kafka bridges.
+pub fn build_shipped_broker(release: bool) -> anyhow::Result<PathBuf> {
+    let mut build = cargo(&["build", "--package", "ciqadamq"])?;
+    let has_cmake = cmake().inspect_err(|error| eprintln!("building without Kafka: {error}")).is_ok();
+    execute(build.args(release.then_some("--release")).args(has_cmake.then_some(KAFKA)))?;
+    broker_binary(release)
 }
 
 /// Builds the broker for a benchmark, and returns its binary. It is a release build without link-time optimisation.

@@ -5,14 +5,14 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::cargo::{broker_binary, cargo, execute, locate, root};
+use crate::cargo::{build_broker, execute, locate, root};
 
 /// Runs until Ctrl-C, which the terminal also sends to the example.
 pub fn run() -> anyhow::Result<()> {
     let dir = install()?;
-    execute(&mut cargo(&["build", "--package", "ciqadamq"])?)?;
+    let broker = build_broker()?;
     let mut node = Command::new("node");
-    node.arg("start.js").current_dir(dir).env("CIQADAMQ_BIN", broker_binary(false)?);
+    node.arg("start.js").current_dir(dir).env("CIQADAMQ_BIN", broker);
     execute(&mut node)
 }
 

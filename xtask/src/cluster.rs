@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value;
 
-use crate::cargo::{broker_binary, cargo, execute, root};
+use crate::cargo::{broker_binary, build_shipped_broker, root};
 use crate::{haproxy, process};
 
 /// How long all nodes may take to be ready.
@@ -56,8 +56,7 @@ pub struct One {
 
 /// Builds the broker, starts the nodes that are not running, waits until all are ready, and prints commands to try.
 pub fn up(args: &Up) -> anyhow::Result<()> {
-    let profile: &[&str] = if args.release { &["--release"] } else { &[] };
-    execute(cargo(&["build", "--package", "ciqadamq"])?.args(profile))?;
+    build_shipped_broker(args.release)?;
     let dir = dir();
     if args.fresh && dir.exists() {
         ensure!(running().is_empty(), "nodes run; cargo xtask cluster-down first");

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, execute, locate, portable_cargo, root};
+use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root};
 use crate::cross::arm;
 use crate::{notices, tools};
 
@@ -68,7 +68,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         Some(binary) => path::absolute(binary)?,
         None if args.target.is_some() => arm::build("release", &args.features)?.binary,
         None => {
-            ensure!(locate("cmake").is_some(), "the Kafka bridges need cmake; install it");
+            cmake()?;
             let mut build = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
             execute(build.arg(args.features.argument()))?;
             broker_binary(true)?

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute, is_there, root};
+use crate::cargo::{SHIPPED_FEATURES, broker_binary, build_shipped_broker, cargo, execute, is_there, root};
 use crate::{cluster, haproxy, requirements};
 
 /// The options of `cargo xtask e2e`.
@@ -86,7 +86,7 @@ fn local(release: bool) -> anyhow::Result<Site> {
     ensure!(cluster::is_free(), "something listens where node 1 would: cargo xtask cluster-down, if it is a cluster");
     let dir = cluster::apart(OWN)?;
     if release {
-        execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked", "--release"])?)?;
+        build_shipped_broker(true)?;
     } else {
         execute(
             cargo(&["build", "--workspace", "--locked", "--bin=ciqadamq", "--test=cross_node"])?.args(SHIPPED_FEATURES),

@@ -9,7 +9,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 
-use crate::cargo::{cargo, execute};
+use crate::cargo::{KAFKA, cargo, execute};
 
 /// The feature of our crates that holds the code which only released APIs need.
 const COMPAT: &str = "compat";
@@ -40,7 +40,8 @@ pub fn check() -> anyhow::Result<()> {
 }
 
 /// Runs clippy on the broker's own build. A build of the workspace turns `compat` on, and so cannot show what is missing
-/// or unused without it. Third-party crates are not compiled again if [`check`] passes.
+/// or unused without it. This is also the only check of a broker without Kafka, which a plain `cargo build` gives.
+/// Third-party crates are not compiled again if [`check`] passes.
 pub fn lint_broker() -> anyhow::Result<()> {
     execute(&mut cargo(&["clippy", "--package", "ciqadamq", "--locked", "--", "-D", "warnings"])?)
 }
@@ -71,7 +72,7 @@ fn only_for_tests(product: &Dependencies, all: &Dependencies) -> anyhow::Result<
 }
 
 fn dependencies(of: &[&str]) -> anyhow::Result<Dependencies> {
-    let mut command = cargo(&["tree", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}|{f}"])?;
+    let mut command = cargo(&["tree", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}|{f}", KAFKA])?;
     let output = command.args(of).stderr(Stdio::inherit()).output().context("cargo tree cannot be started")?;
     if !output.status.success() {
         bail!("cargo tree failed: {}", output.status);

@@ -11,7 +11,7 @@ use serde_json::Value;
 use spdx::{Expression, LicenseReq, ParseMode};
 use toml_edit::{DocumentMut, Item, TableLike};
 
-use crate::cargo::{metadata, root};
+use crate::cargo::{KAFKA, metadata, root};
 
 /// Checks every package of the lock file that is not ours.
 pub fn check() -> anyhow::Result<()> {
@@ -22,7 +22,7 @@ pub fn check() -> anyhow::Result<()> {
         let metadata = metadata(args)?;
         Ok(metadata["packages"].as_array().into_iter().flatten().filter_map(Package::read).collect())
     };
-    let packages = read(&["--locked", "--features=ciqadamq/bridge-kafka"])?;
+    let packages = read(&["--locked", KAFKA])?;
     let mut problems: Vec<String> =
         policy.licences(&packages).into_iter().chain(policy.duplicates(&packages)).collect();
     // `perf` is a separate workspace and no part of the broker, so only its licences are checked, not its duplicates.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
+use crate::cargo::{KAFKA, cargo, cmake, execute, is_there, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
 use crate::{chat, features, licences, perf, simulate, tools};
@@ -26,6 +26,7 @@ pub const CHECKS: [(&str, Check); 10] = [
 
 /// Runs every check, even after one has failed, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
+    cmake()?;
     let phases = Phases::start("lint")?;
     for (name, check) in CHECKS {
         phases.run(name, check);
@@ -46,7 +47,7 @@ fn formatting() -> anyhow::Result<()> {
 
 fn clippy() -> anyhow::Result<()> {
     let mut workspace = cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--features=ciqadamq/compat"])?;
-    execute(workspace.args(["--", "-D", "warnings"]))?;
+    execute(workspace.args([KAFKA, "--", "-D", "warnings"]))?;
     let mut own = cargo(&["clippy", "--all-targets", "--locked"])?;
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
@@ -107,7 +108,7 @@ fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
 }
 
 fn documentation() -> anyhow::Result<()> {
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--locked", "--document-private-items"])?;
+    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--locked", "--document-private-items", KAFKA])?;
     execute(doc.env("RUSTDOCFLAGS", "-D warnings"))
 }
 

@@ -15,6 +15,9 @@ use crate::tools::{self, Tool};
 /// The `cross_node` test that cannot run without HAProxy.
 pub const CROSS_NODE_HAPROXY_TEST: &str = "nodes::behind_haproxy_";
 
+/// The ordinary week, on one node and on three.
+pub const WEEK_TESTS: &str = "week::an_ordinary_week_";
+
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::PAHO), &["clients::paho_", "libraries::paho_", "clients::documented_examples_"]),
@@ -24,6 +27,12 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Tool(tools::AMQP_PYTHON), &["pika_serves_", "haproxy::pika_", "libraries::pika_sends_"]),
     (Requirement::Tool(tools::AMQP_MODULES), &["amqplib_serves_"]),
+    (Requirement::Tool(tools::KAFKA_CLIENT), &["official_plugins::kafka::"]),
+    (
+        Requirement::Tool(tools::KAFKA_CLIENT),
+        &["compatibility::kafka::", "interface::plugins_and_metrics_of_the_kafka_"],
+    ),
+    (Requirement::Programs(&["openssl"]), &["kafka::security::"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::", "vault_lockout::openbao_"]),
     (Requirement::Tool(tools::VAULT), &["hashicorp_vault::", "kubernetes::the_vault_"]),
     (Requirement::Tool(tools::KUBERNETES), &["kubernetes::"]),
@@ -55,6 +64,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "haproxy::haproxy_",
             "haproxy::pika_",
             "deployment::haproxy_",
+            "deployment::update::haproxy_",
             CROSS_NODE_HAPROXY_TEST,
         ],
     ),
@@ -68,6 +78,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
     (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
     (Requirement::Programs(&["cc"]), &["nothing_that_was_acknowledged_is_lost_whatever_node_fails"]),
+    (Requirement::Tool(tools::KAFKA_CLIENT), &[WEEK_TESTS]),
+    (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
         Requirement::Probe(mount),
@@ -92,6 +104,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "retained::a_partitioned_node_",
         ],
     ),
+    (Requirement::Probe(mount), &["deployment::update::"]),
+    (Requirement::Programs(&["unshare", "perl"]), &["deployment::update::"]),
     (Requirement::Probe(change_owner), &["file_permissions::"]),
     (Requirement::Programs(&["ip"]), &["middleboxes::"]),
     (
@@ -106,16 +120,9 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
 ];
 
-/// The long checks that need a broker with the feature `bridge-kafka`.
-pub const KAFKA_TESTS: &str = "official_plugins::kafka::";
-
 /// The same as [`REQUIREMENTS`], for the long checks only.
-const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
-    (Requirement::Tool(tools::KAFKA_CLIENT), &[KAFKA_TESTS]),
-    (Requirement::Programs(&["cmake", "openssl"]), &[KAFKA_TESTS]),
-    (Requirement::Probe(procfs), &["listings::page_cost_"]),
-    (Requirement::Probe(memory_cgroup), &["in_a_cgroup"]),
-];
+const LONG_REQUIREMENTS: &[(Requirement, &[&str])] =
+    &[(Requirement::Probe(procfs), &["listings::page_cost_"]), (Requirement::Probe(memory_cgroup), &["in_a_cgroup"])];
 
 enum Requirement {
     Tool(Tool),

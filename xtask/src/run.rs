@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
-use crate::cargo::{broker_binary, cargo, execute, root};
+use crate::cargo::{build_shipped_broker, root};
 use crate::quick_start;
 
 /// How to run it.
@@ -29,14 +29,13 @@ const API: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr:
 
 /// Builds and starts the broker, forwards Ctrl-C to it, and waits until it exits. Fails if the broker does.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let profile: &[&str] = if args.release { &["--release"] } else { &[] };
     let kind = if args.release { "the optimised build" } else { "the development build (production: --release)" };
     eprintln!("building ciqadamq, {kind}; the first time compiles the engine and takes a while");
-    execute(cargo(&["build", "--package", "ciqadamq"])?.args(profile))?;
+    let binary = build_shipped_broker(args.release)?;
 
     // Print no hints if another broker already uses the API's port, because its readiness would be mistaken for ours.
     let hints = args.broker.is_empty() && !ready(API);
-    let mut command = Command::new(broker_binary(args.release)?);
+    let mut command = Command::new(binary);
     command.args(&args.broker).current_dir(root()).stdin(Stdio::null());
     let mut broker = start(&mut command)?;
     let ended = Arc::new(AtomicBool::new(false));

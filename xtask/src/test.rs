@@ -6,9 +6,9 @@ use std::thread;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{cargo, execute};
+use crate::cargo::{cargo, cmake, execute};
 use crate::phases::Phases;
-use crate::requirements::{KAFKA_TESTS, Setup};
+use crate::requirements::Setup;
 use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::{Features, Selection};
@@ -53,6 +53,7 @@ impl Args {
 
 /// Builds and runs the selected tests and checks, and prints the time of each phase.
 pub fn run(args: &Args) -> anyhow::Result<()> {
+    cmake()?;
     let packages = workspace::packages()?;
     let phases = Phases::start("test")?;
     if args.quick {
@@ -129,12 +130,6 @@ fn run_matching(phases: &Phases, packages: &[Package], args: &Args) {
     let Some(suites) = phases.run("build", || build_matching(packages, args)) else { return };
     let names: Vec<&str> = suites.iter().flat_map(Suite::names).collect();
     let Some(setup) = phases.run("install tools", || Setup::prepare_for(args.long, &names)) else { return };
-    let has_kafka = args.long && names.iter().any(|name| name.contains(KAFKA_TESTS));
-    let needs_kafka = has_kafka && !setup.skipped().any(|tests| tests == KAFKA_TESTS);
-    let build_kafka = || execute(&mut cargo(&["build", "--locked", "--package", BROKER, "--features=bridge-kafka"])?);
-    if needs_kafka && phases.run("build with Kafka", build_kafka).is_none() {
-        return;
-    }
     suites.iter().for_each(|suite| suite.run(&setup, phases));
     setup.report();
 }

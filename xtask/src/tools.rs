@@ -229,6 +229,19 @@ pub const KAFKA_CLIENT: Tool = Tool {
     install: |dir| pip_install(dir, "confluent-kafka>=2.10,<3"),
 };
 
+/// cmake, from conda-forge or else from its Python package. It has an environment of its own, because a build asks for
+/// it while the other tools are being installed.
+pub const CMAKE: Tool = Tool {
+    variable: "CMAKE",
+    program: Some("cmake"),
+    path: "cmake/venv/bin/cmake",
+    works: |cmake| is_there(Command::new(cmake).arg("--version")),
+    install: |dir| match locate("micromamba") {
+        Some(_) => conda_install(&dir.join("cmake/venv"), &["cmake"]),
+        None => pip_install(&dir.join("cmake"), "cmake>=3.25,<5"),
+    },
+};
+
 /// `inferno-flamegraph`. The other inferno programs are in the same directory.
 pub const INFERNO: Tool = Tool {
     variable: "CIQADAMQ_INFERNO",

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::{cross_cargo, directory};
-use crate::cargo::{locate, output, write_script};
+use crate::cargo::{cmake, locate, output, write_script};
 use crate::dist::Features;
 
 /// The name of the system for rustc.
@@ -25,7 +25,8 @@ pub struct Build {
 
 /// Builds the binary of the packages.
 pub fn build(profile: &str, features: &Features) -> anyhow::Result<Build> {
-    require(&["aarch64-linux-gnu-g++", "cmake", EMULATOR])?;
+    require(&["aarch64-linux-gnu-g++", EMULATOR])?;
+    cmake()?;
     let mut cargo = cross_cargo("build", TARGET, profile)?;
     cargo.args([&features.argument(), "--message-format=json-render-diagnostics"]);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");

@@ -634,7 +634,7 @@ fn a_full_queue_leaves_packet_identifiers_for_what_is_in_flight() {
 
 #[test]
 fn a_plugin_that_is_not_compiled_in_names_its_cargo_feature() {
-    assert!(problem("[plugins]\nenable = ['rmqtt-bridge-ingress-kafka']\n").contains("--features bridge-kafka`"));
+    assert!(problem("[plugins]\nenable = ['rmqtt-bridge-ingress-nats']\n").contains("--features bridge-nats`"));
     assert!(problem("[plugins]\nenable = ['rmqtt-bridge-ingress-reductstore']\n").contains("unknown plugin"));
 }
 
