@@ -5,6 +5,7 @@ A record is a line with tabs between its partition, key, value and headers. The 
     write           writes the records on standard input
     read COUNT      waits for so many different values, and prints all records, those of each partition in order
     await COUNT     prints an empty line, and ends when the topic has so many records
+    oldest          prints the offset of the oldest record that the first partition still has
     offsets GROUP   prints the number of partitions for which a group has an offset, and the sum of those offsets
 """
 
@@ -63,9 +64,13 @@ def wait(count: str) -> None:
         time.sleep(0.02)
 
 
+def oldest() -> None:
+    print(consumer_in("reader").get_watermark_offsets(partitions[0], WAIT_SECS)[0])
+
+
 def offsets(group: str) -> None:
     committed = [one.offset for one in consumer_in(group).committed(partitions, WAIT_SECS) if one.offset >= 0]
     print(len(committed), sum(committed))
 
 
-{"write": write, "read": read, "await": wait, "offsets": offsets}[command](*arguments)
+{"write": write, "read": read, "await": wait, "oldest": oldest, "offsets": offsets}[command](*arguments)

@@ -6,6 +6,7 @@ Then it obeys these lines until standard input closes, and prints an empty line 
     topic NAME       creates another such topic
     down, up         ends and resumes the service; another server is paused by its PID
     fail CODE...     the mock responds to the next Produce requests with these error codes
+    heal             the mock forgets the rest of those codes
     deny NAME CODE   the mock gives this error code for a topic, or none for 0
 """
 
@@ -49,6 +50,9 @@ class Mock:
     def fail(self, *codes: str) -> None:
         errors = (ctypes.c_int * len(codes))(*map(int, codes))
         self.library.rd_kafka_mock_push_request_errors_array(self.cluster, PRODUCE, ctypes.c_size_t(len(codes)), errors)
+
+    def heal(self) -> None:
+        self.library.rd_kafka_mock_clear_request_errors(self.cluster, PRODUCE)
 
     def deny(self, name: str, code: str) -> None:
         self.library.rd_kafka_mock_topic_set_error(self.cluster, name.encode(), int(code))

@@ -2,6 +2,7 @@
 
 pub(crate) mod consumer;
 mod group;
+mod probe;
 pub(crate) mod producer;
 mod writer;
 
@@ -33,12 +34,22 @@ pub(crate) struct Worker {
     is_stopped: Arc<AtomicBool>,
     failure_log: LogBudget,
     skip_log: LogBudget,
+    /// An outage uses up `failure_log`, and a topic often fails just after one.
+    hold_log: LogBudget,
 }
 
 impl Worker {
     pub(crate) fn new(bridge: &str, node: u64, counters: Counters, is_stopped: Arc<AtomicBool>) -> Self {
         let budget = || LogBudget::new(LOG_LINES_PER_MINUTE, Duration::from_secs(60));
-        Self { bridge: bridge.into(), node, counters, is_stopped, failure_log: budget(), skip_log: budget() }
+        Self {
+            bridge: bridge.into(),
+            node,
+            counters,
+            is_stopped,
+            failure_log: budget(),
+            skip_log: budget(),
+            hold_log: budget(),
+        }
     }
 
     fn is_stopped(&self) -> bool {

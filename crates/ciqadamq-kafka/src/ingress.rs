@@ -7,5 +7,5 @@ mod settings;
 mod tests;
 
 pub use self::message::{Record, Skip};
-pub use self::offsets::{Pending, Place, Start};
+pub use self::offsets::{Pending, Place, Positions, Start};
 pub use self::settings::{Settings, Source, Target};

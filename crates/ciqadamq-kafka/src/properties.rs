@@ -4,9 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+/// The property that says where a consumer begins without a usable offset.
+pub const RESET: &str = "auto.offset.reset";
+
 /// A producer retries for ever and in order, because a record that it gave up would be overtaken by the next.
 const PRODUCER_FIXED: &[(&str, &str)] =
     &[("acks", "all"), ("message.timeout.ms", "0"), ("retries", "2147483647"), ("delivery.report.only.error", "false")];
+/// How long a producer waits for an unknown topic before the bridge holds it. Kafka may be creating that topic.
+const PRODUCER_DEFAULTS: &[(&str, &str)] = &[("topic.metadata.propagation.max.ms", "3000")];
+/// A probe reports each error at once. It has one record for each topic, so a refused one need not stop the others.
+const PROBE: &[(&str, &str)] = &[("topic.metadata.propagation.max.ms", "0"), ("enable.gapless.guarantee", "false")];
 /// Other names of fixed properties, and properties that cannot be used.
 const PRODUCER_REMOVED: &[&str] = &[
     "request.required.acks",
@@ -47,7 +54,7 @@ pub struct Effective {
 impl Properties {
     /// For a producer. It is idempotent unless the operator has turned that off, for a server that cannot do it.
     pub fn of_producer(&self, servers: &str, client_id: Option<&str>) -> Effective {
-        let mut effective = self.over(&[], servers, client_id);
+        let mut effective = self.over(PRODUCER_DEFAULTS, servers, client_id);
         let is_off = |value: &str| ["false", "f", "0"].iter().any(|off| value.eq_ignore_ascii_case(off));
         let is_idempotent = !effective.get("enable.idempotence").is_some_and(is_off);
         effective.fix(PRODUCER_FIXED);
@@ -83,6 +90,27 @@ impl Effective {
     /// The value of one property.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
+    }
+
+    /// Adapts a producer's properties to a probe of the [held topics](crate::egress::Holds).
+    pub fn for_probe(mut self) -> Self {
+        self.fix(PROBE);
+        self
+    }
+
+    /// Makes a consumer go on at the oldest record if Kafka no longer has its offset, unless the operator wants an error.
+    ///
+    /// librdkafka would apply "latest" there too, and pass over every record that is left. The bridge applies that value itself,
+    /// and only to a partition without an offset.
+    pub fn resuming_at_oldest(mut self) -> Self {
+        self.values.entry(RESET.into()).or_insert_with(|| "earliest".into());
+        // librdkafka also accepts the name with a prefix, and refuses an unknown value.
+        for (_, value) in self.values.iter_mut().filter(|(name, _)| name.trim_start_matches("topic.") == RESET) {
+            if ["latest", "largest", "end"].iter().any(|latest| value.eq_ignore_ascii_case(latest)) {
+                *value = "earliest".into();
+            }
+        }
+        self
     }
 
     /// Fails if the client would have no server. librdkafka would then wait for ever, and report nothing.
@@ -137,6 +165,17 @@ mod tests {
         let effective = properties(&[("enable.idempotence", "false")]).of_producer("kafka:9092", None);
         assert_eq!((effective.get("enable.idempotence"), effective.get("max.in.flight")), (Some("false"), Some("1")));
         assert!(effective.ignored.is_empty());
+    }
+
+    #[test]
+    fn a_consumer_resumes_at_the_oldest_record_unless_the_operator_wants_an_error() {
+        let consumer = |own: &[_]| properties(own).of_consumer("kafka:9092", None, "group").resuming_at_oldest();
+        assert_eq!(consumer(&[]).get(RESET), Some("earliest"));
+        for name in [RESET, "topic.auto.offset.reset"] {
+            for (own, effective) in [("latest", "earliest"), ("END", "earliest"), ("error", "error"), ("x", "x")] {
+                assert_eq!(consumer(&[(name, own)]).get(name), Some(effective), "{name} = {own}");
+            }
+        }
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! The worker of one ingress source. It has a thread, because librdkafka's calls for a group wait for the network.
 
+use std::ffi::CString;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use ciqadamq_connection::{BridgePublisher, Unpublishable};
+use rdkafka::bindings::rd_kafka_get_watermark_offsets;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Headers as _};
@@ -16,7 +19,8 @@ use tracing::{debug, info, warn};
 
 use super::group::Member;
 use super::{RETRY_DELAY, TICK, Worker, create};
-use crate::ingress::{Pending, Place, Record, Skip, Source, Start};
+use crate::ingress::{Pending, Place, Positions, Record, Skip, Source, Start};
+use crate::properties::RESET;
 
 /// The pause after the broker has refused a message.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
@@ -30,6 +34,7 @@ pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublis
         source: Arc::new(source),
         publisher,
         pending: Pending::default(),
+        positions: Positions::default(),
     };
     let runtime = Handle::current();
     let work = move || {
@@ -46,6 +51,7 @@ struct Reader {
     client_id: String,
     publisher: BridgePublisher,
     pending: Pending<(From, Publish)>,
+    positions: Positions,
 }
 
 impl Reader {
@@ -66,9 +72,9 @@ impl Reader {
     /// Stays in the group for as long as this node can publish.
     fn join(&mut self) -> Result<(), String> {
         let properties = self.source.properties(self.worker.node);
-        let default_start = Start::of_reset(properties.get("auto.offset.reset"));
+        let default_start = Start::of_reset(properties.get(RESET));
         let member = Member::new(self.worker.clone(), self.source.clone(), default_start);
-        let consumer: BaseConsumer<Member> = create(&properties, member)?;
+        let consumer: BaseConsumer<Member> = create(&properties.resuming_at_oldest(), member)?;
         let outcome = self.consume(&consumer);
         self.pending = Pending::default();
         // This commits the stored offsets, and leaves the group.
@@ -100,13 +106,14 @@ impl Reader {
     fn fetch(&mut self, consumer: &BaseConsumer<Member>, mut wait: Duration) -> KafkaResult<()> {
         loop {
             match consumer.poll(std::mem::take(&mut wait)) {
-                Some(Ok(record)) => self.add(&record),
+                Some(Ok(record)) => self.add(consumer, &record),
                 Some(Err(error)) if loses_records(&error) => return Err(error),
                 // The member has logged it, and librdkafka tries again.
                 Some(Err(_)) => return Ok(()),
                 None => {
                     let changes = consumer.context().take_changes();
                     changes.revoked.iter().for_each(|(topic, partition)| self.pending.revoke(topic, *partition));
+                    changes.assigned.into_iter().for_each(|place| self.positions.begin(place));
                     return changes.failure.map_or(Ok(()), Err);
                 }
             }
@@ -116,7 +123,7 @@ impl Reader {
         }
     }
 
-    fn add(&mut self, fetched: &BorrowedMessage<'_>) {
+    fn add(&mut self, consumer: &BaseConsumer<Member>, fetched: &BorrowedMessage<'_>) {
         let Some(target) = self.source.target(fetched.partition()) else { return };
         let record = Record {
             key: fetched.key(),
@@ -129,6 +136,9 @@ impl Reader {
         });
         let header_bytes: usize = record.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let place = Place { topic: fetched.topic().into(), partition: fetched.partition(), offset: fetched.offset() };
+        if let Some(gap) = self.positions.advance(&place, || oldest_offset(consumer, &place)) {
+            report_gap(&self.worker, &place, gap);
+        }
         self.pending.push(place, fetched.key_len() + fetched.payload_len() + header_bytes, message);
     }
 
@@ -157,10 +167,38 @@ fn loses_records(error: &KafkaError) -> bool {
         || matches!(error.rdkafka_error_code(), Some(BadCompression | BadMessage | NotImplemented | Fatal))
 }
 
+/// The oldest offset of a record's partition, as Kafka's last response gave it. It is negative if that gave none.
+fn oldest_offset(consumer: &BaseConsumer<Member>, place: &Place) -> i64 {
+    let (mut low, mut high) = (-1, -1);
+    if let Ok(topic) = CString::new(place.topic.as_str()) {
+        let client = consumer.client().native_ptr();
+        // The crate's `fetch_watermarks` would wait for Kafka after each transaction. A failure here leaves `low` as it is.
+        // SAFETY: the client, the name and both numbers outlive the call, which keeps none of the pointers.
+        unsafe { rd_kafka_get_watermark_offsets(client, topic.as_ptr(), place.partition, &mut low, &mut high) };
+    }
+    low
+}
+
 fn headers(all: &BorrowedHeaders) -> Vec<(&str, &[u8])> {
     // The crate panics at a name that is not UTF-8, which MQTT could not carry either.
     let read = |index| catch_unwind(AssertUnwindSafe(|| all.try_get(index))).ok()?;
     (0..all.count()).filter_map(read).filter_map(|header| Some((header.key, header.value?))).collect()
+}
+
+fn report_gap(worker: &Worker, Place { topic, partition, .. }: &Place, gap: Range<i64>) {
+    let records = gap.end.abs_diff(gap.start);
+    worker.counters.skipped.inc_by(records);
+    if let Some(suppressed) = worker.skip_log.spend() {
+        warn!(
+            bridge = worker.bridge,
+            topic,
+            partition,
+            first_offset = gap.start,
+            records,
+            suppressed,
+            "Kafka has deleted records before the bridge read them; it goes on at the oldest one"
+        );
+    }
 }
 
 fn report_skip(worker: &Worker, Place { topic, partition, offset }: &Place, skip: Skip) {

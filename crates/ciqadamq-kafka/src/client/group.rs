@@ -13,7 +13,7 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use tracing::info;
 
 use super::Worker;
-use crate::ingress::{Source, Start};
+use crate::ingress::{Place, Source, Start};
 
 /// The longest wait for an offset.
 const QUERY_WAIT: Duration = Duration::from_secs(10);
@@ -33,6 +33,8 @@ pub(super) struct Member {
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) revoked: Vec<(String, i32)>,
+    /// Where the consumer begins to read its new partitions.
+    pub(super) assigned: Vec<Place>,
     /// The consumer has partitions that it does not read, and must be replaced.
     pub(super) failure: Option<KafkaError>,
 }
@@ -83,7 +85,7 @@ impl Member {
         Ok(())
     }
 
-    /// The offsets for the partitions that the group has never read.
+    /// The offsets for the partitions that the group has never read. It also notes where each partition begins.
     fn first_offsets(&self, consumer: &BaseConsumer<Self>, of: &TopicPartitionList) -> KafkaResult<TopicPartitionList> {
         let mut starts = TopicPartitionList::new();
         if of.count() == 0 {
@@ -93,10 +95,17 @@ impl Member {
             committed.error()?;
             let (topic, partition) = (committed.topic(), committed.partition());
             let start = self.source.target(partition).and_then(|target| target.start).or(self.default_start);
-            if let Some(start) = start.filter(|_| !matches!(committed.offset(), Offset::Offset(_))) {
-                let (low, high) = consumer.fetch_watermarks(topic, partition, QUERY_WAIT)?;
-                starts.add_partition_offset(topic, partition, Offset::Offset(start.offset(low, high)))?;
-            }
+            let offset = match (committed.offset(), start) {
+                (Offset::Offset(offset), _) => offset,
+                (_, Some(start)) => {
+                    let (low, high) = consumer.fetch_watermarks(topic, partition, QUERY_WAIT)?;
+                    let offset = start.offset(low, high);
+                    starts.add_partition_offset(topic, partition, Offset::Offset(offset))?;
+                    offset
+                }
+                (_, None) => continue,
+            };
+            self.changes.lock().assigned.push(Place { topic: topic.into(), partition, offset });
         }
         Ok(starts)
     }

@@ -1,20 +1,24 @@
 //! The worker of one egress entry. While this node consumes the entry's queue, it writes the messages to Kafka.
 
+mod holding;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ciqadamq_connection::{BridgeConsumer, BridgeError, BridgeMessage, BridgeQueue};
 use ciqadamq_core::excerpt;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use thiserror::Error;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::probe::Probe;
 use super::writer::{Report, Writer, fault_of};
 use super::{RETRY_DELAY, TICK, Worker};
-use crate::egress::{Disposition, EgressRoute, Outbox};
+use crate::egress::{Disposition, EgressRoute, Fault, Holds, Outbox};
 
-/// How long a worker that stops waits for Kafka's confirmations. The next consumer repeats the other records.
+/// How long a producer that is to be closed waits for Kafka's confirmations. The next one repeats the other records.
 const FLUSH_WAIT: Duration = Duration::from_secs(2);
 /// A node that can write nothing for this long offers the queue to the others.
 const STALL_WAIT: Duration = Duration::from_secs(60);
@@ -27,9 +31,18 @@ pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: Brid
         match queue.try_consume().await {
             Ok(Some(consumer)) => {
                 info!(bridge = worker.bridge, filter = route.filter, "this node writes to Kafka");
-                let (outbox, progress_at) = (Outbox::default(), Instant::now());
-                let forwarder =
-                    Forwarder { worker: &worker, route: &route, queue: &queue, consumer, outbox, progress_at };
+                let forwarder = Forwarder {
+                    worker: &worker,
+                    route: &route,
+                    queue: &queue,
+                    consumer,
+                    outbox: Outbox::default(),
+                    failed_topics: BTreeSet::new(),
+                    holds: Holds::default(),
+                    probe: None,
+                    probe_at: Instant::now(),
+                    progress_at: Instant::now(),
+                };
                 if let Err(reason) = forwarder.run().await {
                     worker.report_failure(&reason);
                     if matches!(reason, Handover::Stalled) {
@@ -60,7 +73,14 @@ struct Forwarder<'a> {
     queue: &'a BridgeQueue,
     consumer: BridgeConsumer,
     outbox: Outbox<BridgeMessage>,
-    /// When a producer last settled a message, or had none.
+    /// The topics to hold when the current producer is gone.
+    failed_topics: BTreeSet<String>,
+    /// The messages of one topic are either all here or all in the outbox.
+    holds: Holds<BridgeMessage>,
+    probe: Option<Probe>,
+    /// When the next probe is due.
+    probe_at: Instant,
+    /// When a producer last settled a message, found a topic to hold, or had no message.
     progress_at: Instant,
 }
 
@@ -68,11 +88,12 @@ impl Forwarder<'_> {
     async fn run(mut self) -> Result<(), Handover> {
         while !self.must_stop() {
             let progress_before = self.progress_at;
-            match Writer::new(self.worker, self.route) {
+            match Writer::new(self.worker, &self.route.properties(self.worker.node)) {
                 Ok(mut writer) => {
                     let outcome = self.forward(&mut writer).await;
                     self.settle(writer.close().await);
                     self.outbox.rewind();
+                    self.hold_failed_topics();
                     outcome?;
                 }
                 Err(problem) => self.worker.report_failure(problem),
@@ -98,20 +119,27 @@ impl Forwarder<'_> {
     /// Ends when the producer must be replaced, or when the worker stops.
     async fn forward(&mut self, writer: &mut Writer) -> Result<(), Handover> {
         let mut stop_at = None;
+        let mut replace_at = None;
         let mut reports = Vec::new();
         loop {
             if stop_at.is_none() {
                 // A worker that stops takes once more, because no other consumer gets the QoS 0 messages in its mailbox.
                 stop_at = self.must_stop().then(|| Instant::now() + FLUSH_WAIT);
-                self.consumer.take().await?.into_iter().for_each(|message| self.outbox.push(message));
+                self.consumer.take().await?.into_iter().for_each(|message| self.admit(message));
             }
+            self.finish_probe();
+            self.start_probe();
             if self.outbox.is_empty() {
                 self.progress_at = Instant::now();
             }
             self.check()?;
             self.send(writer);
             let has_stopped = stop_at.is_some_and(|at| self.outbox.is_empty() || at <= Instant::now());
-            if has_stopped || self.outbox.needs_new_producer() {
+            if self.outbox.needs_new_producer() {
+                replace_at.get_or_insert_with(|| Instant::now() + FLUSH_WAIT);
+            }
+            let must_replace = replace_at.is_some_and(|at| !self.outbox.may_flush() || at <= Instant::now());
+            if has_stopped || must_replace {
                 return Ok(());
             }
             tokio::select! {
@@ -126,7 +154,7 @@ impl Forwarder<'_> {
     fn send(&mut self, writer: &Writer) {
         while let Some((id, message)) = self.outbox.peek() {
             let result = writer.send(self.route, id, message);
-            if result == Err(Code::QueueFull) && self.outbox.has_in_flight() {
+            if result == Err(Code::QueueFull) {
                 return;
             }
             self.outbox.mark_sent(id);
@@ -147,9 +175,9 @@ impl Forwarder<'_> {
     /// Returns the message if it is to leave its queue.
     fn conclude(&mut self, (id, result): Report, is_local: bool) -> Option<BridgeMessage> {
         let is_first_failure = !self.outbox.needs_new_producer();
-        let verdict = self.outbox.report(id, result.map_err(|code| fault_of(code, is_local, self.route)));
+        let judged = result.map_err(|code| fault_of(code, is_local, self.route));
         let reason = result.err().unwrap_or(Code::NoError);
-        let message = match verdict {
+        let message = match self.outbox.report(id, judged) {
             Disposition::Written(message) => {
                 self.worker.counters.records.inc();
                 message
@@ -157,6 +185,13 @@ impl Forwarder<'_> {
             Disposition::Refused(message) => {
                 self.report_refusal(&message, reason);
                 message
+            }
+            Disposition::Kept if judged == Err(Fault::Topic) => {
+                let topic = topic_of(self.route, self.outbox.get(id)?)?;
+                if self.failed_topics.insert(topic.clone()) {
+                    self.report_hold(&topic, reason);
+                }
+                return None;
             }
             Disposition::Kept => {
                 // A producer that is closed or has failed purges its other records.
@@ -169,6 +204,19 @@ impl Forwarder<'_> {
         };
         self.progress_at = Instant::now();
         Some(message)
+    }
+
+    fn report_hold(&self, topic: &str, reason: Code) {
+        self.worker.counters.errors.inc();
+        if let Some(suppressed) = self.worker.hold_log.spend() {
+            warn!(
+                bridge = self.worker.bridge,
+                topic,
+                %reason,
+                suppressed,
+                "cannot write to the Kafka topic; its messages are dropped if this lasts for 30 s"
+            );
+        }
     }
 
     fn report_refusal(&self, message: &BridgeMessage, reason: Code) {
@@ -185,4 +233,9 @@ impl Forwarder<'_> {
             );
         }
     }
+}
+
+/// The Kafka topic of a message. `None` if it has no valid one.
+fn topic_of(route: &EgressRoute, message: &BridgeMessage) -> Option<String> {
+    route.record(message.from(), &message.publish().topic).topic
 }

@@ -7,13 +7,14 @@ use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedProducer};
+use rdkafka::producer::{BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer};
 use rmqtt::utils::timestamp_millis;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::spawn_blocking;
 
 use super::{Worker, create};
 use crate::egress::{EgressRoute, Fault, headers};
+use crate::properties::Effective;
 
 /// The most headers that a record has.
 const HEADERS: usize = 12;
@@ -33,13 +34,13 @@ struct Reporter {
 }
 
 impl Writer {
-    pub(super) fn new(worker: &Arc<Worker>, route: &EgressRoute) -> Result<Self, String> {
+    pub(super) fn new(worker: &Arc<Worker>, properties: &Effective) -> Result<Self, String> {
         let (sender, reports) = unbounded_channel();
-        let producer = create(&route.properties(worker.node), Reporter { worker: worker.clone(), reports: sender })?;
+        let producer = create(properties, Reporter { worker: worker.clone(), reports: sender })?;
         Ok(Self { producer, reports })
     }
 
-    /// Never waits. A report follows unless it fails.
+    /// Never waits. A report follows unless it fails. After `QueueFull`, the same producer can take the record later.
     pub(super) fn send(&self, route: &EgressRoute, id: usize, message: &BridgeMessage) -> Result<(), Code> {
         let (from, publish) = (message.from(), message.publish());
         let address = route.record(from, &publish.topic);
@@ -58,7 +59,16 @@ impl Writer {
             headers: all,
             delivery_opaque: id,
         };
-        self.producer.send(record).map_err(|(error, _)| code_of(&error))
+        match self.producer.send(record) {
+            // librdkafka frees a record's room only after its report, so only its own count shows that the queue is empty.
+            Err((error, record)) if code_of(&error) == Code::QueueFull && self.producer.in_flight_count() == 0 => {
+                self.producer.send(record).map_err(|(error, _)| match code_of(&error) {
+                    Code::QueueFull => Code::MessageSizeTooLarge,
+                    other => other,
+                })
+            }
+            result => result.map_err(|(error, _)| code_of(&error)),
+        }
     }
 
     /// Abandons the unconfirmed records, and returns the remaining reports.
@@ -72,21 +82,22 @@ impl Writer {
 
 /// `is_local` says that the producer has not even taken the record.
 pub(super) fn fault_of(code: Code, is_local: bool, route: &EgressRoute) -> Fault {
-    match code {
-        // These would refuse every record of an entry with one topic, until an operator acts.
+    let is_about_topic = matches!(
+        code,
         Code::UnknownTopic
-        | Code::UnknownPartition
-        | Code::UnknownTopicOrPartition
-        | Code::TopicAuthorizationFailed
-        | Code::InvalidTopic => {
-            if route.has_one_topic() {
-                Fault::Passing
-            } else {
-                Fault::Record
-            }
-        }
-        // A queue that is full while it is empty is too small for this record.
-        Code::MessageSizeTooLarge | Code::QueueFull if is_local => Fault::Record,
+            | Code::UnknownPartition
+            | Code::UnknownTopicOrPartition
+            | Code::TopicAuthorizationFailed
+            | Code::InvalidTopic
+    );
+    match code {
+        // It would refuse every record of the entry, until an operator acts.
+        _ if is_about_topic && route.has_one_topic() => Fault::Passing,
+        // The record itself decides these, whatever the state of Kafka.
+        Code::InvalidTopic | Code::MessageSizeTooLarge if is_local => Fault::Record,
+        // A server that has restarted, or whose topics or ACLs are being changed, gives these for a working topic too.
+        _ if is_about_topic => Fault::Topic,
+        // Kafka's protocol lists these as not retriable.
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidRecord => Fault::Batch,
         _ => Fault::Passing,
     }

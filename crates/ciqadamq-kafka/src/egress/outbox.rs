@@ -18,6 +18,8 @@ pub struct Outbox<T> {
     /// The one record in flight is a suspect.
     is_isolating: bool,
     needs_new_producer: bool,
+    /// More than a topic has failed, so the producer's other records could overtake the failed one.
+    is_broken: bool,
 }
 
 struct Waiting<T> {
@@ -32,6 +34,8 @@ pub enum Fault {
     Record,
     /// A record of its batch can never be written.
     Batch,
+    /// Kafka does not take the record's topic now, and perhaps never will.
+    Topic,
     /// It can be written later.
     Passing,
 }
@@ -56,6 +60,7 @@ impl<T> Default for Outbox<T> {
             in_flight: 0,
             is_isolating: false,
             needs_new_producer: false,
+            is_broken: false,
         }
     }
 }
@@ -72,9 +77,9 @@ impl<T> Outbox<T> {
         self.waiting.is_empty()
     }
 
-    /// Whether the producer has records without a report.
-    pub fn has_in_flight(&self) -> bool {
-        self.in_flight > 0
+    /// The message with this id, unless it is written or refused.
+    pub fn get(&self, id: usize) -> Option<&T> {
+        self.waiting.get(&id).map(|waiting| &waiting.message)
     }
 
     /// The message that the producer may get now, with its id.
@@ -103,6 +108,7 @@ impl<T> Outbox<T> {
         };
         self.waiting.insert(id, Waiting { message, is_suspect: is_suspect || fault == Fault::Batch });
         self.needs_new_producer = true;
+        self.is_broken |= fault != Fault::Topic;
         Disposition::Kept
     }
 
@@ -111,11 +117,23 @@ impl<T> Outbox<T> {
         self.needs_new_producer
     }
 
+    /// Whether the producer may finish its records before it is replaced, so that those of working topics do not repeat.
+    pub fn may_flush(&self) -> bool {
+        self.in_flight > 0 && !self.is_broken
+    }
+
     /// Starts again with the oldest message. The old producer must be gone, and its reports taken.
     pub fn rewind(&mut self) {
         self.unsent = 0;
         self.in_flight = 0;
         self.is_isolating = false;
         self.needs_new_producer = false;
+        self.is_broken = false;
+    }
+
+    /// Removes the selected messages, and returns them oldest first. No producer may have them.
+    pub fn extract(&mut self, mut is_selected: impl FnMut(&T) -> bool) -> Vec<T> {
+        let selected = self.waiting.extract_if(.., |_, waiting| is_selected(&waiting.message));
+        selected.map(|(_, waiting)| waiting.message).collect()
     }
 }

@@ -159,3 +159,17 @@ fn a_record_that_can_never_be_written_holds_nothing_up() {
     assert_eq!(outbox.report(1, Ok(())), Disposition::Written('a'));
     assert!(outbox.is_empty() && !outbox.needs_new_producer());
 }
+
+#[test]
+fn only_the_failure_of_a_topic_lets_the_producer_finish_its_other_records() {
+    let mut outbox = outbox("AbAcd");
+    send(&mut outbox);
+    assert_eq!(outbox.report(0, Err(Fault::Topic)), Disposition::Kept);
+    assert!(outbox.needs_new_producer() && outbox.may_flush());
+    assert_eq!(outbox.report(1, Ok(())), Disposition::Written('b'));
+    assert_eq!(outbox.report(3, Err(Fault::Passing)), Disposition::Kept);
+    assert!(!outbox.may_flush());
+    outbox.rewind();
+    assert_eq!(outbox.extract(char::is_ascii_uppercase), ['A', 'A']);
+    assert_eq!(send(&mut outbox), "cd");
+}

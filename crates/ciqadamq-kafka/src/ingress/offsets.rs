@@ -1,6 +1,7 @@
-//! Where a partition is first read, and how far its offset may advance.
+//! Where a partition is first read, how far its offset may advance, and which records Kafka has deleted unread.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use super::Skip;
 
@@ -34,6 +35,10 @@ pub struct Pending<T> {
     records: VecDeque<Fetched<T>>,
     bytes: usize,
 }
+
+/// The next offset that a consumer expects in each partition, by topic.
+#[derive(Default)]
+pub struct Positions(BTreeMap<String, BTreeMap<i32, i64>>);
 
 struct Fetched<T> {
     place: Place,
@@ -70,6 +75,22 @@ impl Start {
             Self::BeforeEnd(distance) => high.saturating_sub(distance),
         };
         wanted.min(high).max(low)
+    }
+}
+
+impl Positions {
+    /// Notes where the consumer begins to read a partition.
+    pub fn begin(&mut self, Place { topic, partition, offset }: Place) {
+        self.0.entry(topic).or_default().insert(partition, offset);
+    }
+
+    /// Notes a fetched record, and returns the unread offsets before it that Kafka has deleted, if there are any.
+    ///
+    /// Compaction and transactions also leave offsets out, so only those below the partition's `oldest` offset count.
+    pub fn advance(&mut self, fetched: &Place, oldest: impl FnOnce() -> i64) -> Option<Range<i64>> {
+        let expected = self.0.get_mut(&fetched.topic)?.insert(fetched.partition, fetched.offset + 1)?;
+        let gap = (expected < fetched.offset).then(|| expected..oldest().min(fetched.offset));
+        gap.filter(|gap| !gap.is_empty())
     }
 }
 

@@ -65,6 +65,23 @@ fn a_start_lies_within_the_records_that_kafka_has() {
 }
 
 #[test]
+fn only_unread_offsets_below_the_oldest_record_count_as_deleted() {
+    let place = |offset| Place { topic: "news".into(), partition: 1, offset };
+    let mut positions = Positions::default();
+    positions.begin(place(10));
+    for (why, fetched, oldest, deleted) in [
+        ("retention, and then compaction", 25, 20, Some(10..20)),
+        ("the next record", 26, 90, None),
+        ("the end of a transaction", 28, 20, None),
+        ("retention has gone on since the fetch", 40, 90, Some(29..40)),
+        ("the topic is new", 0, 0, None),
+        ("the oldest offset is unknown", 5, -1, None),
+    ] {
+        assert_eq!(positions.advance(&place(fetched), || oldest), deleted, "{why}");
+    }
+}
+
+#[test]
 fn headers_name_the_publisher_and_the_flags_or_become_user_properties() {
     let headers: Vec<(&str, &[u8])> = vec![
         ("from_clientid", b"phone"),

@@ -5,11 +5,12 @@ mod egress;
 mod failover;
 mod ingress;
 mod security;
+mod topics;
 
 use std::fs;
 
 use ciqadamq_tests::kafka::{Kafka, WAIT};
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, eventually_within};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster};
 
 use super::shipped;
 
@@ -60,18 +61,26 @@ fn wait_for_log(broker: &Broker, text: &str) {
     assert!(is_logged, "`{text}` is not in the log: {}", broker.log());
 }
 
+fn count(broker: &Broker, counter: &str) -> usize {
+    broker.rest.metric(&format!("ciqadamq_kafka_{counter}_total"), &[]) as usize
+}
+
 #[track_caller]
-fn wait_for_count(broker: &Broker, counter: &str, count: usize) {
-    let name = format!("ciqadamq_kafka_{counter}_total");
-    eventually_within(WAIT, &format!("{name} is {count}"), || {
-        (broker.rest.metric(&name, &[]) == count as f64).then_some(())
-    });
+fn wait_for_count(broker: &Broker, counter: &str, expected: usize) {
+    ciqadamq_tests::happens_within(WAIT, || count(broker, counter) >= expected);
+    assert_eq!(count(broker, counter), expected, "{counter}");
 }
 
 /// The session of the egress's queue, if it exists.
 fn queue_session(broker: &Broker) -> Option<serde_json::Value> {
     let all = broker.rest.get("/api/v1/sessions?limit=100").json();
     all["sessions"].as_array().unwrap().iter().find(|session| session["clientid"] == QUEUE).cloned()
+}
+
+/// Reads the topic, and applies [`repeats_in`] to its values.
+#[track_caller]
+fn repeats(kafka: &Kafka, count: usize) -> usize {
+    repeats_in(kafka.read(count).iter().map(|record| record.value.parse().unwrap()), count)
 }
 
 /// Checks that the first occurrences are the numbers below `count` in order, and returns how many others there are.

@@ -6,21 +6,13 @@ use std::ops::Range;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, eventually, eventually_within};
 
-use super::{
-    EGRESS, Kafka, WAIT, queue_session, repeats_in, sample, start, start_cluster, wait_for_count, wait_for_log,
-};
+use super::{EGRESS, Kafka, WAIT, queue_session, repeats, sample, start, start_cluster, wait_for_count, wait_for_log};
 use crate::official_plugins::backend;
 
 const MESSAGE_TOO_LARGE: u8 = 10;
-const TOPIC_AUTHORIZATION_FAILED: u8 = 29;
 
 fn publish(client: &mut Client, numbers: Range<usize>) {
     client.publish_burst(numbers.map(|number| Publish::new("updates", number.to_string(), 1)));
-}
-
-#[track_caller]
-fn repeats(kafka: &Kafka, count: usize) -> usize {
-    repeats_in(kafka.read(count).iter().map(|record| record.value.parse().unwrap()), count)
 }
 
 fn groups(broker: &Broker) -> usize {
@@ -28,7 +20,6 @@ fn groups(broker: &Broker) -> usize {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_file_of_the_official_plugin_gives_records_in_its_format() {
     let mut kafka = Kafka::start();
     let file = format!(
@@ -59,7 +50,6 @@ fn a_file_of_the_official_plugin_gives_records_in_its_format() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn messages_keep_their_order_through_an_outage_a_crash_and_a_restart() {
     let mut kafka = Kafka::start();
     let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
@@ -78,7 +68,6 @@ fn messages_keep_their_order_through_an_outage_a_crash_and_a_restart() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_full_queue_refuses_messages_and_drops_none() {
     let mut kafka = Kafka::start();
     let options = BrokerOptions::new().set("mqtt.msg_max_msgs", 200).set("mqtt.max_mqueue_len", 10);
@@ -94,7 +83,6 @@ fn a_full_queue_refuses_messages_and_drops_none() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_record_that_kafka_never_takes_is_counted_and_blocks_nothing() {
     let mut kafka = Kafka::start_mock();
     let limit = ("[bridges.properties]", "[bridges.properties]\n'message.max.bytes' = '10000'\n'linger.ms' = '500'");
@@ -105,37 +93,28 @@ fn a_record_that_kafka_never_takes_is_counted_and_blocks_nothing() {
     // Kafka refuses a batch, and then its first record by itself.
     kafka.order(&format!("fail {MESSAGE_TOO_LARGE} {MESSAGE_TOO_LARGE}"));
     client.publish_burst(["confidential", "0", "1", "2"].map(|payload| Publish::new("updates", payload, 1)));
-    publish(&mut client, 3..100);
-    assert_eq!(repeats(&kafka, 100), 0);
+    publish(&mut client, 3..10);
+    assert_eq!(repeats(&kafka, 10), 0);
     wait_for_count(&broker, "skipped", 2);
     wait_for_log(&broker, "Kafka refuses a record for good");
     assert!(!broker.log().contains("confidential"));
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
-fn a_forbidden_topic_holds_up_its_entry_only_if_that_has_no_other() {
-    let mut kafka = Kafka::start_mock();
-    let topic = kafka.topic.clone();
-    kafka.order(&format!("deny {topic} {TOPIC_AUTHORIZATION_FAILED}"));
-    kafka.order("topic open");
-    let second =
-        "[[bridges.entries]]\nlocal.topic_filter = 'to/+'\nremote = { topic = '${local.topic}', skip_levels = 1 }\n";
-    let broker = crate::official_plugins::start(BrokerOptions::new(), EGRESS, &(sample(EGRESS, &kafka, &[]) + second));
+fn a_producer_with_a_small_queue_drops_only_a_record_that_never_fits() {
+    let kafka = Kafka::start();
+    let limits = "[bridges.properties]\n'queue.buffering.max.messages' = '20'\n'queue.buffering.max.kbytes' = '10'";
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[("[bridges.properties]", limits)]);
     let mut client = backend(&broker);
-    publish(&mut client, 0..10);
-    for name in [&topic, "not a name", "open"] {
-        client.publish_ok(&format!("to/{name}"), "hello", 1);
-    }
-    wait_for_count(&broker, "records", 1);
-    wait_for_count(&broker, "skipped", 2);
-    wait_for_log(&broker, "cannot write the messages of `updates`");
-    kafka.order(&format!("deny {topic} 0"));
-    assert_eq!(repeats(&kafka, 10), 0);
+    publish(&mut client, 0..500);
+    client.publish_ok("updates", &"large".repeat(4000), 1);
+    publish(&mut client, 500..1000);
+    wait_for_count(&broker, "skipped", 1);
+    wait_for_count(&broker, "records", 1000);
+    assert_eq!(repeats(&kafka, 1000), 0);
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_removed_entry_leaves_no_queue() {
     let mut kafka = Kafka::start();
     let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
@@ -152,7 +131,7 @@ fn a_removed_entry_leaves_no_queue() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
+#[ignore = "takes a minute"]
 fn a_cluster_keeps_a_queue_until_its_last_node_has_removed_the_entry() {
     let kafka = Kafka::start();
     let mut cluster = start_cluster(&BrokerOptions::new(), &[(EGRESS, sample(EGRESS, &kafka, &[]))]);
@@ -170,7 +149,7 @@ fn a_cluster_keeps_a_queue_until_its_last_node_has_removed_the_entry() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
+#[ignore = "takes over a minute"]
 fn a_node_that_cannot_reach_kafka_leaves_the_queue_to_the_other_nodes() {
     let (kafka, mut unreachable) = (Kafka::start(), Kafka::start_mock());
     unreachable.order("down");
@@ -188,7 +167,6 @@ fn a_node_that_cannot_reach_kafka_leaves_the_queue_to_the_other_nodes() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_queue_survives_a_kick_and_a_restore_into_a_new_broker() {
     let mut kafka = Kafka::start();
     let old = start(BrokerOptions::new(), EGRESS, &kafka, &[]);

@@ -20,7 +20,7 @@ const OUTAGE: Duration = Duration::from_secs(60);
 const GROWTH_MAX_MB: u64 = 100;
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka, and takes minutes"]
+#[ignore = "takes minutes"]
 fn three_nodes_lose_nothing_and_keep_the_order() {
     let (mut from_mqtt, mut to_mqtt) = (Kafka::start(), Kafka::start());
     // The mock keeps only 5 MB of each partition.

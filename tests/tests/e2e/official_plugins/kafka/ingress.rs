@@ -1,11 +1,11 @@
 //! From Kafka to MQTT.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::mqtt::{Value, id};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Random, Signal, Version, programs};
 
 use super::{INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, wait_for_count, wait_for_log};
 use crate::official_plugins::backend;
@@ -40,7 +40,6 @@ fn receive(client: &mut Client, partitions: &[usize], numbers: Range<usize>) -> 
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
     let kafka = Kafka::start();
     let broker = start(BrokerOptions::new(), INGRESS, &kafka, &[("fanout/${kafka.key}", "${kafka.key}")]);
@@ -61,7 +60,6 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_retained_record_lasts_for_the_expiry_interval() {
     let kafka = Kafka::start();
     let broker =
@@ -74,7 +72,6 @@ fn a_retained_record_lasts_for_the_expiry_interval() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn the_bridge_pauses_while_the_store_refuses() {
     let kafka = Kafka::start();
     let broker = start(BrokerOptions::new().set("mqtt.msg_max_msgs", 200), INGRESS, &kafka, &[]);
@@ -91,7 +88,53 @@ fn the_bridge_pauses_while_the_store_refuses() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
+fn after_kafka_has_deleted_unread_records_the_rest_arrives_and_the_gap_is_counted() {
+    /// The mock keeps 5 MB of each partition, which is about half of these records.
+    const RECORDS: usize = 500;
+    let kafka = Kafka::start_mock();
+    let mut broker = start(BrokerOptions::new(), INGRESS, &kafka, &[]);
+    let root = broker.superuser("root");
+    worker(&broker, &root).disconnect();
+    kafka.wait_for_offsets(4, 0);
+    let (mut random, mut deleted) = (Random::new(1), 0);
+    // The node is down in the first round, and paused in the second.
+    for (is_down, numbers) in [(true, 0..RECORDS), (false, RECORDS..2 * RECORDS)] {
+        let mut noise = || (0..20_000).map(|_| char::from(b'>' + random.below(64) as u8)).collect::<String>();
+        // The bridge leaves a binary header out.
+        let record = |number| Record { headers: format!("padding=\0{}", noise()), ..Record::new(0, 0, number) };
+        if is_down {
+            broker.sigterm();
+        } else {
+            broker.signal(Signal::Stop);
+        }
+        kafka.write(numbers.clone().map(record));
+        let oldest: usize = programs::output(&mut kafka.client(&["oldest"])).trim().parse().unwrap();
+        assert!(numbers.start < oldest && oldest < numbers.end, "{oldest}");
+        if is_down {
+            broker.start_again();
+        } else {
+            broker.signal(Signal::Continue);
+        }
+
+        let mut client = worker(&broker, &root);
+        let mut received = BTreeSet::new();
+        while !received.contains(&(numbers.end - 1)) {
+            let number = client.message_within(WAIT).unwrap().text().parse::<usize>().unwrap();
+            // The first round's last messages may repeat.
+            received.extend(Some(number).filter(|number| numbers.contains(number)));
+        }
+        client.disconnect();
+        assert!(received.range(oldest..).copied().eq(oldest..numbers.end), "{oldest} {received:?}");
+        // A request that was waiting before the pause may have fetched the first records.
+        deleted += RECORDS - received.len();
+        wait_for_count(&broker, "skipped", deleted);
+        kafka.wait_for_offsets(4, numbers.end);
+    }
+    wait_for_log(&broker, "Kafka has deleted records before the bridge read them");
+}
+
+#[test]
+#[ignore = "takes a minute"]
 fn the_offset_says_where_a_new_group_begins_and_a_restart_goes_on_from_there() {
     for (offset, first) in [("beginning", 0), ("end", 10), ("-3", 7), ("4", 4)] {
         let kafka = Kafka::start();
@@ -113,7 +156,7 @@ fn the_offset_says_where_a_new_group_begins_and_a_restart_goes_on_from_there() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
+#[ignore = "takes half a minute"]
 fn three_nodes_read_a_range_once_and_miss_nothing_without_a_quorum() {
     let kafka = Kafka::start();
     let range = [("start_partition = -1", "start_partition = 1"), ("stop_partition = -1", "stop_partition = 2")];

@@ -38,7 +38,6 @@ fn assert_no_secret_is_logged(broker: &Broker) {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn the_egress_logs_in() {
     let Site { broker, kafka, .. } = &start(EGRESS, &[]);
     broker.client(&broker.user("ua"), Version::V5, "phone").publish_ok("updates", PAYLOAD, 1);
@@ -47,7 +46,6 @@ fn the_egress_logs_in() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn the_ingress_logs_in() {
     let Site { broker, kafka, .. } = &start(INGRESS, &[("SHA-512", "SHA-256")]);
     let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
@@ -59,7 +57,6 @@ fn the_ingress_logs_in() {
 }
 
 #[test]
-#[ignore = "needs a build with the feature bridge-kafka"]
 fn a_wrong_setting_is_logged_without_its_value_and_the_messages_wait() {
     for (change, reason) in [
         ((PASSWORD, "hunter2-wrong"), "SASL authentication error"),

@@ -1,0 +1,154 @@
+//! The messages of Kafka topics that fail, in an entry that has several topics.
+//!
+//! Kafka gives the same errors for a topic that does not exist and for one that a restarted server has yet to load. Only time
+//! tells them apart. A topic that fails is therefore *held*: its messages wait here in their order, and those of the other
+//! topics go on. A *probe* offers Kafka the oldest message of each held topic. Messages are skipped only if the probes of
+//! their topic have failed for 30 s, and one has failed since they arrived.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+/// How long a topic fails before its messages are skipped. librdkafka gives a new topic as long to become known.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// At most this much of the time between two failures counts, because Kafka may have been down meanwhile.
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A topic without messages is not probed, and its failures are forgotten after this time.
+const MEMORY: Duration = Duration::from_secs(10);
+
+/// Its size is limited by the queue's consumer, which hands out only so many unacknowledged messages.
+pub struct Holds<T> {
+    topics: BTreeMap<String, Hold<T>>,
+}
+
+struct Hold<T> {
+    messages: VecDeque<T>,
+    /// The number of messages that waited when the current probe began.
+    probed: usize,
+    failed_for: Duration,
+    failed_at: Instant,
+}
+
+impl<T> Default for Holds<T> {
+    fn default() -> Self {
+        Self { topics: BTreeMap::new() }
+    }
+}
+
+impl<T> Holds<T> {
+    /// Whether no topic is held.
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty()
+    }
+
+    /// Holds a topic that has just failed.
+    pub fn begin(&mut self, topic: String, now: Instant) {
+        let hold = Hold { messages: VecDeque::new(), probed: 0, failed_for: Duration::ZERO, failed_at: now };
+        self.topics.entry(topic).or_insert(hold);
+    }
+
+    /// Adds a message behind the others of its topic. Returns the message if that topic is not held.
+    pub fn offer(&mut self, topic: &str, message: T) -> Option<T> {
+        let Some(hold) = self.topics.get_mut(topic) else { return Some(message) };
+        hold.messages.push_back(message);
+        None
+    }
+
+    /// Returns the topics that have messages, each with its oldest. [`Self::fail`] or [`Self::release`] must follow for each.
+    pub fn begin_probe(&mut self, now: Instant) -> Vec<(&str, &T)> {
+        self.topics.retain(|_, hold| !hold.messages.is_empty() || now.duration_since(hold.failed_at) < MEMORY);
+        self.topics.values_mut().for_each(|hold| hold.probed = hold.messages.len());
+        self.topics.iter().filter_map(|(topic, hold)| Some((topic.as_str(), hold.messages.front()?))).collect()
+    }
+
+    /// Notes that Kafka has refused a topic in the probe that began at `probed_at`. Returns the messages to skip.
+    pub fn fail(&mut self, topic: &str, probed_at: Instant) -> Vec<T> {
+        let Some(hold) = self.topics.get_mut(topic) else { return Vec::new() };
+        hold.failed_for += probed_at.duration_since(hold.failed_at).min(INTERVAL_MAX);
+        hold.failed_at = probed_at;
+        let probed = std::mem::take(&mut hold.probed);
+        if hold.failed_for < PATIENCE { Vec::new() } else { hold.messages.drain(..probed).collect() }
+    }
+
+    /// Forgets a topic's failures after any other result of a probe, also after none. Returns its messages, oldest first.
+    pub fn release(&mut self, topic: &str) -> VecDeque<T> {
+        self.topics.remove(topic).map(|hold| hold.messages).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Holds the topic `t`, on a clock in seconds.
+    struct Story {
+        holds: Holds<char>,
+        start: Instant,
+    }
+
+    impl Story {
+        fn new(messages: &str) -> Self {
+            let mut story = Self { holds: Holds::default(), start: Instant::now() };
+            story.hold(0, messages);
+            story
+        }
+
+        fn at(&self, secs: u64) -> Instant {
+            self.start + Duration::from_secs(secs)
+        }
+
+        fn hold(&mut self, secs: u64, messages: &str) {
+            self.holds.begin("t".into(), self.at(secs));
+            messages.chars().for_each(|message| assert_eq!(self.holds.offer("t", message), None));
+        }
+
+        /// Returns the messages that failed probes at these times skip.
+        fn fail(&mut self, times: impl IntoIterator<Item = u64>) -> String {
+            let mut skipped = String::new();
+            for secs in times {
+                assert_eq!(self.holds.begin_probe(self.at(secs)).len(), 1);
+                skipped.extend(self.holds.fail("t", self.at(secs)));
+            }
+            skipped
+        }
+    }
+
+    #[test]
+    fn messages_are_skipped_after_thirty_seconds_of_failures() {
+        let mut story = Story::new("ab");
+        assert_eq!(story.holds.offer("other", 'x'), Some('x'));
+        assert_eq!(story.fail(1..30), "");
+        assert_eq!(story.fail([30]), "ab");
+    }
+
+    #[test]
+    fn a_day_between_two_failures_skips_nothing() {
+        assert_eq!(Story::new("ab").fail([1, 2, 3, 86_400, 86_401, 86_402, 86_403]), "");
+    }
+
+    #[test]
+    fn a_release_returns_the_messages_in_order_and_restarts_the_time() {
+        let mut story = Story::new("ab");
+        story.fail(1..30);
+        assert_eq!(story.holds.release("t"), ['a', 'b']);
+        story.hold(30, "ab");
+        assert_eq!(story.fail(31..60), "");
+    }
+
+    #[test]
+    fn a_later_message_is_skipped_only_by_a_probe_that_began_after_it() {
+        let mut story = Story::new("a");
+        story.fail(1..30);
+        assert_eq!(story.holds.begin_probe(story.at(30)), [("t", &'a')]);
+        story.holds.offer("t", 'b');
+        assert_eq!(story.holds.fail("t", story.at(30)), ['a']);
+        assert_eq!(story.fail([31]), "b");
+    }
+
+    #[test]
+    fn a_topic_without_messages_is_forgotten() {
+        let mut story = Story::new("a");
+        story.fail(1..=30);
+        assert!(story.holds.begin_probe(story.at(39)).is_empty() && !story.holds.is_empty());
+        assert!(story.holds.begin_probe(story.at(40)).is_empty() && story.holds.is_empty());
+    }
+}
