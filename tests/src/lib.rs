@@ -10,7 +10,7 @@
 //! | [`Traffic`] | persistent clients that move between nodes and check every message |
 //! | [`Rest`] | the REST API; [`request`] and [`exchange`] send raw HTTP, including malformed requests |
 //! | [`Detour`] | a TCP proxy that can silently stop forwarding |
-//! | [`slow_link`] | a TCP proxy with a limited rate |
+//! | [`slow_link`] | a connection or a TCP proxy with a limited rate |
 //! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
 //! | [`Cgroup`] | a memory limit that the kernel enforces |
 //! | [`Front`] | a real HAProxy in front of brokers |

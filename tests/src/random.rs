@@ -38,6 +38,18 @@ impl Random {
         self.next() % end
     }
 
+    /// One of the items, of which there must be some.
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len() as u64) as usize]
+    }
+
+    /// The items in a random order.
+    pub fn shuffled<T>(&mut self, items: impl IntoIterator<Item = T>) -> Vec<T> {
+        let mut items: Vec<_> = items.into_iter().collect();
+        items.sort_by_cached_key(|_| self.next());
+        items
+    }
+
     /// Derives a generator for another thread.
     pub fn fork(&mut self) -> Self {
         Self(self.next())

@@ -1,10 +1,12 @@
-//! A TCP proxy that forwards the server's bytes to the client at a limited rate.
+//! Links that carry the server's bytes to the client at a limited rate.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
+
+use crate::mqtt::Stream;
 
 const CHUNK_BYTES: usize = 800;
 
@@ -17,6 +19,15 @@ pub enum Bottleneck {
     BufferingProxy,
 }
 
+/// Connects the harness's own client over a slow link. It needs no proxy and no thread, so a test can have hundreds.
+/// The bytes wait in the sender's kernel.
+///
+/// # Errors
+/// A socket error.
+pub fn stream(target: SocketAddr, bytes_per_sec: u32) -> io::Result<Stream> {
+    Stream::over(connect(target, Bottleneck::Direct)?, Some(bytes_per_sec))
+}
+
 /// Starts a proxy for one connection to `target`, and returns the address for the client. The proxy ends with that
 /// connection.
 pub fn open(target: SocketAddr, bytes_per_sec: u32, bottleneck: Bottleneck) -> SocketAddr {
@@ -24,7 +35,7 @@ pub fn open(target: SocketAddr, bytes_per_sec: u32, bottleneck: Bottleneck) -> S
     let addr = listener.local_addr().unwrap();
     thread::spawn(move || {
         let (client, _) = listener.accept().unwrap();
-        let server = connect(target, bottleneck);
+        let server = connect(target, bottleneck).unwrap();
         for stream in [&client, &server] {
             stream.set_nodelay(true).unwrap();
         }
@@ -59,14 +70,14 @@ pub fn open(target: SocketAddr, bytes_per_sec: u32, bottleneck: Bottleneck) -> S
 }
 
 /// A small receive buffer must be set before the connection is made, because a window does not shrink.
-fn connect(target: SocketAddr, bottleneck: Bottleneck) -> TcpStream {
+fn connect(target: SocketAddr, bottleneck: Bottleneck) -> io::Result<TcpStream> {
     use rustix::net::{AddressFamily, SocketType, sockopt};
 
-    let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
-    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC).unwrap();
+    let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     if matches!(bottleneck, Bottleneck::Direct) {
-        sockopt::set_socket_recv_buffer_size(&socket, 8 * 1024).unwrap();
+        sockopt::set_socket_recv_buffer_size(&socket, 8 * 1024)?;
     }
-    rustix::net::connect(&socket, &target).unwrap();
-    socket.into()
+    rustix::net::connect(&socket, &target)?;
+    Ok(socket.into())
 }

@@ -65,6 +65,11 @@ impl Client {
     /// If nothing listens.
     #[track_caller]
     pub fn open(addr: SocketAddr) -> Self {
+        Self::over(Stream::open(&Link::Tcp, addr).unwrap())
+    }
+
+    /// Uses an open connection on which nothing has been sent yet.
+    pub fn over(stream: Stream) -> Self {
         Self {
             channel: 0,
             timeout: WAIT,
@@ -72,7 +77,7 @@ impl Client {
             heartbeats: 0,
             frame_max: 4096,
             confirms: BTreeMap::new(),
-            stream: Stream::open(&Link::Tcp, addr).unwrap(),
+            stream,
             buffer: Vec::new(),
             inbox: VecDeque::new(),
             highest_channel: 0,
@@ -178,6 +183,12 @@ impl Client {
     pub fn heartbeat(&mut self) -> Reply<()> {
         assert_eq!(self.read_frame(Instant::now() + self.timeout)?.0, kind::HEARTBEAT);
         Ok(())
+    }
+
+    /// Waits until the broker has sent something that no step has taken, or has closed the socket.
+    pub(super) fn has_input_within(&mut self, timeout: Duration) -> bool {
+        let has_input = !self.inbox.is_empty() || !self.buffer.is_empty();
+        has_input || self.stream.fill(&mut self.buffer, Instant::now() + timeout).unwrap() != Fill::Timeout
     }
 
     fn is_wanted(&self, command: &Command, methods: &[Method]) -> bool {

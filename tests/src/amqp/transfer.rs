@@ -1,6 +1,7 @@
 //! Publishing, consuming and acknowledging.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::queues::named;
 use super::wire::FRAME_OVERHEAD;
@@ -152,6 +153,16 @@ impl Client {
     pub fn delivery(&mut self) -> Delivery {
         let mut command = self.wait_for(&[method::BASIC_DELIVER]).unwrap();
         delivery(command.arguments.short_text(), command)
+    }
+
+    /// Like [`Self::delivery`], for a consumer that polls. Returns `None` if the broker is silent for this long.
+    #[track_caller]
+    pub fn delivery_within(&mut self, timeout: Duration) -> Reply<Option<Delivery>> {
+        if !self.has_input_within(timeout) {
+            return Ok(None);
+        }
+        let mut command = self.wait_for(&[method::BASIC_DELIVER])?;
+        Ok(Some(delivery(command.arguments.short_text(), command)))
     }
 
     /// `basic.get`. The message needs an acknowledgement unless `no_ack` is set.

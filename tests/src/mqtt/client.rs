@@ -55,15 +55,12 @@ impl Client {
     /// # Errors
     /// A socket error, or a refused WebSocket upgrade.
     pub fn open(connect: &Connect, addr: SocketAddr) -> io::Result<Self> {
-        Ok(Self {
-            version: connect.version,
-            auto_ack: true,
-            stream: Stream::open(&connect.link, addr)?,
-            buffer: Vec::new(),
-            inbox: VecDeque::new(),
-            next_id: 0,
-            ended: None,
-        })
+        Ok(Self::over(connect.version, Stream::open(&connect.link, addr)?))
+    }
+
+    /// Uses an open connection on which nothing has been sent yet.
+    pub fn over(version: Version, stream: Stream) -> Self {
+        Self { version, auto_ack: true, stream, buffer: Vec::new(), inbox: VecDeque::new(), next_id: 0, ended: None }
     }
 
     /// Opens a connection, sends CONNECT and waits for the answer.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -73,6 +74,8 @@ pub enum Fill {
 pub struct Stream {
     socket: TcpStream,
     ws: Option<WebSocket>,
+    /// The rate at which a slow link reads.
+    bytes_per_sec: Option<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -91,13 +94,18 @@ impl Stream {
     /// A socket error. A refused upgrade is [`ErrorKind::ConnectionRefused`] around a [`WebSocketError`].
     pub fn open(link: &Link, addr: SocketAddr) -> io::Result<Self> {
         let socket = TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT)?;
-        socket.set_nodelay(true)?;
-        socket.set_write_timeout(Some(Duration::from_secs(30)))?;
-        let mut stream = Self { socket, ws: None };
+        let mut stream = Self::over(socket, None)?;
         if let Link::Ws { path, protocol } = link {
             stream.upgrade(addr, path, protocol.as_deref())?;
         }
         Ok(stream)
+    }
+
+    /// Uses a connected socket, and reads it at this rate at most.
+    pub(crate) fn over(socket: TcpStream, bytes_per_sec: Option<u32>) -> io::Result<Self> {
+        socket.set_nodelay(true)?;
+        socket.set_write_timeout(Some(Duration::from_secs(30)))?;
+        Ok(Self { socket, ws: None, bytes_per_sec })
     }
 
     /// Sends bytes of MQTT; over WebSocket as one binary frame.
@@ -202,6 +210,9 @@ impl Stream {
                     _ => return Err(error),
                 },
             };
+            if let Some(bytes_per_sec) = self.bytes_per_sec {
+                thread::sleep(Duration::from_secs(read.len() as u64) / bytes_per_sec);
+            }
             match &mut self.ws {
                 Some(ws) => ws.raw.extend(read),
                 None => {
