@@ -1,34 +1,70 @@
-//! `cargo xtask faults`: the fault run of `tests/tests/faults`, for as long as is asked for.
+//! `cargo xtask faults`: the fault run or the ordinary week of `tests/tests/faults`, for as long as is asked for.
 
-use anyhow::Context as _;
+use std::path::{self, Path, PathBuf};
+use std::process::{self, Command};
 
-use crate::cargo::{SHIPPED_FEATURES, broker_binary, cargo, execute};
+use anyhow::{Context as _, ensure};
+
+use crate::cargo::{SHIPPED_FEATURES, build_shipped_broker, cargo, execute};
+use crate::requirements::WEEK_TESTS;
+use crate::tools;
+
+const FAULT_TEST: &str = "nothing_that_was_acknowledged_is_lost_";
 
 /// The options of `cargo xtask faults`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// How long nodes are killed and stopped
+    /// Run an ordinary week on one node and on three, instead of faults
+    #[arg(long)]
+    week: bool,
+    /// How long each run lasts. A week finishes its round, and then waits up to five minutes for an empty list of problems
     #[arg(long, default_value_t = 5)]
     minutes: u64,
-    /// The seed that decides the order of faults; each run prints its seed
+    /// The first seed, which decides the order of faults or steps; each run prints its seed [default: any]
     #[arg(long)]
     seed: Option<u64>,
+    /// The number of runs, with consecutive seeds
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// The broker to test; a week needs one with the feature bridge-kafka [default: a build of this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
     /// Build with optimisation
     #[arg(long)]
     release: bool,
 }
 
-/// Builds the broker and runs the test with its output.
+/// Runs the tests with their output for each seed, and names the seeds that have failed.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let profile: &[&str] = if args.release { &["--release"] } else { &[] };
-    execute(cargo(&["build", "--package", "ciqadamq", "--locked"])?.args(profile))?;
-    let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
-    command.args(SHIPPED_FEATURES).args(profile).args(["--", "--nocapture"]);
-    command.env("CIQADAMQ_BIN", broker_binary(args.release)?);
-    let secs = args.minutes.checked_mul(60).context("that is too long")?;
-    command.env("CIQADAMQ_FAULTS_SECS", secs.to_string());
-    if let Some(seed) = args.seed {
-        command.env("CIQADAMQ_FAULTS_SEED", seed.to_string());
+    let broker = match &args.binary {
+        Some(binary) => {
+            ensure!(binary.is_file(), "{} is not a file", binary.display());
+            path::absolute(binary)?
+        }
+        None => build_shipped_broker(args.release)?,
+    };
+    let mut command = test_command(args, &broker)?;
+    let first = args.seed.unwrap_or_else(|| process::id().into());
+    let mut failed = Vec::new();
+    for seed in (0..args.seeds).map(|offset| first.wrapping_add(offset)) {
+        if let Err(error) = execute(command.env("CIQADAMQ_FAULTS_SEED", seed.to_string())) {
+            eprintln!("seed {seed}: {error:#}");
+            failed.push(seed);
+        }
     }
-    execute(&mut command)
+    ensure!(failed.is_empty(), "these seeds have failed: {failed:?}");
+    Ok(())
+}
+
+fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
+    let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
+    command.args(SHIPPED_FEATURES).args(args.release.then_some("--release"));
+    let tests = if args.week { WEEK_TESTS } else { FAULT_TEST };
+    command.args(["--", "--nocapture", "--test-threads=1", tests]);
+    if args.week {
+        command.env(tools::KAFKA_CLIENT.variable, tools::KAFKA_CLIENT.provide()?);
+    }
+    let secs = args.minutes.checked_mul(60).context("that is too long")?;
+    command.env("CIQADAMQ_BIN", broker).env("CIQADAMQ_FAULTS_SECS", secs.to_string());
+    Ok(command)
 }

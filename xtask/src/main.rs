@@ -84,7 +84,7 @@ enum Task {
     ClusterLogs(cluster::One),
     /// Start a cluster and HAProxy, here or with Docker, run the tests of several nodes against it, and end it
     E2e(e2e::Args),
-    /// Kill and pause nodes of a cluster under load, and check that nothing acknowledged is lost
+    /// Kill and pause nodes of a cluster under load, or run an ordinary week, and check that nothing acknowledged is lost
     Faults(faults::Args),
     /// Compare verdicts and AMQP behaviour with a real RabbitMQ, and run its management tools against the broker
     Rabbitmq(rabbitmq::Compare),

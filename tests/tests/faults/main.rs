@@ -6,11 +6,14 @@
 //!
 //! `CIQADAMQ_FAULTS_SEED` sets the seed, which is printed. The same seed repeats a run as far as threads and timing
 //! allow. `CIQADAMQ_FAULTS_SECS` sets the duration. `cargo xtask faults --minutes N --seed S` sets both.
+//!
+//! The [`week`] has no such faults. It runs what honest people do, and takes the same two variables.
 #![allow(clippy::unwrap_used)]
 
 mod backlog;
 mod faults;
 mod ledger;
+mod week;
 mod workload;
 
 use std::sync::Arc;

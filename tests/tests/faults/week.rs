@@ -1,0 +1,145 @@
+//! An ordinary week of a chat service. Nothing crashes and nobody is greedy.
+//!
+//! The [`site`] is the broker with `configs/chat.toml` and Kafka. The [`phones`] and the [`workers`] are [`actor`]s that
+//! keep a connection, and tell the [`ledger`] what they see. The seed chooses the order of the [`steps`], while the
+//! [`chatter`] goes on. After each step, the ledger must balance, and the [`status`] may name only real troubles.
+//! Whatever breaks a rule joins the [`violations`], and the week continues.
+//!
+//! By default a fixed seed runs each step once. With `CIQADAMQ_FAULTS_SECS`, further rounds follow until that time is
+//! over, and the week then waits up to five minutes for an empty list of problems.
+
+mod actor;
+mod chatter;
+mod ledger;
+mod letters;
+mod link;
+mod phones;
+mod site;
+mod status;
+mod steps;
+mod violations;
+mod workers;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ciqadamq_tests::{Random, env_number, happens_within};
+
+use self::chatter::Chatter;
+use self::ledger::Ledger;
+use self::phones::Phones;
+use self::site::Site;
+use self::status::Status;
+use self::steps::Step;
+use self::violations::Kind;
+use self::workers::Workers;
+
+/// This seed fills the store early, and lets phones sleep through a restart and new passwords. A new step changes the
+/// order, so choose such a seed again.
+const SHORT_SEED: u64 = 27;
+/// Only a failing week waits this long for anything.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// A week that has already failed goes on only to find other kinds of violation.
+const PATIENCE_AFTER_VIOLATION: Duration = Duration::from_secs(10);
+
+#[test]
+fn an_ordinary_week_on_one_node() {
+    run(1);
+}
+
+#[test]
+fn an_ordinary_week_on_three_nodes() {
+    run(3);
+}
+
+fn run(nodes: u8) {
+    let seed = env_number("CIQADAMQ_FAULTS_SEED").unwrap_or(SHORT_SEED);
+    let length = env_number("CIQADAMQ_FAULTS_SECS").map(Duration::from_secs);
+    println!("seed {seed}, nodes {nodes}");
+    let mut week = Week::start(nodes, Random::new(seed));
+    let end = Instant::now() + length.unwrap_or_default();
+    week.take(&steps::FIRST);
+    loop {
+        for step in week.order.shuffled(steps::ROUND) {
+            week.take(step);
+        }
+        if Instant::now() >= end {
+            break;
+        }
+    }
+    week.take(&steps::LAST);
+    if length.is_some() {
+        week.take(&steps::QUIET);
+    }
+    week.finish();
+}
+
+/// What a step acts on. The clients come before the site, so that they are dropped first.
+struct Week {
+    chatter: Chatter,
+    phones: Arc<Phones>,
+    workers: Workers,
+    site: Site,
+    ledger: Arc<Ledger>,
+    status: Status,
+    /// Chooses the steps.
+    order: Random,
+    /// Chooses within a step, which may draw more or fewer numbers depending on the timing.
+    random: Random,
+}
+
+impl Week {
+    fn start(nodes: u8, mut order: Random) -> Self {
+        let mut random = order.fork();
+        let ledger = Arc::new(Ledger::new());
+        let site = Site::start(nodes);
+        ledger.violations.say("the nodes are ready");
+        let phones = Arc::new(Phones::enrol(&site, &ledger, &mut random));
+        let workers = Workers::enrol(&site, &ledger, &mut random);
+        Self { chatter: Chatter::default(), phones, workers, site, ledger, status: Status::default(), order, random }
+    }
+
+    /// Takes a step, and checks the rules that hold between steps.
+    fn take(&mut self, &(name, step): &Step) {
+        self.ledger.violations.begin_step(name);
+        step(self);
+        self.settle();
+        self.check_status();
+    }
+
+    /// Waits until every letter that has been written so far has got as far as it can.
+    fn settle(&self) {
+        self.wait_for_clients();
+        let scope = self.ledger.scope(self.phones.awake_ids());
+        if !happens_within(self.patience(), || self.ledger.is_balanced(&scope)) {
+            self.ledger.write_off(&scope);
+        }
+    }
+
+    /// Waits until all phones and workers have followed their latest orders.
+    fn wait_for_clients(&self) {
+        let late = || self.phones.actors().chain(self.workers.actors()).find(|actor| !actor.has_obeyed());
+        self.expect(Kind::Stuck, || late().map_or(Ok(()), |actor| Err(format!("{} cannot connect", actor.name()))));
+    }
+
+    /// Waits until `check` succeeds. Otherwise its last error is a violation.
+    fn expect(&self, kind: Kind, mut check: impl FnMut() -> Result<(), String>) {
+        if !happens_within(self.patience(), || check().is_ok())
+            && let Err(text) = check()
+        {
+            self.ledger.violations.add(kind, text);
+        }
+    }
+
+    fn patience(&self) -> Duration {
+        if self.ledger.violations.is_empty() { PATIENCE } else { PATIENCE_AFTER_VIOLATION }
+    }
+
+    fn finish(self) {
+        for node in self.site.ids() {
+            self.site.check_memory(node, &self.ledger);
+        }
+        println!("{}", self.ledger.summary());
+        self.ledger.violations.assert_none();
+    }
+}

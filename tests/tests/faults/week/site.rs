@@ -1,0 +1,166 @@
+//! The servers: one node or three with `configs/chat.toml`, and librdkafka's mock cluster.
+
+use std::fs::{self, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use ciqadamq_tests::kafka::Kafka;
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, free_addresses, random_token};
+use tempfile::TempDir;
+
+use super::ledger::Ledger;
+use super::violations::Kind;
+
+/// The store is full at this many messages. The other sizes leave room for a picture in a queue that is not large.
+pub const STORE_MESSAGES: usize = 3000;
+const MEMORY_BYTES: u64 = 256 << 20;
+const EGRESS: &str = "rmqtt-bridge-egress-kafka";
+
+pub struct Site {
+    pub nodes: Vec<Node>,
+    brokers: Brokers,
+    pub kafka: Kafka,
+    /// The bridge's file and the secrets, which all nodes read.
+    files: TempDir,
+}
+
+/// The addresses of a node.
+#[derive(Debug, Clone)]
+pub struct Node {
+    pub id: u8,
+    pub mqtt: SocketAddr,
+    pub amqp: SocketAddr,
+    pub api: SocketAddr,
+}
+
+enum Brokers {
+    Single(Box<Broker>),
+    Cluster(Cluster),
+}
+
+impl Site {
+    pub fn start(nodes: u8) -> Self {
+        let kafka = Kafka::start_mock();
+        let files = tempfile::Builder::new().prefix("ciqadamq-week-").tempdir().unwrap();
+        // The nodes of a cluster may run as other Unix users.
+        fs::set_permissions(files.path(), Permissions::from_mode(0o755)).unwrap();
+        write(files.path(), &format!("{EGRESS}.toml"), &egress(&kafka));
+        let token = random_token();
+        write(files.path(), "api-token", &token);
+        write(files.path(), "repl-token", &random_token());
+        write(files.path(), "pepper", &random_token());
+
+        let amqp = free_addresses::<3>();
+        let amqp_of = |node: u8| amqp[usize::from(node) - 1];
+        let options_of = |node| options(files.path(), amqp_of(node)).outside_token(&token);
+        let brokers = match nodes {
+            1 => Brokers::Single(Box::new(Broker::start(options_of(1)))),
+            _ => Brokers::Cluster(Cluster::start(nodes, options_of)),
+        };
+        let mut site = Self { nodes: Vec::new(), brokers, kafka, files };
+        for id in 1..=nodes {
+            let broker = site.node_mut(id);
+            broker.rest.token.clone_from(&token);
+            let node = Node { id, mqtt: broker.tcp, amqp: amqp_of(id), api: broker.rest.addr };
+            site.nodes.push(node);
+        }
+        site
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = u8> + use<> {
+        1..=self.nodes.len() as u8
+    }
+
+    pub fn node(&self, id: u8) -> &Broker {
+        match &self.brokers {
+            Brokers::Single(broker) => broker,
+            Brokers::Cluster(cluster) => &cluster[id],
+        }
+    }
+
+    pub fn node_mut(&mut self, id: u8) -> &mut Broker {
+        match &mut self.brokers {
+            Brokers::Single(broker) => broker,
+            Brokers::Cluster(cluster) => &mut cluster[id],
+        }
+    }
+
+    /// A node for a request that any could take.
+    pub fn any_node(&self) -> &Broker {
+        self.node(1)
+    }
+
+    pub fn write_secret(&self, name: &str, value: &str) {
+        write(self.files.path(), name, value);
+    }
+
+    /// Runs a command of the CLI on a node. The error has its output.
+    pub fn command(&self, id: u8, args: &[&str]) -> Result<(), String> {
+        let node = self.node(id);
+        let config = node.config().display().to_string();
+        let output = node.run(&[&["--config", &config], args].concat());
+        if output.status.success() {
+            return Ok(());
+        }
+        let text = [output.stdout, output.stderr].concat();
+        Err(format!("`{}` on node {id}: {}", args.join(" "), String::from_utf8_lossy(&text).trim()))
+    }
+
+    /// Checks the highest memory of a node since its start.
+    pub fn check_memory(&self, id: u8, ledger: &Ledger) {
+        let peak_bytes = self.node(id).peak_kb().expect("the week needs /proc") << 10;
+        let text = format!("node {id} has taken up to {} MB of {}", peak_bytes >> 20, MEMORY_BYTES >> 20);
+        if peak_bytes > MEMORY_BYTES {
+            ledger.violations.add(Kind::OverMemoryLimit, text);
+        } else {
+            ledger.violations.say(&format!("  {text}"));
+        }
+    }
+}
+
+/// The times of chat.toml stay, because a week is shorter than its 30 days.
+fn options(files: &Path, amqp: SocketAddr) -> BrokerOptions {
+    let chat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/chat.toml");
+    let files = files.display().to_string();
+    BrokerOptions::new()
+        .set_all(&fs::read_to_string(chat).unwrap())
+        .set("mqtt.max_mqueue_len", 150)
+        .set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)
+        .set("mqtt.msg_max_bytes", "64MB")
+        .set("mqtt.checkpoint_bytes", "4MB")
+        .set("limits.input_messages_per_user", 100)
+        .set("limits.input_bytes_per_user", "8MB")
+        .set("limits.memory_bytes", MEMORY_BYTES as i64)
+        .set("rabbitmq.amqp_addr", amqp.to_string())
+        .set("plugins.dir", files.as_str())
+        .set("plugins.enable", [EGRESS])
+        .set("secrets.provider", "files")
+        .set("secrets.dir", files)
+}
+
+fn egress(kafka: &Kafka) -> String {
+    let Kafka { addr, topic, .. } = kafka;
+    format!(
+        r#"
+        [[bridges]]
+        enable = true
+        name = "archive"
+        servers = "{addr}"
+        properties = {{ "reconnect.backoff.max.ms" = "500" }}
+
+        [[bridges.entries]]
+        local.topic_filter = "chatsync/+"
+        remote.topic = "{topic}"
+        remote.key = "${{client_id}}"
+        "#
+    )
+}
+
+/// Replaces a file at once, so that no node reads a part of it.
+fn write(dir: &Path, name: &str, text: &str) {
+    let draft = dir.join("draft");
+    fs::write(&draft, text).unwrap();
+    fs::set_permissions(&draft, Permissions::from_mode(0o644)).unwrap();
+    fs::rename(draft, dir.join(name)).unwrap();
+}

@@ -1,0 +1,87 @@
+//! Collects the broken rules of a week, so that one fault does not hide the next.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Mutex;
+use std::time::Instant;
+
+/// The output has this many violations of each kind and step, and counts the rest.
+const SHOWN_MAX: usize = 2;
+
+/// The rule that was broken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// An acknowledged message has not reached one of the backend's queues.
+    LostForBackend,
+    /// A device lacks a message, and neither a dropped event nor a missing Session Present says so.
+    LostSilently,
+    /// A device has got a message that was meant for others.
+    Misdelivered,
+    /// A message has arrived with another payload or other properties.
+    Altered,
+    /// A session has ended without a cause in the sequence.
+    SessionLost,
+    /// A healthy client was disconnected without a cause in the sequence.
+    Disconnected,
+    /// A phone's message was refused without a cause in the sequence.
+    Refused,
+    /// The broker has refused what a worker forwards, and would do so at each attempt.
+    ForwardRefused,
+    /// Something that a step waits for has not happened.
+    Stuck,
+    /// The list of problems omits a trouble, or names one that does not exist.
+    WrongStatus,
+    /// A node has exceeded its memory limit.
+    OverMemoryLimit,
+    /// A command of the operator has failed.
+    CommandFailed,
+}
+
+pub struct Violations {
+    began: Instant,
+    step: Mutex<&'static str>,
+    /// By kind and step.
+    found: Mutex<BTreeMap<(Kind, &'static str), Vec<String>>>,
+}
+
+impl Violations {
+    pub fn new() -> Self {
+        Self { began: Instant::now(), step: Mutex::default(), found: Mutex::default() }
+    }
+
+    /// Prints the step. Later violations carry its name.
+    pub fn begin_step(&self, name: &'static str) {
+        *self.step.lock().unwrap() = name;
+        self.say(name);
+    }
+
+    /// Prints a line with the time.
+    pub fn say(&self, text: &str) {
+        println!("{:6.1} s  {text}", self.began.elapsed().as_secs_f64());
+    }
+
+    pub fn add(&self, kind: Kind, text: String) {
+        let step = *self.step.lock().unwrap();
+        let mut found = self.found.lock().unwrap();
+        let similar = found.entry((kind, step)).or_default();
+        if similar.len() < SHOWN_MAX {
+            self.say(&format!("  VIOLATION {kind:?}: {text}"));
+        }
+        similar.push(text);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.found.lock().unwrap().is_empty()
+    }
+
+    pub fn assert_none(&self) {
+        let mut report = String::new();
+        for ((kind, step), texts) in self.found.lock().unwrap().iter() {
+            writeln!(report, "{kind:?} ({}) while {step}", texts.len()).unwrap();
+            for text in texts.iter().take(SHOWN_MAX) {
+                writeln!(report, "    {text}").unwrap();
+            }
+        }
+        assert!(report.is_empty(), "the week has violations:\n{report}");
+    }
+}
