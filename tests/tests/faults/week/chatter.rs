@@ -11,9 +11,9 @@ use super::ledger::Ledger;
 use super::letters::{Backend, TEXT_BYTES};
 use super::phones::Phones;
 
-const PACE: Duration = Duration::from_millis(150);
-/// The chatter pauses at this backlog. Otherwise it would fill the AMQP queue during a step on a slow machine.
-const WAITING_MAX: usize = 30;
+const PACE: Duration = Duration::from_millis(250);
+/// The chatter pauses at this backlog. On a busy machine, it would otherwise hold up the steps and fill the AMQP queue.
+const WAITING_MAX: usize = 2;
 
 /// The default is silent. Dropping the value ends the chatter too.
 #[derive(Default)]
@@ -24,7 +24,8 @@ impl Chatter {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
             while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) {
-                if ledger.waiting_for(Backend::Amqp) < WAITING_MAX {
+                let scope = ledger.scope(phones.awake_ids());
+                if ledger.waiting_for(Backend::Amqp, &scope) < WAITING_MAX {
                     phones.chat(1, TEXT_BYTES, &mut random);
                 }
             }

@@ -143,9 +143,9 @@ impl Ledger {
     }
 
     /// The number of letters that wait in the phones, or for this backend.
-    pub fn waiting_for(&self, backend: Backend) -> usize {
+    pub fn waiting_for(&self, backend: Backend, scope: &Scope) -> usize {
         let book = self.book();
-        book.unsent.len() + book.owed.iter().filter(|(_, owner)| *owner == backend).count()
+        book.unsent_in(scope).count() + book.owed_in(scope).filter(|(_, owner)| *owner == backend).count()
     }
 
     pub fn scope(&self, client_ids: Vec<String>) -> Scope {
