@@ -8,6 +8,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_session_state::{
     ExchangeCommand, KeyedMessage, Message, Operation, QueueCommand, Retain, RoutedMessage, Session, ShareId,
+    TopologyChange,
 };
 use rand::Rng as _;
 
@@ -60,6 +61,9 @@ impl History {
         };
         let session = self.rng.random_bool(0.9).then(|| session.handle());
         let command = Box::new(QueueCommand { session, name: name.into(), request });
+        if self.chooses_version_6() {
+            return self.manage(TopologyChange::Queue(*command), session.is_some());
+        }
         if session.is_none() && self.version >= 5 && self.rng.random() {
             let user = self.pick(&["a", "r"]);
             return self.operate(Operation::QueueFor(command, user.into()));
@@ -139,7 +143,11 @@ impl History {
             _ => ExchangeRequest::Bind(self.binding()),
         };
         let session = self.rng.random_bool(0.9).then(|| session.handle());
-        self.operate(Operation::Exchange(Box::new(ExchangeCommand { session, name, request })));
+        let command = ExchangeCommand { session, name, request };
+        if self.chooses_version_6() {
+            return self.manage(TopologyChange::Exchange(command), session.is_some());
+        }
+        self.operate(Operation::Exchange(Box::new(command)));
     }
 
     fn send(&mut self, session: &Session) {
@@ -158,6 +166,9 @@ impl History {
             body_bytes: message.size.get() / 2,
         };
         let routed = Box::new(RoutedMessage { message, reaches_sessions, routing, expiry_millis });
+        if reaches_sessions && self.chooses_version_6() {
+            return self.publish_from_amqp(session.handle(), *routed);
+        }
         match self.maybe(0.5, &[1, 2, 5, 200]).filter(|_| self.version >= 5) {
             Some(priority) => self.operate(Operation::PublishWithPriority(session.handle(), routed, priority)),
             None => self.operate(Operation::PublishRouted(session.handle(), routed)),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ciqadamq_session_state::{
-    AccountPolicy, Affinity, Applied, Blob, Change, Command, DeliveryPolicy, Identities, Limits, Millis, NodeId,
-    Operation, Overflow, Policy, Process, Record, State, VersionedEntry,
+    AccountPolicy, Affinity, Applied, BackendPolicy, Blob, Change, Command, DeliveryPolicy, Identities, Limits, Millis,
+    NodeId, Operation, Overflow, Policy, Process, Record, State, VersionedEntry,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -198,6 +198,11 @@ impl History {
             policy.input_bytes = self.pick(&[0, 0, 2000]);
             policy.quorum_delivery_limit = self.maybe(0.5, &[0, 2]);
             self.changes.push(Change::ConfigureAccounts(policy));
+        }
+        if self.version >= 6 {
+            let mut policy = BackendPolicy::default();
+            policy.abandoned_after_secs = self.pick(&[0, 1, 1, 5, 3600]);
+            self.changes.push(Change::ConfigureBackend(policy));
         }
     }
 

@@ -6,11 +6,14 @@
 
 mod amqp;
 mod history;
+mod letter_scripts;
 mod mqtt;
 mod policies;
+mod publications;
 mod queue_scripts;
 #[path = "../../src/rules/recording.rs"]
 mod recording;
+mod room_scripts;
 mod script;
 mod session_scripts;
 mod transfers;
@@ -18,7 +21,7 @@ mod transfers;
 use std::error::Error;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ciqadamq_session_state::{
     Applied, Blob, Discard, Effect, LATEST_VERSION, Notice, RaftGroupId, State, StreamNotice,
@@ -32,7 +35,7 @@ const UPGRADE_LOGS: u64 = 8;
 /// A name, the first version, and a function that panics unless its log crosses the limit that it is written for.
 type Script = (&'static str, u16, fn(&mut History));
 
-const SCRIPTS: [Script; 14] = [
+const SCRIPTS: [Script; 21] = [
     ("affinity", 4, session_scripts::many_affinity_keys),
     ("crowd", 3, session_scripts::crowd_of_readers),
     ("drops", 3, session_scripts::many_drops),
@@ -47,14 +50,26 @@ const SCRIPTS: [Script; 14] = [
     ("queues", 3, queue_scripts::long_queues),
     ("store", 4, session_scripts::full_store),
     ("restore", 4, transfers::oversized_restore),
+    ("full-group", 6, letter_scripts::letter_for_a_full_group),
+    ("loop", 6, letter_scripts::loop_through_mqtt),
+    ("purged-letters", 6, letter_scripts::purge_of_waiting_letters),
+    ("restored-letters", 6, letter_scripts::restore_of_waiting_letters),
+    ("shortened", 6, letter_scripts::shortened_queue),
+    ("outlived", 6, room_scripts::outlived_events),
+    ("room", 6, room_scripts::largest_room),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = PathBuf::from(std::env::args_os().nth(1).ok_or("name the directory for the logs")?);
     fs::create_dir_all(&dir)?;
     let save = |name: String, history: History| -> Result<(), Box<dyn Error>> {
-        println!("{name}: {} entries", history.steps.len());
-        Ok(fs::write(dir.join(name), history.encode()?)?)
+        let entries = history.steps.len();
+        let log = history.encode()?;
+        if !is_in_another_release(&dir, &name, &log) {
+            println!("{name}: {entries} entries");
+            fs::write(dir.join(name), log)?;
+        }
+        Ok(())
     };
     for version in 1..=LATEST_VERSION {
         for seed in 0..random_logs_of(version) {
@@ -81,9 +96,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     if failed.is_empty() { Ok(()) } else { Err(format!("these logs do not cross their limits: {failed:?}").into()) }
 }
 
+/// The logs of an earlier version come out as they did in the earlier release, unless the recorder has changed.
+fn is_in_another_release(dir: &Path, name: &str, log: &[u8]) -> bool {
+    let releases = fs::read_dir(dir.join("../..")).into_iter().flatten().flatten();
+    releases.map(|release| release.path().join("logs").join(name)).any(|path| fs::read(path).is_ok_and(|it| it == log))
+}
+
 /// Earlier releases have recorded many logs of the earlier versions.
 fn random_logs_of(version: u16) -> u64 {
-    if version == LATEST_VERSION { 32 } else { u64::from(version) }
+    if version == LATEST_VERSION { 16 } else { u64::from(version) }
 }
 
 /// Some logs start with the restore of a backup, and some with an import.

@@ -12,7 +12,7 @@ use rand::Rng as _;
 
 use crate::history::{History, from_fields};
 
-const SUPERUSER: &str = "r";
+pub const SUPERUSER: &str = "r";
 /// The first letter of a Client Identifier names its user. `x` has no userid.
 pub const CLIENTS: [&str; 10] = ["a1", "a2", "a3", "b1", "b2", "c1", "r1", "r2", "r3", "x1"];
 pub const TOPICS: [&str; 8] = ["u/a", "u/a", "u/b", "u/c", "f/1", "f/2", "in", "in"];
@@ -184,7 +184,11 @@ impl History {
     fn publish(&mut self, session: &Session) {
         let message = self.live_message(&session.client_id);
         let inbound = self.inbound(&message);
-        self.request(session, Request::Publish(Box::new(message), inbound));
+        if self.chooses_version_6() {
+            self.publish_fully(Some(session.handle()), message, inbound);
+        } else {
+            self.request(session, Request::Publish(Box::new(message), inbound));
+        }
         if let Some(inbound) = inbound.filter(|_| self.rng.random()) {
             self.request(session, Request::Release(inbound.packet_id));
         }
@@ -199,6 +203,9 @@ impl History {
         // A client's QoS 0 message for offline recipients arrives this way too.
         let publisher = self.maybe(0.2, &CLIENTS).unwrap_or_default();
         let message = self.live_message(publisher);
+        if self.chooses_version_6() {
+            return self.publish_fully(None, message, None);
+        }
         self.propose(Command::Publish(Box::new(message)));
     }
 

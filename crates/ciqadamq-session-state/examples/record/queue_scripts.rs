@@ -170,11 +170,11 @@ pub fn long_queues(log: &mut History) {
 }
 
 impl History {
-    fn status(&self, name: &str) -> QueueStatus {
+    pub fn status(&self, name: &str) -> QueueStatus {
         self.state.queue(name).expect("the script has declared the queue")
     }
 
-    fn declare(&mut self, name: &str, declaration: QueueDeclaration) {
+    pub fn declare(&mut self, name: &str, declaration: QueueDeclaration) {
         self.ask_queue(name, declaration.into_request());
     }
 
@@ -189,7 +189,7 @@ impl History {
         chain
     }
 
-    fn ask_queue(&mut self, name: &str, request: QueueRequest) {
+    pub fn ask_queue(&mut self, name: &str, request: QueueRequest) {
         let session = Some(self.handle_of(BACKEND));
         self.operate(Operation::Queue(Box::new(QueueCommand { session, name: name.into(), request })));
     }
@@ -200,7 +200,7 @@ impl History {
         self.operate(Operation::Exchange(Box::new(ExchangeCommand { session, name, request })));
     }
 
-    fn send_times(&mut self, count: usize, queue: &str) {
+    pub fn send_times(&mut self, count: usize, queue: &str) {
         let handle = self.handle_of(BACKEND);
         let message = message("", 10);
         let operation = if self.version < 4 {
@@ -224,13 +224,13 @@ impl History {
     }
 }
 
-fn dead_lettering(exchange: &str, key: Option<&str>, change: impl FnOnce(&mut QueueSettings)) -> QueueDeclaration {
+pub fn dead_lettering(exchange: &str, key: Option<&str>, change: impl FnOnce(&mut QueueSettings)) -> QueueDeclaration {
     let mut settings = QueueSettings::default();
     change(&mut settings);
     let target = DeadLettering { exchange: ExchangeName::new(exchange), key: key.map(Into::into) };
     QueueDeclaration::new(settings, Some(target))
 }
 
-fn binding(source: &str, key: &str) -> Binding {
+pub fn binding(source: &str, key: &str) -> Binding {
     Binding { source: ExchangeName::new(source), key: key.into(), arguments: Headers::default() }
 }
