@@ -1,10 +1,12 @@
 //! The settings, accounts and archive format that the fixture generator and the compatibility tests share.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::mqtt::{Properties, Value, id};
+use crate::kafka::Kafka;
+use crate::mqtt::{Properties, Publish, Value, id};
 use crate::{Account, Broker, BrokerOptions, Connect, Version, amqp};
 
 /// The file in an archive that maps a Client Identifier to the Packet Identifiers of its open exchanges.
@@ -22,6 +24,18 @@ pub const STREAM_READERS: usize = 3;
 /// The delay of a message that no test waits for: 31 years.
 pub const DISTANT_DELAY_SECS: i32 = 1_000_000_000;
 
+/// The topic of the messages for a list of users.
+pub const ROOM_TOPIC: &str = "chat/{userid}/room";
+
+/// The payloads of those messages. Each names the protocol that has sent it.
+pub const ROOM_MESSAGES: [&str; 3] = ["mqtt", "http", "amqp"];
+
+/// The number of ordinary messages that wait for Kafka.
+pub const KAFKA_MESSAGES: usize = 10;
+
+/// The file of a cluster node that has the terms of its checkpoint.
+pub const TERMS: &str = "data/sessions/raft/terms";
+
 /// A released version that has fixtures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
@@ -35,11 +49,13 @@ pub enum Release {
     V2_3,
     /// 2.4.0
     V2_4,
+    /// 2.5.0
+    V2_5,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 5] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4];
+    pub const ALL: [Self; 6] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4, Self::V2_5];
 
     /// This release and the later ones.
     pub fn and_later(self) -> impl Iterator<Item = Self> {
@@ -54,6 +70,7 @@ impl Release {
             Self::V2_2 => "d5932c0",
             Self::V2_3 => "6a82a49",
             Self::V2_4 => "60cb284",
+            Self::V2_5 => "2dc3f84",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -79,6 +96,39 @@ pub fn queue_options(amqp: SocketAddr) -> BrokerOptions {
         .set("plugins.enable", ["rmqtt-delayed"])
         .set("mqtt.stream_subscribers", STREAM_READERS as i64)
         .set("auth.pepper", "the pepper of the fixtures")
+}
+
+/// These settings with a checkpoint after 64 KiB of log, which [`cause_checkpoint`] exceeds.
+pub fn with_early_checkpoint(options: BrokerOptions) -> BrokerOptions {
+    options.set("mqtt.checkpoint_bytes", 65_536)
+}
+
+/// Stores a large Retained Message, and clears it again.
+pub fn cause_checkpoint(broker: &Broker) {
+    let mut backend = broker.client(&account("root"), Version::V5, "filler");
+    for size in [100_000, 0] {
+        backend.publish_burst([Publish::new("state/cleared", vec![0; size], 1).retained()]);
+    }
+}
+
+/// The settings of the archives `kafka-*`. They need the file of [`write_kafka_egress`].
+pub fn kafka_options() -> BrokerOptions {
+    options().set("plugins.dir", ".").set("plugins.enable", ["rmqtt-bridge-egress-kafka"])
+}
+
+/// Writes the file of an egress into a broker's working directory. The bridge's name and the filter identify its queue.
+pub fn write_kafka_egress(dir: &Path, kafka: &Kafka) {
+    let Kafka { addr, topic, .. } = kafka;
+    let text = format!(
+        "[[bridges]]\nenable = true\nname = 'fixture'\nservers = '{addr}'\n[[bridges.entries]]\n\
+         local.topic_filter = 'records/#'\nremote = {{topic = '{topic}', partition = 0, key = '${{client_id}}'}}\n"
+    );
+    fs::write(dir.join("rmqtt-bridge-egress-kafka.toml"), text).unwrap();
+}
+
+/// A message with the User Property `x-userids`.
+pub fn with_userids(message: Publish, userids: &str) -> Publish {
+    message.with(id::USER_PROPERTY, Value::Pair("x-userids".into(), userids.into()))
 }
 
 /// An AMQP message with properties that MQTT cannot express.

@@ -7,8 +7,12 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::kafka::{self, Kafka};
 use crate::mqtt::Publish;
-use crate::{Broker, BrokerOptions, Client, Cluster, Link, Rest, Version, command, eventually, random_token, request};
+use crate::{
+    Broker, BrokerOptions, Client, Cluster, Link, Rest, Version, command, eventually, eventually_within, fixtures,
+    random_token, request,
+};
 
 /// The lines of a listing.
 pub type Names = BTreeSet<String>;
@@ -112,6 +116,27 @@ pub fn cluster() -> Names {
         ["_peer_lag", "_peer_reachable", "_node_up", "_node_reached"].iter().all(has).then_some(names)
     });
     &plugins(&cluster[1], &http_api) | &metrics
+}
+
+/// The plugins and metrics that a node has only with the Kafka bridges.
+pub fn kafka_bridges() -> Names {
+    let kafka = Kafka::start_mock();
+    let bridges = ["rmqtt-bridge-egress-kafka", "rmqtt-bridge-ingress-kafka"];
+    let (options, http_api) =
+        Rest::http_api(BrokerOptions::new().set("plugins.dir", ".").set("plugins.enable", bridges));
+    let ingress = format!(
+        "[[bridges]]\nenable = true\nname = 'fixture'\nservers = '{}'\n[[bridges.entries]]\n\
+         remote = {{topic = '{}', group_id = 'fixture'}}\nlocal.topic = 'news'\n",
+        kafka.addr, kafka.topic
+    );
+    let broker = Broker::start_with_files(options, |dir| {
+        fixtures::write_kafka_egress(dir, &kafka);
+        fs::write(dir.join("rmqtt-bridge-ingress-kafka.toml"), ingress).unwrap();
+    });
+    let metrics = eventually_within(kafka::WAIT, "the ingress reports its partitions", || {
+        Some(metrics(&broker)).filter(|names| names.iter().any(|name| name.contains("_kafka_partitions")))
+    });
+    plugins(&broker, &http_api).into_iter().chain(metrics).filter(|name| name.contains("kafka")).collect()
 }
 
 fn plugins(broker: &Broker, http_api: &Rest) -> Names {

@@ -8,8 +8,11 @@ mod events;
 #[cfg(unix)]
 mod exchanges;
 mod interface;
+mod kafka;
 #[cfg(unix)]
 mod policies;
 #[cfg(unix)]
 mod queues;
+#[cfg(unix)]
+mod rooms;
 mod vault_refusal;

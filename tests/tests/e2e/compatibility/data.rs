@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ciqadamq_tests::fixtures::{BACKUP, PACKET_IDS, Release, UNRELEASED_ID, account, options, properties, session};
+use ciqadamq_tests::fixtures::{
+    BACKUP, PACKET_IDS, Release, TERMS, UNRELEASED_ID, account, cause_checkpoint, options, properties, session,
+    with_early_checkpoint,
+};
 use ciqadamq_tests::mqtt::{Packet, Publish, id, kind, publish, reason};
 use ciqadamq_tests::{Broker, Client, Cluster, Message, Version, WAIT, eventually};
 
@@ -64,16 +67,35 @@ fn node_that_was_held_at_cluster_version_2() {
 fn three_nodes_with_messages_for_a_down_node() {
     for release in Release::ALL {
         let mut cluster = unpack_cluster(release);
+        let terms = (release >= Release::V2_5).then(|| stored_terms(&cluster[3]));
         for node in cluster.ids() {
             cluster[node].spawn();
         }
         cluster.wait_ready();
         check_cluster(&cluster);
+        if let Some(terms) = terms {
+            check_terms(&cluster[3], &terms);
+        }
     }
 }
 
+/// The encoded terms of a node's checkpoint, without the file's header, its checksum and the length of the list.
+fn stored_terms(node: &Broker) -> Vec<u8> {
+    std::fs::read(node.dir().join(TERMS)).unwrap().split_off(24 + 4 + 1)
+}
+
+/// A node ignores terms that it cannot read. Only its next checkpoint shows that it has continued them.
+fn check_terms(node: &Broker, released: &[u8]) {
+    cause_checkpoint(node);
+    let terms = eventually("the node stores its terms", || Some(stored_terms(node)).filter(|terms| terms != released));
+    assert!(!released.is_empty() && terms.starts_with(released), "{terms:?} does not continue {released:?}");
+}
+
 pub(crate) fn unpack_cluster(release: Release) -> Cluster {
-    let cluster = Cluster::prepare(3, |_| options());
+    let cluster = Cluster::prepare(3, |node| {
+        let has_checkpoint = node == 3 && release >= Release::V2_5;
+        if has_checkpoint { with_early_checkpoint(options()) } else { options() }
+    });
     for node in cluster.ids() {
         release.unpack(&format!("cluster-node{node}"), cluster[node].dir());
     }

@@ -72,6 +72,14 @@ fn plugins_and_metrics_of_a_cluster() {
 }
 
 #[test]
+fn plugins_and_metrics_of_the_kafka_bridges() {
+    let current = interface::kafka_bridges();
+    for release in Release::V2_5.and_later() {
+        assert_kept_from(release, "kafka.txt", &current);
+    }
+}
+
+#[test]
 fn plugins_can_be_disabled_by_name() {
     let dir = TempDir::new().unwrap();
     let mut command = command(dir.path());

@@ -1,6 +1,7 @@
 //! Opens the streams, delayed messages, AMQP queues and credentials that releases have stored since 2.2.0.
 //! `examples/fixtures/queues.rs` writes them.
 
+use std::fs;
 use std::net::SocketAddr;
 
 use ciqadamq_tests::amqp::{self, Confirm, Login, Queue};
@@ -12,7 +13,7 @@ use ciqadamq_tests::{Account, Broker, Host, Message, Version, free_addresses};
 use serde_json::json;
 
 use super::data::{self, assert_properties, backend, resume};
-use super::{accounts, events, exchanges, policies};
+use super::{accounts, events, exchanges, policies, rooms};
 use crate::backup::run;
 
 struct Node {
@@ -58,6 +59,10 @@ fn node_with_a_checkpoint() {
 #[test]
 fn backup_is_restored() {
     for mut node in open("queues-backup") {
+        if node.release == Release::V2_5 {
+            let backup = fs::read(node.broker.dir().join(BACKUP)).unwrap();
+            assert!(backup.starts_with(b"ciqadamq backup\n\x05"), "the fixture must have format 5");
+        }
         run(&node.broker, &format!("restore {BACKUP}"), 0);
         // A backup of 2.3.0 does not record which messages wait in a socket.
         if node.release >= Release::V2_4 {
@@ -79,6 +84,9 @@ fn check(node: &mut Node) {
     if node.release >= Release::V2_4 {
         policies::check(node.amqp);
         accounts::check(&node.broker, node.amqp);
+    }
+    if node.release >= Release::V2_5 {
+        rooms::check(&node.broker, node.amqp);
     }
     check_delayed(node);
 }
