@@ -24,6 +24,16 @@ const NOT_CHECKS: [&str; 7] = [
     "faulty_node::measurement::",
 ];
 
+/// The variables that name released binaries, each with the long checks that need it.
+const RELEASED_BINARIES: [(&str, &str, &str); 6] = [
+    ("CIQADAMQ_OLD_BIN", "a released binary", "migration::mixed_cluster_"),
+    ("CIQADAMQ_2_1_BIN", "the binary of 2.1.0", "::released_binary_"),
+    ("CIQADAMQ_2_2_BIN", "the binary of 2.2.0", "::binary_of_2_2_"),
+    ("CIQADAMQ_2_3_BIN", "the binary of 2.3.0", "::binary_of_2_3_"),
+    ("CIQADAMQ_2_4_BIN", "the binary of 2.4.0", "::binary_of_2_4_"),
+    ("CIQADAMQ_2_5_BIN", "the binary of 2.5.0", "::binary_of_2_5_"),
+];
+
 /// Where `.config/nextest.toml` makes every run write its report.
 const JUNIT: &str = "target/nextest/default/junit.xml";
 
@@ -115,25 +125,11 @@ impl Suite {
         tests.args(&self.filter).args(setup.skipped().flat_map(skip));
         if self.long {
             tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
-            if env::var_os("CIQADAMQ_OLD_BIN").is_none() {
-                eprintln!("CIQADAMQ_OLD_BIN does not name a released binary: skipping the mixed-cluster test");
-                tests.args(skip("migration::mixed_cluster_"));
-            }
-            if env::var_os("CIQADAMQ_2_1_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_1_BIN does not name the binary of 2.1.0: skipping the upgrade from it");
-                tests.args(skip("::released_binary_"));
-            }
-            if env::var_os("CIQADAMQ_2_2_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_2_BIN does not name the binary of 2.2.0: skipping the upgrade from it");
-                tests.args(skip("::binary_of_2_2_"));
-            }
-            if env::var_os("CIQADAMQ_2_3_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_3_BIN does not name the binary of 2.3.0: skipping the upgrade from it");
-                tests.args(skip("::binary_of_2_3_"));
-            }
-            if env::var_os("CIQADAMQ_2_4_BIN").is_none() {
-                eprintln!("CIQADAMQ_2_4_BIN does not name the binary of 2.4.0: skipping the upgrade from it");
-                tests.args(skip("::binary_of_2_4_"));
+            for (variable, binary, name) in RELEASED_BINARIES {
+                if env::var_os(variable).is_none() {
+                    eprintln!("{variable} does not name {binary}: skipping the tests that match `{name}`");
+                    tests.args(skip(name));
+                }
             }
         }
         tests.env("CIQADAMQ_BIN", broker_binary(false)?).envs(setup.env.iter().cloned());

@@ -87,9 +87,16 @@ fn binary_of_2_4_is_upgraded_node_by_node_and_rolled_back() {
     upgrade_with_a_backend(&old, 5);
 }
 
+#[test]
+#[ignore = "needs the binary of 2.5.0 in CIQADAMQ_2_5_BIN"]
+fn binary_of_2_5_is_upgraded_node_by_node_and_rolled_back() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_5_BIN").expect("set CIQADAMQ_2_5_BIN to the binary of 2.5.0"));
+    upgrade_with_a_backend(&old, 6);
+}
+
 /// `released` is the highest cluster version of the old binary.
 fn upgrade_with_a_backend(old: &Path, released: i64) {
-    let mut backend = Backend::new();
+    let mut backend = Backend::new(released >= 6);
     let mut upgrade = Upgrade::start(&|node| {
         node.binary = Some(old.into());
         backend.configure(node);

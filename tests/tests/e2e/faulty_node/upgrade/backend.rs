@@ -1,6 +1,6 @@
 //! A backend that uses the features of cluster version 4 during an upgrade: exchanges, dead letters and events.
 //!
-//! A second backend has narrow rights, which 2.4.0 does not trust.
+//! A second backend has narrow rights, which 2.4.0 does not trust. From version 6 on, every second message has a list of users.
 
 use std::net::SocketAddr;
 
@@ -19,12 +19,13 @@ pub struct Backend {
     port: u16,
     /// The calls of [`Self::work`] so far.
     rounds: usize,
+    has_rooms: bool,
 }
 
 impl Backend {
-    pub fn new() -> Self {
+    pub fn new(has_rooms: bool) -> Self {
         let [addr] = free_addresses();
-        Self { port: addr.port(), rounds: 0 }
+        Self { port: addr.port(), rounds: 0, has_rooms }
     }
 
     /// Gives a node its AMQP listener at the next start.
@@ -63,7 +64,11 @@ impl Backend {
         let number = self.rounds.to_string();
         self.rounds += 1;
         let mut client = self.connect(node);
-        let message = amqp::Message::new(&format!("chat.recipient.{number}"), &number);
+        let mut message = amqp::Message::new(&format!("chat.recipient.{number}"), &number);
+        if self.has_rooms && self.rounds.is_multiple_of(2) {
+            message.key = format!("chat.{{userid}}.{number}");
+            message.properties.headers = amqp::table([("x-userids", "operator,recipient".into())]);
+        }
         assert_eq!(client.publish(&message), Ok(Confirm::Routed));
         let job = client.get("work", false).unwrap().unwrap();
         client.reject(job.tag, false);
