@@ -11,7 +11,9 @@ use rustix::process::{getegid, geteuid};
 const READ: u32 = 0o4;
 const WRITE: u32 = 0o2;
 const SEARCH: u32 = 0o1;
+const GROUP_RIGHTS: u32 = 0o070;
 const ROOT: u32 = 0;
+const EXPOSURE: &str = "lets all users open the files inside, so first give mode 0600 to secrets that this process does not read, such as .env";
 
 pub fn read_remedy(path: &Path) -> Option<String> {
     let path = path::absolute(path).ok()?;
@@ -114,10 +116,18 @@ fn first_unwritable(path: &Path) -> Option<Obstacle> {
 }
 
 /// The remedy if the process may not search a directory above `path`. That directory belongs to somebody else, so the
-/// remedy only adds the search permission.
+/// remedy only adds the search permission. Its mode may be all that protects its files, so the remedy opens it only to
+/// the process's group, unless another group uses it.
 fn closed_ancestor_remedy(path: &Path) -> Option<String> {
     let obstacle = path.ancestors().skip(1).find_map(|ancestor| Obstacle::at(ancestor, SEARCH))?;
-    Some(obstacle.remedy(&format!("chmod a+x {}", quoted(&obstacle.path))))
+    let dir = quoted(&obstacle.path);
+    let group = getegid().as_raw();
+    let is_group_unused = obstacle.metadata.mode() & GROUP_RIGHTS == 0;
+    if is_group_unused || obstacle.metadata.gid() == group {
+        let remedy = obstacle.remedy(&format!("chgrp {group} {dir} && chmod g+x {dir}"));
+        return Some(format!("{remedy}; `chmod a+x` works too, but {EXPOSURE}"));
+    }
+    Some(format!("{}; `chmod a+x` {EXPOSURE}", obstacle.remedy(&format!("chmod a+x {dir}"))))
 }
 
 fn creation_remedy(dir: &Path) -> Option<String> {

@@ -69,8 +69,9 @@ impl Mounts {
     }
 
     /// Gives `name` this owner and mode. The start must fail with these facts, and succeed after the named command.
+    /// Returns the output of the failed start.
     #[track_caller]
-    fn assert_remedy_works(&self, name: &str, owner: u32, mode: u32) {
+    fn assert_remedy_works(&self, name: &str, owner: u32, mode: u32) -> String {
         self.set(name, owner, mode);
         let output = self.start(IMAGE_USER).expect_err(name);
         let path: PathBuf = self.path(name).components().collect();
@@ -82,6 +83,7 @@ impl Mounts {
         let (remedy, _) = rest.split_once('`').unwrap();
         assert!(Command::new("sh").args(["-c", remedy]).status().unwrap().success(), "{remedy}");
         assert_eq!(self.start(IMAGE_USER), Ok(()), "after {remedy}");
+        output
     }
 }
 
@@ -97,6 +99,24 @@ fn the_command_for_an_unusable_file_lets_the_node_start() {
     mounts.assert_remedy_works("tls", 0, 0o700);
     mounts.assert_remedy_works("config.toml", 1000, 0o600);
     mounts.assert_remedy_works("pepper", 0, 0o040);
+}
+
+#[test]
+fn the_command_for_a_closed_directory_keeps_other_users_out_or_says_that_it_does_not() {
+    const NOBODY: u32 = 65_534;
+    let mounts = Mounts::new();
+    fs::write(mounts.path("tls/.env"), "API_TOKEN=secret").unwrap();
+    mounts.set("tls/.env", 1000, 0o644);
+    let is_exposed = || {
+        let mut reader = Command::new("cat");
+        reader.arg(mounts.path("tls/.env")).uid(NOBODY).gid(NOBODY).output().unwrap().status.success()
+    };
+    mounts.assert_remedy_works("tls", 1000, 0o700);
+    assert!(!is_exposed());
+
+    // The command must not take the directory from a group that uses it.
+    let output = mounts.assert_remedy_works("tls", 1000, 0o750);
+    assert!(is_exposed() && output.contains("first give mode 0600 to secrets") && output.contains(".env"), "{output}");
 }
 
 #[test]
