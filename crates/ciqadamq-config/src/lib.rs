@@ -13,6 +13,7 @@ pub mod quotas;
 pub mod settings;
 mod system_limits;
 pub mod thresholds;
+mod unused_mount;
 mod values;
 
 pub use values::{
@@ -25,6 +26,7 @@ pub fn load(overrides: &Overrides) -> Result<Loaded, Problems> {
     let mut loaded = values::load(overrides, &official::names(), inspect)?;
     loaded.warnings.extend(official::warnings(&loaded.config));
     loaded.warnings.extend(system_limits::warnings(&loaded.config));
+    loaded.warnings.extend(unused_mount::warning(&loaded.source));
     Ok(loaded)
 }
 

@@ -1,5 +1,8 @@
 //! Health checks from load balancers, and the files in `deploy/`.
 
+#[cfg(target_os = "linux")]
+mod update;
+
 use std::path::Path;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Haproxy, eventually, exchange, programs};
