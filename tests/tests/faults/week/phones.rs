@@ -44,7 +44,7 @@ impl Phones {
     pub fn enrol(site: &Site, ledger: &Arc<Ledger>, random: &mut Random) -> Self {
         let mut all = Vec::new();
         for (number, account) in create_users(site.any_node(), random).into_iter().enumerate() {
-            let version = if number % OLD_APP_EVERY == 0 { Version::V311 } else { Version::V5 };
+            let version = if number.is_multiple_of(OLD_APP_EVERY) { Version::V311 } else { Version::V5 };
             all.push(Phone::enrol(account, version, site, ledger, random));
         }
         let lost = all.split_off(REGULAR_PHONES);
