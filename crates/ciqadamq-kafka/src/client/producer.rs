@@ -180,6 +180,11 @@ impl Forwarder<'_> {
         let message = match self.outbox.report(id, judged) {
             Disposition::Written(message) => {
                 self.worker.counters.records.inc();
+                if !self.route.has_one_topic()
+                    && let Some(topic) = topic_of(self.route, &message)
+                {
+                    self.holds.note_working(topic);
+                }
                 message
             }
             Disposition::Refused(message) => {

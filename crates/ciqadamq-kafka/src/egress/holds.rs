@@ -4,8 +4,11 @@
 //! tells them apart. A topic that fails is therefore *held*: its messages wait here in their order, and those of the other
 //! topics go on. A *probe* offers Kafka the oldest message of each held topic. Messages are skipped only if the probes of
 //! their topic have failed for 30 s, and one has failed since they arrived.
+//!
+//! Held messages take room in the queue's window. If ever new topics fail, they would fill it, and starve the working topics.
+//! So while the window is crowded, a topic that has never worked here takes over the time for which the others have failed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 /// How long a topic fails before its messages are skipped. librdkafka gives a new topic as long to become known.
@@ -14,10 +17,16 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A topic without messages is not probed, and its failures are forgotten after this time.
 const MEMORY: Duration = Duration::from_secs(10);
+/// The most working topics that are remembered. Beyond it, every topic gets its own time.
+const WORKING_MAX: usize = 100_000;
 
 /// Its size is limited by the queue's consumer, which hands out only so many unacknowledged messages.
 pub struct Holds<T> {
     topics: BTreeMap<String, Hold<T>>,
+    /// The topics that have taken a record.
+    working: BTreeSet<String>,
+    /// For how long some topic has failed without any recovering, and when one last failed.
+    streak: Option<(Duration, Instant)>,
 }
 
 struct Hold<T> {
@@ -30,7 +39,7 @@ struct Hold<T> {
 
 impl<T> Default for Holds<T> {
     fn default() -> Self {
-        Self { topics: BTreeMap::new() }
+        Self { topics: BTreeMap::new(), working: BTreeSet::new(), streak: None }
     }
 }
 
@@ -38,6 +47,18 @@ impl<T> Holds<T> {
     /// Whether no topic is held.
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
+    }
+
+    /// All held messages.
+    pub fn messages(&self) -> impl Iterator<Item = &T> {
+        self.topics.values().flat_map(|hold| &hold.messages)
+    }
+
+    /// Notes that a topic has taken a record.
+    pub fn note_working(&mut self, topic: String) {
+        if self.working.len() < WORKING_MAX {
+            self.working.insert(topic);
+        }
     }
 
     /// Holds a topic that has just failed.
@@ -61,16 +82,23 @@ impl<T> Holds<T> {
     }
 
     /// Notes that Kafka has refused a topic in the probe that began at `probed_at`. Returns the messages to skip.
-    pub fn fail(&mut self, topic: &str, probed_at: Instant) -> Vec<T> {
+    pub fn fail(&mut self, topic: &str, probed_at: Instant, is_crowded: bool) -> Vec<T> {
         let Some(hold) = self.topics.get_mut(topic) else { return Vec::new() };
         hold.failed_for += probed_at.duration_since(hold.failed_at).min(INTERVAL_MAX);
         hold.failed_at = probed_at;
         let probed = std::mem::take(&mut hold.probed);
-        if hold.failed_for < PATIENCE { Vec::new() } else { hold.messages.drain(..probed).collect() }
+
+        let recent = self.streak.filter(|(_, at)| probed_at.duration_since(*at) < MEMORY);
+        let streak = recent.map_or(Duration::ZERO, |(time, at)| time + probed_at.duration_since(at).min(INTERVAL_MAX));
+        self.streak = Some((streak, probed_at));
+        let has_never_worked = self.working.len() < WORKING_MAX && !self.working.contains(topic);
+        let is_hopeless = hold.failed_for >= PATIENCE || is_crowded && has_never_worked && streak >= PATIENCE;
+        if is_hopeless { hold.messages.drain(..probed).collect() } else { Vec::new() }
     }
 
     /// Forgets a topic's failures after any other result of a probe, also after none. Returns its messages, oldest first.
     pub fn release(&mut self, topic: &str) -> VecDeque<T> {
+        self.streak = None;
         self.topics.remove(topic).map(|hold| hold.messages).unwrap_or_default()
     }
 }
@@ -106,7 +134,7 @@ mod tests {
             let mut skipped = String::new();
             for secs in times {
                 assert_eq!(self.holds.begin_probe(self.at(secs)).len(), 1);
-                skipped.extend(self.holds.fail("t", self.at(secs)));
+                skipped.extend(self.holds.fail("t", self.at(secs), false));
             }
             skipped
         }
@@ -140,8 +168,24 @@ mod tests {
         story.fail(1..30);
         assert_eq!(story.holds.begin_probe(story.at(30)), [("t", &'a')]);
         story.holds.offer("t", 'b');
-        assert_eq!(story.holds.fail("t", story.at(30)), ['a']);
+        assert_eq!(story.holds.fail("t", story.at(30), false), ['a']);
         assert_eq!(story.fail([31]), "b");
+    }
+
+    #[test]
+    fn a_crowded_window_cuts_the_wait_only_for_a_topic_that_has_never_worked_after_others_have_long_failed() {
+        let is_skipped = |failing_secs: u64, is_crowded: bool, has_worked: bool| {
+            let mut story = Story::new("a");
+            story.fail(1..=failing_secs);
+            let now = story.at(failing_secs + 1);
+            story.holds.note_working(if has_worked { "new" } else { "other" }.into());
+            story.holds.begin("new".into(), now);
+            story.holds.offer("new", 'n');
+            story.holds.begin_probe(now);
+            story.holds.fail("new", now, is_crowded) == ['n']
+        };
+        assert!(is_skipped(30, true, false));
+        assert!(!is_skipped(20, true, false) && !is_skipped(30, false, false) && !is_skipped(30, true, true));
     }
 
     #[test]

@@ -12,6 +12,9 @@ use crate::egress::Fault;
 
 /// After a probe that skips this many messages, the next one follows at once, because more are likely to fill the window.
 const MANY_SKIPPED: usize = 256;
+/// The window is crowded when the held messages take a quarter of its messages or bytes.
+const CROWDED_MESSAGES: usize = 1024;
+const CROWDED_BYTES: usize = 4 << 20;
 
 impl Forwarder<'_> {
     /// Puts a message behind the others of its topic.
@@ -57,11 +60,13 @@ impl Forwarder<'_> {
         self.probe = None;
         let mut receipts = Vec::new();
         let mut skipped = 0;
+        let held_bytes: usize = self.holds.messages().map(|message| message.publish().payload.len()).sum();
+        let is_crowded = held_bytes >= CROWDED_BYTES || self.holds.messages().count() >= CROWDED_MESSAGES;
         for (topic, result) in results {
             if let Err(code) = result
                 && fault_of(code, false, self.route) == Fault::Topic
             {
-                for message in self.holds.fail(&topic, began_at) {
+                for message in self.holds.fail(&topic, began_at, is_crowded) {
                     self.report_refusal(&message, code);
                     receipts.push(message.receipt());
                     skipped += 1;
@@ -73,6 +78,7 @@ impl Forwarder<'_> {
             if let Some(written) = messages.pop_front_if(|_| result.is_ok()) {
                 self.worker.counters.records.inc();
                 receipts.push(written.receipt());
+                self.holds.note_working(topic);
             }
             messages.into_iter().for_each(|message| self.outbox.push(message));
         }
