@@ -108,7 +108,8 @@ pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Inst
         return Err(denial);
     }
     let Some(expires) = auth.expire_at.map(Time::At).or(times.expires) else { return Ok(None) };
-    let disconnects = official::disconnects_at_expiry(scx).await;
+    // An unreadable time has no effect unless the file asks for a valid one.
+    let disconnects = expires != Time::Unreadable && official::disconnects_at_expiry(scx).await;
     match lifetime(expires) {
         Ok(remaining) if disconnects => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
         Err(denial) if disconnects || official::validates_claim(scx, "exp") => Err(denial),

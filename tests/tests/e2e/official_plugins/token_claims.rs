@@ -103,3 +103,12 @@ fn a_time_that_the_file_does_not_validate_refuses_nobody() {
         }
     }
 }
+
+#[test]
+fn an_unreadable_expiry_refuses_nobody_if_the_file_only_disconnects_at_it() {
+    let broker = start(&[("\nexp = true", "")]);
+    for value in [json!("never"), Value::Null] {
+        assert!(broker.connect(&with_time("exp", &value)).is_accepted(), "{value}");
+    }
+    assert!(!broker.connect(&with_time("exp", &json!("1"))).is_accepted());
+}
