@@ -186,6 +186,13 @@ impl PasswordHashing for HashPool {
         stored.verifier() == given.verifier() || phc::has_replaced(stored.verifier(), given.verifier())
     }
 
+    async fn upgraded(&self, stored: &PasswordHash, password: &Secret) -> Result<Option<PasswordHash>, HashError> {
+        if !imported::is_imported(stored) && !phc::is_outdated(stored.verifier(), self.params()) {
+            return Ok(None);
+        }
+        self.rehash(stored, password.clone()).await.map(Some)
+    }
+
     fn remember(&self, user: &User, password: &Secret) {
         if let Some(fast) = self.fast.get().and_then(Weak::upgrade) {
             fast.learn(user, password);

@@ -37,6 +37,11 @@ pub trait PasswordHashing: Send + Sync {
         stored.verifier() == given.verifier()
     }
 
+    /// A new hash of the password that `stored` accepts, if `stored` is imported or has outdated parameters.
+    async fn upgraded(&self, _stored: &PasswordHash, _password: &Secret) -> Result<Option<PasswordHash>, HashError> {
+        Ok(None)
+    }
+
     /// Reports that the stored record `user` has a hash that [`Self::hash`] made of `password`, so that its first login
     /// need not hash again. The caller must have compared the hashes: a login with `password` is then accepted without
     /// a check against the stored hash.

@@ -174,6 +174,7 @@ impl ChangeUser {
             self.write(call, username, None).await?;
             let written = call.user(username.as_str())?.ok_or_else(ApiError::no_such_user)?;
             if written.password.verifier() == user.password.verifier() {
+                upgrade_hash(call, &written, password).await;
                 return Ok(());
             }
             user = written;
@@ -240,6 +241,16 @@ fn password(object: &mut Object) -> Result<Option<Secret>, ApiError> {
 
 async fn hash(call: &Call, password: Secret) -> Result<PasswordHash, ApiError> {
     Ok(call.app.deps.passwords.hash(password).await?)
+}
+
+/// Replaces a weak hash of a password that was set again. That ends no session.
+async fn upgrade_hash(call: &Call, user: &User, password: &Secret) {
+    let Ok(Some(hash)) = call.app.deps.passwords.upgraded(&user.password, password).await else { return };
+    let rehash = Command::Rehash { username: user.username.clone(), expected: user.revision, password: hash.clone() };
+    // After a failure, the user's next login upgrades the hash.
+    if call.app.deps.directory.execute(rehash).await.is_ok() {
+        remember(call, user.username.as_str(), &hash, password);
+    }
 }
 
 /// Spares the user's first login its hash, unless another change has replaced the password already.

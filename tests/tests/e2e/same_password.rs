@@ -135,21 +135,20 @@ fn a_backends_group_keeps_its_backlog() {
 #[test]
 fn the_other_fields_of_such_a_request_have_their_usual_effect() {
     let broker = Broker::start_default();
-    let by_patch = |user: &Account, admin: bool| {
+    let by_patch = |broker: &Broker, user: &Account, admin: bool| {
         broker.rest.change_user(&user.username, &json!({"password": user.password, "admin": admin}));
     };
-    let by_upsert = |user: &Account, admin: bool| {
-        let mut stored = record(&broker, &user.username);
+    let by_upsert = |broker: &Broker, user: &Account, admin: bool| {
+        let mut stored = record(broker, &user.username);
         stored["admin"] = admin.into();
-        upsert(&broker, &stored);
+        upsert(broker, &stored);
     };
-    let routes: [&dyn Fn(&Account, bool); 2] = [&by_patch, &by_upsert];
-    for (set_admin, name) in routes.into_iter().zip(["ann", "bob"]) {
+    for (set_admin, name) in [by_patch, by_upsert].into_iter().zip(["ann", "bob"]) {
         let user = broker.user(name);
         let mut devices = Devices::of(&broker, &user);
-        set_admin(&user, true);
+        set_admin(&broker, &user, true);
         assert!(devices.phone.may_subscribe("adminfanout/#"), "{name}");
-        set_admin(&user, false);
+        set_admin(&broker, &user, false);
         assert_eq!(devices.phone.expect_closed(), Some(reason::ADMINISTRATIVE));
         assert!(!broker.connect(&devices.tablet).accepted().1.session_present, "{name}");
     }
@@ -176,8 +175,6 @@ fn an_imported_hash_is_recognised_after_a_login_has_upgraded_it() {
     let [mut of_sensor, _] = files.map(|(user, file)| {
         import(&broker, &file, "1 created");
         let imported = record(&broker, &user.username);
-        broker.rest.change_user(&user.username, &json!({"password": user.password}));
-        assert_eq!(record(&broker, &user.username), imported);
         let mut devices = Devices::of(&broker, user);
         wait_for_another_hash(&broker, &imported);
         import(&broker, &file, "1 unchanged");
@@ -192,6 +189,20 @@ fn an_imported_hash_is_recognised_after_a_login_has_upgraded_it() {
     of_sensor.phone.expect_closed();
     assert_eq!(broker.connect(&sensor.connect(Version::V5, "old")).refused(), reason::BAD_CREDENTIALS);
     assert!(broker.connect(&renewed.connect(Version::V5, "new")).is_accepted());
+}
+
+#[test]
+fn the_same_password_replaces_a_weak_hash_once() {
+    let broker = Broker::start_default();
+    wait_past_version_1(&broker);
+    let sensor = account("sensor", "old");
+    import(&broker, &mosquitto_line(&sensor), "1 created");
+    let [first, second] = [(); 2].map(|()| {
+        broker.rest.change_user("sensor", &json!({"password": "old"}));
+        record(&broker, "sensor")["password_hash"].take()
+    });
+    assert!(first.as_str().unwrap().starts_with("$argon2id$") && first == second, "{first}, {second}");
+    assert!(broker.connect(&sensor.connect(Version::V5, "sensor")).is_accepted());
 }
 
 #[test]
