@@ -1,5 +1,6 @@
 //! Keeps the process within its limits of open files and memory.
 
+mod congestion;
 mod metrics;
 pub mod monitor;
 mod pressure;

@@ -14,6 +14,7 @@ use ciqadamq_session_log::LogConfig;
 use prometheus::{IntCounter, Registry};
 use tracing::{info, warn};
 
+use super::congestion::Congestion;
 use super::pressure::{Pressure, Sample};
 
 /// The period of all measurements but that of the used memory.
@@ -35,6 +36,7 @@ struct Monitor {
     /// As of the last survey.
     limits: Limits,
     pressure: Pressure,
+    congestion: Congestion,
     shed: IntCounter,
     next_survey: Instant,
 }
@@ -53,6 +55,7 @@ pub fn start(
         memory_limit: MemoryLimit::find(config.limits.memory_bytes),
         limits: Limits::default(),
         pressure: Pressure::default(),
+        congestion: Congestion::default(),
         shed: super::metrics::register(registry)?,
         next_survey: Instant::now(),
     };
@@ -81,7 +84,7 @@ impl Monitor {
         let sample = Sample {
             used_bytes: usage.memory_bytes,
             limit_bytes: usage.memory_bytes_max,
-            buffered_bytes: self.connections.buffered_bytes() as u64,
+            buffered_bytes: self.connections.output_bytes() as u64,
             connections: self.connections.count() as u64,
         };
         let verdict = self.pressure.review(sample, now);
@@ -89,6 +92,7 @@ impl Monitor {
         usage.refuses_clients = verdict.refuses_clients;
         self.connections.set_memory_alarm(verdict.has_alarm);
         usage.publish();
+        self.watch_congestion(now);
         let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
         self.shed.inc_by(self.connections.limit_buffers(buffered_bytes_max) as u64);
         if let Some(excess_bytes) = verdict.excess_bytes {
@@ -116,6 +120,23 @@ impl Monitor {
         if let Some(free) = self.store.path.ancestors().find_map(|dir| fs2::available_space(dir).ok()) {
             usage.disk_free_bytes = free;
             usage.disk_reserve_bytes = self.store.reserve_bytes;
+        }
+    }
+
+    /// Reports the start or the end of a long wait for the budget of the connections' output.
+    fn watch_congestion(&mut self, now: Instant) {
+        let was_lasting = self.congestion.is_lasting();
+        self.congestion.note(self.connections.has_waiting_receivers(), now);
+        match (was_lasting, self.congestion.is_lasting()) {
+            (false, true) => {
+                warn!("large messages wait for the buffers of slow clients; send smaller ones, or add memory");
+                self.health.set("send-buffers", Condition::Degraded("large messages wait for slow clients".into()));
+            }
+            (true, false) => {
+                info!("large messages no longer wait for buffers");
+                self.health.remove("send-buffers");
+            }
+            _ => {}
         }
     }
 

@@ -9,7 +9,7 @@ const SHED_TO_PERCENT: u64 = 60;
 /// Queues may always take this much. Otherwise every client would be disconnected when something other than the queues
 /// fills the memory.
 const KEPT_PERCENT: u64 = 6;
-/// The connections' buffers may fill the memory up to here, within the next two limits on their own size. This is below
+/// The connections' output may fill the memory up to here, within the next two limits on its own size. This is below
 /// [`SHED_FROM_PERCENT`], so that the buffers of slow clients get nobody disconnected.
 const BUFFER_TO_PERCENT: u64 = 70;
 const BUFFERS_MIN_PERCENT: u64 = 4;
@@ -41,7 +41,7 @@ pub(super) struct Sample {
     pub(super) used_bytes: u64,
     /// 0 is no limit.
     pub(super) limit_bytes: u64,
-    /// The part of the used memory that is in the connections' buffers.
+    /// The part of the used memory that the connections' output takes.
     pub(super) buffered_bytes: u64,
     pub(super) connections: u64,
 }

@@ -198,9 +198,9 @@ impl AmqpClient {
         let Some(session) = &mut self.session else { return };
         let in_kernel = if self.is_full { self.stream.unsent_bytes().unwrap_or(0) } else { 0 };
         let blocked = self.blocked.as_ref().map_or(0, |published| published.body.len());
-        session.set_buffered(self.amqp.buffer_bytes() + in_kernel + blocked);
         let socket::Traffic { read, written } = self.traffic;
-        session.set_transferred(if self.is_full { written.saturating_sub(in_kernel as u64) } else { written + read });
+        let transferred = if self.is_full { written.saturating_sub(in_kernel as u64) } else { written + read };
+        session.report_buffers(self.amqp.buffer_bytes() + in_kernel + blocked, self.is_full, transferred);
     }
 
     /// A message is read from the store only when the socket and the node's memory have room for it.

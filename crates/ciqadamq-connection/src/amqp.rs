@@ -32,6 +32,7 @@ pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
 use crate::access::{event_topics, reload};
 use crate::broker::Broker;
+use crate::delivery::memory::Direction;
 use crate::delivery::message::Message;
 use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
@@ -209,11 +210,12 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn set_buffered(&mut self, bytes: usize) {
-        self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
+        self.report_buffers(bytes, true, 0);
     }
 
-    fn set_transferred(&mut self, bytes: u64) {
-        self.session.mailbox.measure_progress(|| bytes);
+    fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64) {
+        self.broker.env().memory().set_buffered(&self.session.mailbox, bytes, Direction::of_socket(is_full));
+        self.session.mailbox.measure_progress(|| transferred);
     }
 
     fn set_credit(&mut self, queue: u64, limit: u64) {

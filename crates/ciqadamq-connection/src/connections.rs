@@ -262,8 +262,8 @@ impl Connections {
     /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
     /// their number.
     ///
-    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Buffers
-    /// count only if their connection makes no progress.
+    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
+    /// counts only if its connection makes no progress.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
         shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
     }
@@ -273,13 +273,23 @@ impl Connections {
         self.env.memory().buffered_bytes()
     }
 
-    /// Makes messages above 16 KiB wait for their turn, so that the buffers stay within `bytes_max`. If a message waits,
+    /// The part of [`Self::buffered_bytes`] that waits to be sent.
+    pub fn output_bytes(&self) -> usize {
+        self.env.memory().output_bytes()
+    }
+
+    /// Whether a message waits because of [`Self::limit_buffers`].
+    pub fn has_waiting_receivers(&self) -> bool {
+        self.env.memory().has_waiting_receivers()
+    }
+
+    /// Makes messages above 16 KiB wait for their turn, so that the output stays within `bytes_max`. If a message waits,
     /// this closes stalled connections as [`Self::shed_queues`] does, and returns their number.
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {
         let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
-        shedding::shed(&self.env, self.sessions.table().all(), Scope::Buffers, excess_bytes, 0)
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::Output, excess_bytes, 0)
     }
 
     /// While the alarm is on, pauses the messages of this node's clients and refuses those of the API. Logins and

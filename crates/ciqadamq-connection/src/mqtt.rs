@@ -41,6 +41,7 @@ use self::pacer::Pacer;
 use self::responses::Response;
 use self::socket::Socket;
 use crate::broker::{Broker, Restored};
+use crate::delivery::memory::Direction;
 use crate::env::boxed;
 use crate::publish::Pipeline;
 use crate::sessions::close::Close;
@@ -297,7 +298,11 @@ impl Client {
     #[inline]
     fn count_buffers(&self) {
         let bytes = self.socket.buffered_bytes() + self.held.as_ref().map_or(0, |held| held.message_bytes());
-        self.broker.env().memory().set_buffered(&self.session.mailbox, bytes);
+        self.broker.env().memory().set_buffered(
+            &self.session.mailbox,
+            bytes,
+            Direction::of_socket(self.socket.is_full()),
+        );
         self.session.mailbox.measure_progress(|| self.socket.transferred());
     }
 

@@ -87,6 +87,10 @@ fn remedy_of(condition: &str) -> &'static str {
             "Start the consumers. Purging a queue frees memory too, but deletes its messages. To allow more, raise the \
              container's limit or limits.memory_bytes, which needs a restart."
         }
+        "send-buffers" => {
+            "The messages arrive in turn. To serve more clients at once, raise the container's limit or \
+             limits.memory_bytes, which needs a restart. Otherwise send links instead of large payloads."
+        }
         _ => "Read the node's log and its /ready.",
     }
 }

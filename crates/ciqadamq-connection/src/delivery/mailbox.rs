@@ -26,6 +26,8 @@ pub(crate) struct Mailbox {
     logged_in_flight: AtomicUsize,
     /// This connection's part of [`crate::delivery::memory::Memory::buffered_bytes`].
     buffered_bytes: AtomicUsize,
+    /// The same if the buffers hold output, and otherwise 0.
+    output_bytes: AtomicUsize,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -55,6 +57,7 @@ impl Mailbox {
             outbox: OnceLock::new(),
             logged_in_flight: AtomicUsize::new(0),
             buffered_bytes: AtomicUsize::new(0),
+            output_bytes: AtomicUsize::new(0),
             scx,
             state: Mutex::default(),
             is_superseded: AtomicBool::new(false),
@@ -112,12 +115,20 @@ impl Mailbox {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_buffered_bytes(&self, bytes: usize) {
-        if self.buffered_bytes() == 0 {
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Records the size of the connection's buffers. A buffer keeps its memory until it is empty, so only a large fall
+    /// shows that it holds something new.
+    pub(crate) fn set_buffered_bytes(&self, bytes: usize, output_bytes: usize) {
+        let before = self.buffered_bytes();
+        if before == 0 || bytes < before / 2 {
             // This comes first, so that the shedding never sees new buffers with the time of earlier ones.
             self.state.lock().progress.note_filled(Instant::now());
         }
         self.buffered_bytes.store(bytes, Ordering::Relaxed);
+        self.output_bytes.store(output_bytes, Ordering::Relaxed);
     }
 
     /// Records the progress of a connection that holds large buffers. `transferred` may cost a system call.

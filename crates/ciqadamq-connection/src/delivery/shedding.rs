@@ -1,8 +1,8 @@
 //! Frees memory by closing the connections that hold the most, in their queues of direct messages and in their buffers.
 //!
 //! Dropping only the messages would leave the buffers, and the queue would fill again at once. The queues are
-//! measured only here, so a delivery does no accounting for this. Buffers count only if their connection has stalled:
-//! those of a slow client empty by themselves, and their budget limits them meanwhile.
+//! measured only here, so a delivery does no accounting for this. Output counts only if its connection has stalled:
+//! that of a slow client drains by itself, and its budget limits it meanwhile.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,18 +15,16 @@ use crate::env::Env;
 use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
-/// A connection has stalled after this time without progress. A mobile link can pause for three seconds, and TCP then
-/// waits as long again before it retransmits. A proxy takes bytes in bursts.
-const STALL: Duration = Duration::from_secs(10);
-/// The same during the memory alarm, when all publishers wait. The budget does not limit incomplete uploads, so they can
-/// be its cause.
-const STALL_IN_ALARM: Duration = Duration::from_secs(3);
+/// During the memory alarm, when all publishers wait, output counts after this time without progress.
+const SILENCE_IN_ALARM: Duration = Duration::from_secs(3);
+/// No budget limits input, so it counts after this time, by which a fast client has completed its packet.
+const INPUT_GRACE: Duration = Duration::from_secs(1);
 
 /// The memory that is to be freed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     All,
-    Buffers,
+    Output,
 }
 
 struct Candidate<T> {
@@ -44,9 +42,8 @@ pub(crate) fn shed(
     excess_bytes: usize,
     kept_bytes: usize,
 ) -> usize {
-    let stall = if scope == Scope::All && env.memory().has_alarm() { STALL_IN_ALARM } else { STALL };
-    let now = Instant::now();
-    let candidates = sessions.filter_map(|session| measure(&session.mailbox, scope, stall, now));
+    let (has_alarm, now) = (env.memory().has_alarm(), Instant::now());
+    let candidates = sessions.filter_map(|session| measure(&session.mailbox, scope, has_alarm, now));
     let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
         owner.request_close(Close::shed());
@@ -59,13 +56,18 @@ pub(crate) fn shed(
 }
 
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
-fn measure(mailbox: &Arc<Mailbox>, scope: Scope, stall: Duration, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
+fn measure(mailbox: &Arc<Mailbox>, scope: Scope, has_alarm: bool, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
     mailbox.with(|state| {
-        let has_stalled = state.progress.stalled_for(now) >= stall;
-        let buffered = if has_stalled { mailbox.buffered_bytes() } else { 0 };
+        let progress = &state.progress;
+        let has_buffers_to_free = match (scope, mailbox.output_bytes() > 0) {
+            (Scope::Output, is_output) => is_output && progress.has_stalled(now),
+            (Scope::All, true) => progress.has_stalled(now) || has_alarm && progress.silence(now) >= SILENCE_IN_ALARM,
+            (Scope::All, false) => progress.age(now) >= INPUT_GRACE,
+        };
+        let buffered = if has_buffers_to_free { mailbox.buffered_bytes() } else { 0 };
         let (in_queue, of_queue) = match scope {
             Scope::All => (state.queue.bytes(), state.queue.memory_bytes()),
-            Scope::Buffers => (0, 0),
+            Scope::Output => (0, 0),
         };
         let queued_bytes = buffered + in_queue;
         let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;

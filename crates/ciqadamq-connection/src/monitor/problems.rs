@@ -24,8 +24,8 @@ const BACKEND_RATIO: f64 = 0.35;
 
 const ADD_CONSUMERS: &str = "Start or add consumers.";
 /// Purging would end the refusals too, but would delete the messages of all users.
-const CHECK_SENDER: &str = "The quota holds back only this user, until the consumers have taken some of its messages. \
-                            Check what the user sends, or add consumers.";
+const CHECK_SENDER: &str = "A quota holds back only its own user, until the consumers have taken some of its messages. \
+                            If that goes on, check what the user sends, or add consumers.";
 const SERVE_LARGEST: &str = "Serve the largest queues. Purging one makes room too, but deletes its messages.";
 
 /// The most urgent kinds come first.

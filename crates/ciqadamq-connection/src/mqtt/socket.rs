@@ -133,7 +133,7 @@ impl Socket {
         self.mqtt.buffer_bytes() + self.stall.as_ref().and_then(|stall| stall.unsent_bytes).unwrap_or(0)
     }
 
-    /// See [`ciqadamq_core::QueueConnection::set_transferred`].
+    /// See [`ciqadamq_core::QueueConnection::report_buffers`].
     pub(super) fn transferred(&self) -> u64 {
         match self.stall {
             Some(_) => self.written_bytes.saturating_sub(self.stream.unsent_bytes().unwrap_or(0) as u64),
@@ -149,6 +149,10 @@ impl Socket {
             // A failure is harmless: without the reset, the kernel only frees its queue later.
             self.stream.reset_on_drop().ok();
         }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.stall.is_some()
     }
 
     pub(super) fn is_writable(&self) -> bool {

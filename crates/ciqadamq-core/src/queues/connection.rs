@@ -155,11 +155,13 @@ pub trait QueueConnection<M>: Send + Sync {
     /// with the most.
     fn set_buffered(&mut self, _bytes: usize) {}
 
-    /// Reports the bytes that have reached the client, after each [`Self::set_buffered`]. Unless the socket is full, the
-    /// figure includes the bytes that have been read. A connection has stalled if the figure hardly changes.
+    /// Like [`Self::set_buffered`], and tells a slow connection from a stalled one.
     ///
-    /// While the buffers are large, [`Self::poll_progress`] is ready once a second, so that the figure stays current.
-    fn set_transferred(&mut self, _bytes: u64) {}
+    /// `transferred` counts the bytes that have reached the client. Unless the socket `is_full`, it also counts those that
+    /// have been read. While the buffers are large, [`Self::poll_progress`] is ready once a second for a new report.
+    fn report_buffers(&mut self, bytes: usize, _is_full: bool, _transferred: u64) {
+        self.set_buffered(bytes);
+    }
 }
 
 /// The route of a [`Publication`]. The order of the fields is part of the session log's format.

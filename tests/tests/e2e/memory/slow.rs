@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::amqp::{self, Login, Queue};
 use ciqadamq_tests::mqtt::{self, Publish, Value, id, kind};
 use ciqadamq_tests::slow_link::{self, Bottleneck};
-use ciqadamq_tests::{Client, Connect, Version, WAIT, eventually};
+use ciqadamq_tests::{Client, Connect, Version, WAIT, eventually, eventually_within};
 
 use super::{assert_peak_within_limit, clean, connect, limited, options, payload, persistent, subscriber};
 use crate::amqp::native::Native;
@@ -67,33 +67,40 @@ fn send_a_picture_to_a_room(session: fn(Connect) -> Connect) {
     };
     let mut phones: Vec<_> = (0..400).map(phone).collect();
     let mut worker = subscriber(&node, &persistent(&node, "worker"), "$share/workers/chatsync");
+    let outsider = node.broker.user("outsider").connect(Version::V5, "outsider").keep_alive(0);
+    let mut outsider = subscriber(&node, &session(outsider), "chat/outsider/#");
     let mut backend = connect(&node, &clean(&node, "backend"));
     let picture = payload(0, 1, PICTURE_BYTES);
     let userids: Vec<_> = users.iter().map(|user| user.userid.as_str()).collect();
     let list = Value::Pair("x-userids".into(), userids.join(",").into());
     backend.publish_burst([Publish::new("chat/{userid}/room", &picture, 1).with(id::USER_PROPERTY, list)]);
     let buffered_bytes = || node.broker.rest.metric("ciqadamq_buffered_bytes", &[]);
-    eventually("the phones hold the budget", || (buffered_bytes() > 80e6).then_some(()));
+    eventually("the phones hold the budget", || (buffered_bytes() > 70e6).then_some(()));
 
     let began = Instant::now();
-    let mut waited_behind_worker = None;
+    let mut waited_behind_others = None;
     thread::scope(|scope| {
         let working = scope.spawn(|| {
             backend.publish_burst([Publish::new("chatsync", &picture, 1)]);
             assert!(worker.message().payload == picture);
+            backend.publish_burst([Publish::new("chat/outsider/m", &picture[..100_000], 1)]);
+            assert!(outsider.message().payload == picture[..100_000]);
         });
         while !phones.iter().all(|phone| phone.has(&picture)) {
             assert!(began.elapsed() < 8 * WAIT, "some phones do not get the picture");
             thread::sleep(TICK);
             phones.iter_mut().for_each(Phone::read);
             if working.is_finished() {
-                waited_behind_worker.get_or_insert(phones.iter().filter(|phone| phone.received.is_empty()).count());
+                waited_behind_others.get_or_insert(phones.iter().filter(|phone| phone.received.is_empty()).count());
             }
         }
     });
     println!("the last phone has the picture after {:?}", began.elapsed());
 
-    assert!(waited_behind_worker.is_some_and(|phones| phones > 0), "the worker has waited for all phones");
+    assert!(
+        waited_behind_others.is_some_and(|phones| phones > 0),
+        "the worker or the outsider has waited for all phones"
+    );
     assert_eq!(node.broker.rest.metric("ciqadamq_queues_shed_total", &[]), 0.0);
     for Phone { mut client, socket, .. } in phones {
         socket.set_nonblocking(false).unwrap();
@@ -138,4 +145,45 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
     assert!(reader.ping());
     consumer.inspect("slow").unwrap();
     assert_peak_within_limit(&node.broker);
+}
+
+#[test]
+fn incomplete_uploads_above_the_budget_stop_no_delivery() {
+    let node = Native::start(options().set("limits.memory_bytes", "512MB"));
+    let large = payload(0, 1, 900_000);
+    let upload = mqtt::publish(Version::V5, &Publish::new("upload", &large, 1), 1);
+    let (most, rest) = upload.split_at(upload.len() - 1);
+    let mut senders: Vec<_> =
+        (0..150).map(|number| connect(&node, &clean(&node, &format!("sender{number}")))).collect();
+    senders.iter_mut().for_each(|sender| sender.send(most));
+    let buffered_bytes = || node.broker.rest.metric("ciqadamq_buffered_bytes", &[]);
+    eventually("the uploads take over a quarter of the memory", || (buffered_bytes() > 134.5e6).then_some(()));
+
+    let mut worker = subscriber(&node, &persistent(&node, "worker"), "$share/workers/chatsync");
+    connect(&node, &clean(&node, "backend")).publish_burst([Publish::new("chatsync", &large, 1)]);
+    assert!(worker.message().payload == large);
+    for mut sender in senders {
+        sender.send(rest);
+        assert!(sender.expect_ack(kind::PUBACK, 1) < 0x80);
+    }
+}
+
+#[test]
+fn a_long_wait_for_the_budget_is_a_problem_until_it_ends() {
+    let node = Native::start(limited());
+    let phone = |number: usize| Phone::new(subscriber(&node, &clean(&node, &format!("phone{number}")), "video"));
+    let mut phones: Vec<_> = (0..150).map(phone).collect();
+    let video = payload(0, 1, 1_000_000);
+    connect(&node, &clean(&node, "backend")).publish_burst([Publish::new("video", &video, 1)]);
+    let is_listed = || node.broker.rest.get("/api/v1/problems").text().contains("send-buffers");
+
+    eventually_within(8 * WAIT, "the wait is listed", || {
+        thread::sleep(4 * TICK);
+        phones.iter_mut().for_each(Phone::read);
+        is_listed().then_some(())
+    });
+    assert_eq!(node.broker.rest.get("/ready").status, 200);
+
+    drop(phones);
+    eventually("the problem ends", || (!is_listed()).then_some(()));
 }

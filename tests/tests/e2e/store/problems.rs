@@ -75,7 +75,7 @@ fn a_user_at_its_quota_is_one_problem_whose_remedy_deletes_nothing() {
         &broker,
         "refused",
         "workers/chatsync",
-        &["ann", "only this user", "limits.input_messages_per_user"],
+        &["ann", "only its own user", "limits.input_messages_per_user"],
     );
     assert_eq!(problems(&broker).len(), 1);
     let status = run(&broker, "status", 1).to_lowercase();
