@@ -1,4 +1,4 @@
-// Starts examples/chat, chats through its page, and saves screenshots. tests/e2e/chat/example.rs sets the environment.
+// Starts examples/chat, chats through its page, and saves screenshots. tests/e2e/backends/chat/example.rs sets the environment.
 'use strict'
 
 const assert = require('node:assert/strict')

@@ -1,5 +1,5 @@
 // Operates a three-node cluster through the console of node 1, and saves a screenshot of every page.
-// Devices connect to node 2. tests/e2e/operations/console.rs starts the nodes and sets SETUP.
+// Devices connect to node 2. tests/e2e/admin/operations/console.rs starts the nodes and sets SETUP.
 'use strict'
 
 const assert = require('node:assert/strict')

@@ -18,7 +18,7 @@ const WINDOWS: &str = "x86_64-pc-windows-msvc";
 pub const TARGETS: [&str; 3] = [arm::TARGET, MACOS, WINDOWS];
 
 /// The end-to-end test that runs the README's commands.
-const QUICK_START: &str = "clients::the_next_lines_of_the_readme_work_word_for_word";
+const QUICK_START: &str = "interop::clients::the_next_lines_of_the_readme_work_word_for_word";
 
 /// How to build.
 #[derive(Debug, clap::Args)]
@@ -70,7 +70,7 @@ mod tests {
     /// A wrong name would go unnoticed, because `cargo test` succeeds if no test matches.
     #[test]
     fn the_test_of_the_quick_start_exists() {
-        let name = super::QUICK_START.strip_prefix("clients::").unwrap();
-        assert!(include_str!("../../tests/tests/e2e/clients.rs").contains(&format!("#[test]\nfn {name}()")));
+        let name = super::QUICK_START.strip_prefix("interop::clients::").unwrap();
+        assert!(include_str!("../../tests/tests/e2e/interop/clients.rs").contains(&format!("#[test]\nfn {name}()")));
     }
 }

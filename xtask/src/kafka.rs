@@ -1,4 +1,4 @@
-//! `cargo xtask perf-kafka`: the benchmark in `tests/tests/e2e/official_plugins/kafka`.
+//! `cargo xtask perf-kafka`: the benchmark in `tests/tests/e2e/process/official_plugins/kafka`.
 
 use std::env;
 use std::path::{self, PathBuf};

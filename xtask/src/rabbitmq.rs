@@ -1,4 +1,4 @@
-//! `cargo xtask rabbitmq`, `perf-rabbitmq`, `perf-amqp` and `perf-auth-http`: the ignored tests in `tests/tests/e2e/rabbitmq`.
+//! `cargo xtask rabbitmq`, `perf-rabbitmq`, `perf-amqp` and `perf-auth-http`: the ignored tests in `tests/tests/e2e/migrations/rabbitmq`.
 
 use std::env;
 use std::path::{self, PathBuf};

@@ -27,10 +27,14 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Tool(tools::AMQP_PYTHON), &["pika_serves_", "haproxy::pika_", "libraries::pika_sends_"]),
     (Requirement::Tool(tools::AMQP_MODULES), &["amqplib_serves_"]),
-    (Requirement::Tool(tools::KAFKA_CLIENT), &["official_plugins::kafka::"]),
     (
         Requirement::Tool(tools::KAFKA_CLIENT),
-        &["compatibility::kafka::", "interface::plugins_and_metrics_of_the_kafka_"],
+        &[
+            "official_plugins::kafka::",
+            "compatibility::kafka::",
+            "interface::plugins_and_metrics_of_the_kafka_",
+            WEEK_TESTS,
+        ],
     ),
     (Requirement::Programs(&["openssl"]), &["kafka::security::"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::", "vault_lockout::openbao_"]),
@@ -78,7 +82,6 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
     (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
     (Requirement::Programs(&["cc"]), &["nothing_that_was_acknowledged_is_lost_whatever_node_fails"]),
-    (Requirement::Tool(tools::KAFKA_CLIENT), &[WEEK_TESTS]),
     (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (

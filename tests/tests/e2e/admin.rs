@@ -1,0 +1,14 @@
+//! The REST API, the console, the command line and the metrics.
+
+mod alerts;
+mod cli;
+mod dashboard;
+mod errors;
+mod input;
+mod metrics;
+pub mod operations;
+mod pipes;
+mod rest;
+mod rest_misuse;
+#[cfg(unix)]
+mod user_files;

@@ -1,0 +1,15 @@
+//! Several nodes as one broker, and what happens when some fail.
+
+mod cluster;
+mod failover;
+#[cfg(target_os = "linux")]
+mod faulty_node;
+mod membership;
+#[cfg(target_os = "linux")]
+mod middleboxes;
+pub mod moved;
+pub mod nodes;
+pub mod publisher_moves;
+mod quorum_returns;
+pub mod replication;
+mod restarts;

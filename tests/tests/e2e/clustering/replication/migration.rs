@@ -1,0 +1,61 @@
+//! Upgrades of the released version's three-node fixture that do not go smoothly.
+
+use std::env;
+
+use ciqadamq_tests::fixtures::Release;
+use ciqadamq_tests::{Broker, WAIT, eventually_within, request};
+
+use crate::migrations::compatibility::data::{check_cluster, unpack_cluster};
+
+/// `None` until the node has opened its API and its session log.
+fn applied_index(node: &Broker) -> Option<u64> {
+    request(node.rest.addr, "GET", "/health", &[], None).ok()?;
+    Some(node.rest.metric("ciqadamq_sessions_raft_applied_index", &[]) as u64).filter(|index| *index > 0)
+}
+
+/// Kills each node, then all of them, as soon as the log has advanced. The import starts with the log's first entries.
+#[test]
+fn interrupted_import_loses_and_repeats_nothing() {
+    let mut cluster = unpack_cluster(Release::V2_0);
+    cluster.ids().for_each(|node| cluster[node].spawn());
+    let mut reached = 0;
+    for victims in [&[1][..], &[2], &[3], &[1, 2, 3]] {
+        let node = &cluster[victims[0]];
+        reached = eventually_within(4 * WAIT, "the session log advances", || {
+            applied_index(node).filter(|index| *index > reached || node.is_ready())
+        });
+        victims.iter().for_each(|node| cluster.kill(*node));
+        println!("killed {victims:?} at index {reached}");
+        victims.iter().for_each(|node| cluster[*node].spawn());
+    }
+    cluster.wait_ready();
+    check_cluster(&cluster);
+}
+
+#[test]
+#[ignore = "needs the released binary in CIQADAMQ_OLD_BIN"]
+fn mixed_cluster_refuses_and_damages_nothing() {
+    let old = env::var_os("CIQADAMQ_OLD_BIN").expect("set CIQADAMQ_OLD_BIN to a binary built from d2901d0");
+    // The new nodes are first a minority, then a majority. Afterwards the operator completes the upgrade, or goes back.
+    for (new, then) in [(&[3][..], None), (&[1, 2], None), (&[1, 2], Some(&old))] {
+        let mut cluster = unpack_cluster(Release::V2_0);
+        for node in cluster.ids() {
+            cluster[node].binary = (!new.contains(&node)).then(|| old.clone().into());
+            cluster[node].spawn();
+        }
+        for node in new {
+            cluster.wait_why(*node, "older version");
+            assert!(!cluster[*node].is_ready());
+        }
+        for node in cluster.ids() {
+            cluster[node].sigterm();
+        }
+        for node in cluster.ids() {
+            assert!(!cluster[node].dir().join("data/sessions/imported").exists(), "node {node}");
+            cluster[node].binary = then.map(Into::into);
+            cluster[node].spawn();
+        }
+        cluster.wait_ready();
+        check_cluster(&cluster);
+    }
+}

@@ -1,0 +1,12 @@
+//! Who may connect.
+
+mod anonymous;
+pub mod auth_http;
+mod credentials;
+#[cfg(unix)]
+pub mod kept_sessions;
+#[cfg(unix)]
+mod same_password;
+mod throttling;
+#[cfg(unix)]
+mod verifiers;

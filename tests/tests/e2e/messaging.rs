@@ -1,0 +1,16 @@
+//! How messages travel.
+
+mod broadcasts;
+mod delayed;
+mod expiry;
+mod fair_groups;
+mod fanout;
+mod flow_control;
+mod latest_state;
+mod main_job;
+mod qos;
+mod queue;
+mod resumed;
+pub mod retained;
+pub mod shares;
+mod wills;

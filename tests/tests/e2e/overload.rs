@@ -1,0 +1,9 @@
+//! What a client may not do to others, and the limits of a node.
+
+mod hostile;
+mod limits;
+mod malformed;
+mod memory;
+#[cfg(target_os = "linux")]
+mod resources;
+mod storms;

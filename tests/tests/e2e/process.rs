@@ -1,0 +1,13 @@
+//! The configuration, the plugins, and how a node starts, reloads and stops.
+
+mod config;
+#[cfg(unix)]
+mod file_permissions;
+#[cfg(unix)]
+mod journal;
+mod lifecycle;
+pub mod official_plugins;
+mod plugins;
+#[cfg(unix)]
+pub mod reload;
+pub mod tls_files;

@@ -1,0 +1,129 @@
+//! An egress entry whose publishers choose the Kafka topic, while topics are missing or forbidden.
+
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Broker, BrokerOptions, Client, eventually_within};
+
+use super::{EGRESS, Kafka, WAIT, count, repeats, sample, wait_for_count, wait_for_log};
+use crate::process::official_plugins::backend;
+
+const UNKNOWN_TOPIC_OR_PARTITION: u8 = 3;
+const INVALID_TOPIC: u8 = 17;
+const TOPIC_AUTHORIZATION_FAILED: u8 = 29;
+/// More than the bridge takes from its queue at a time.
+const BACKLOG: usize = 5000;
+/// The sample's own entry has one topic. This one writes `to/NAME` to the topic `NAME`.
+const ENTRY: &str = "[[bridges.entries]]\nlocal.topic_filter = 'to/+'\n\
+                     remote = { topic = '${local.topic}', skip_levels = 1, key = '${client_id}' }\n";
+/// librdkafka tolerates an unknown topic only for this long after it first used it. 0 stands for a producer that is older.
+const OLD_PRODUCER: &str = "'topic.metadata.propagation.max.ms' = '0'";
+
+fn start(kafka: &Kafka, property: &str) -> Broker {
+    let properties = format!("[bridges.properties]\n{property}");
+    let file = sample(EGRESS, kafka, &[("[bridges.properties]", &properties)]) + ENTRY;
+    crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file)
+}
+
+fn publish(client: &mut Client, topic: &str, numbers: Range<usize>) {
+    client.publish_burst(numbers.map(|number| Publish::new(format!("to/{topic}"), number.to_string(), 1)));
+}
+
+/// Kafka returns from an outage, and gives this error for the topic until three seconds after the bridge has met it.
+#[track_caller]
+fn come_up_with_error(kafka: &mut Kafka, broker: &Broker, code: u8) {
+    let reports = || broker.log().matches("cannot write to the Kafka topic").count();
+    let reports_before = reports();
+    kafka.order(&format!("deny {} {code}", kafka.topic));
+    kafka.order(&format!("fail{}", format!(" {code}").repeat(1000)));
+    kafka.order("up");
+    eventually_within(WAIT, "the bridge meets the error", || {
+        (reports() > reports_before || count(broker, "skipped") > 0).then_some(())
+    });
+    sleep(Duration::from_secs(3));
+    kafka.order("heal");
+    kafka.order(&format!("deny {} 0", kafka.topic));
+    assert_eq!(count(broker, "skipped"), 0);
+}
+
+#[track_caller]
+fn a_passing_error_drops_nothing(code: u8) {
+    let mut kafka = Kafka::start_mock();
+    let broker = start(&kafka, OLD_PRODUCER);
+    let mut client = backend(&broker);
+    publish(&mut client, &kafka.topic, 0..1);
+    wait_for_count(&broker, "records", 1);
+    kafka.order("down");
+    publish(&mut client, &kafka.topic, 1..BACKLOG);
+    come_up_with_error(&mut kafka, &broker, code);
+    repeats(&kafka, BACKLOG);
+    wait_for_count(&broker, "records", BACKLOG);
+}
+
+#[test]
+fn a_topic_that_is_unknown_for_three_seconds_loses_nothing() {
+    a_passing_error_drops_nothing(UNKNOWN_TOPIC_OR_PARTITION);
+}
+
+#[test]
+fn a_topic_that_is_forbidden_for_three_seconds_loses_nothing() {
+    a_passing_error_drops_nothing(TOPIC_AUTHORIZATION_FAILED);
+}
+
+#[test]
+fn a_topic_that_is_invalid_for_three_seconds_loses_nothing() {
+    a_passing_error_drops_nothing(INVALID_TOPIC);
+}
+
+#[test]
+fn missing_topics_are_skipped_together_after_thirty_seconds_and_hold_up_no_other() {
+    const MISSING: usize = 300;
+    let mut kafka = Kafka::start_mock();
+    let only_topic = kafka.topic.clone();
+    kafka.order(&format!("deny {only_topic} {TOPIC_AUTHORIZATION_FAILED}"));
+    kafka.order("topic open");
+    let broker = start(&kafka, "'allow.auto.create.topics' = 'false'");
+    let mut client = backend(&broker);
+    client.publish_ok("updates", "0", 1);
+    publish(&mut client, "not a name", 0..1);
+    wait_for_count(&broker, "skipped", 1);
+
+    let began = Instant::now();
+    let topics = |number| [format!("to/missing-{number}"), "to/late".into(), "to/open".into()];
+    let messages = |number: usize| topics(number).map(|topic| Publish::new(topic, number.to_string(), 1));
+    client.publish_burst((0..MISSING).flat_map(messages));
+    wait_for_log(&broker, "cannot write to the Kafka topic");
+    wait_for_count(&broker, "records", MISSING);
+    kafka.order("topic late");
+    // The messages for a forbidden topic fill the window, so that the last message has to wait for them.
+    publish(&mut client, &only_topic, 0..BACKLOG);
+    publish(&mut client, "open", MISSING..MISSING + 1);
+    eventually_within(WAIT, "more are skipped", || (count(&broker, "skipped") > 1).then_some(()));
+    assert!(began.elapsed() >= Duration::from_secs(30), "{:?}", began.elapsed());
+    wait_for_count(&broker, "skipped", 1 + MISSING + BACKLOG);
+
+    kafka.order("topic missing-0");
+    publish(&mut client, "missing-0", 0..10);
+    // The sample's entry has only this topic, so its message has waited.
+    kafka.order(&format!("deny {only_topic} 0"));
+    for (topic, records) in [("open", MISSING + 1), ("late", MISSING), ("missing-0", 10), (only_topic.as_str(), 1)] {
+        kafka.topic = topic.into();
+        repeats(&kafka, records);
+    }
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn the_time_in_which_kafka_is_down_does_not_count_against_a_topic() {
+    let mut kafka = Kafka::start_mock();
+    kafka.order(&format!("deny {} {UNKNOWN_TOPIC_OR_PARTITION}", kafka.topic));
+    let broker = start(&kafka, "");
+    publish(&mut backend(&broker), &kafka.topic, 0..100);
+    wait_for_log(&broker, "cannot write to the Kafka topic");
+    kafka.order("down");
+    sleep(Duration::from_secs(40));
+    come_up_with_error(&mut kafka, &broker, UNKNOWN_TOPIC_OR_PARTITION);
+    repeats(&kafka, 100);
+}

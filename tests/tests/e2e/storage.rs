@@ -1,0 +1,12 @@
+//! What survives the end of the process, what a full store drops, and backups.
+
+#[cfg(unix)]
+pub mod backup;
+mod crash;
+#[cfg(unix)]
+mod data_directory;
+pub mod disk;
+pub mod durable;
+mod size;
+#[cfg(unix)]
+pub mod store;
