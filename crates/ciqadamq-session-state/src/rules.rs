@@ -46,6 +46,8 @@ rules! {
         has_account_policy: 5..,
         /// A snapshot has the part that starts with the [`crate::BackendPolicy`].
         has_backend_policy: 6..,
+        /// A snapshot has the part that starts with the declarations of groups.
+        has_group_declarations: 7..,
     }
     proposals {
         /// A login names its Receive Maximum.

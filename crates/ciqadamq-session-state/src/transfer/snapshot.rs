@@ -52,6 +52,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_backend_policy {
             parts.serialize_element(&version_6(data))?;
         }
+        if data.rules.has_group_declarations {
+            parts.serialize_element(&version_7(data))?;
+        }
         parts.end()
     }
 }
@@ -81,6 +84,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_backend_policy {
         read_version_6(&mut reader, &mut data, &mut parts)?;
+    }
+    if data.rules.has_group_declarations {
+        read_version_7(&mut reader, &mut data, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -207,6 +213,12 @@ fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
         share.event_cursor = event_cursor;
     }
     Ok(())
+}
+
+fn version_7(_data: &Data) -> impl Serialize {}
+
+fn read_version_7(reader: &mut Decoder<'_>, _data: &mut Data, _parts: &mut Parts) -> Result<(), EncodingError> {
+    reader.next()
 }
 
 impl<T: Serialize> Serialize for EachSession<'_, T> {

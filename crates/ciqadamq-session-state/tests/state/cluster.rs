@@ -106,7 +106,7 @@ pub struct Cluster {
     pub limits: Limits,
     /// The index from which version 3 is in force, the one for version 4, and the policy.
     ///
-    /// Version 5 starts at twice the index of version 4, and the latest version 50 entries later.
+    /// Version 5 starts at twice the index of version 4, version 6 50 entries later, and the latest after 50 more.
     pub upgrade: Option<(u64, u64, Policy)>,
     pub log: Vec<(Entry, Effects)>,
     /// Applies every entry at its commit, and never restarts.
@@ -174,8 +174,10 @@ fn policy_after<'a>(upgrade: &'a Option<(u64, u64, Policy)>, store: &Store) -> O
     let (version_3, version_4, policy) = upgrade.as_ref()?;
     let index = store.state.applied() + 1;
     (index >= *version_3).then_some((
-        if index >= 2 * *version_4 + 50 {
+        if index >= 2 * *version_4 + 100 {
             LATEST_VERSION
+        } else if index >= 2 * *version_4 + 50 {
+            6
         } else if index >= 2 * *version_4 {
             5
         } else if index >= *version_4 {

@@ -11,7 +11,7 @@ use self::backend::Backend;
 use super::site::PATIENCE;
 use crate::clustering::replication::devices::Devices;
 
-const LATEST: i64 = 6;
+const LATEST: i64 = 7;
 
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);
