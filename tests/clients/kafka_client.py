@@ -2,7 +2,7 @@
 
 A record is a line with tabs between its partition, key, value and headers. The topic has four partitions.
 
-    write           writes the records on standard input
+    write [CODEC]   writes the records on standard input, compressed with lz4 by default; %FF in a header stands for that byte
     read COUNT      waits for so many different values, and prints all records, those of each partition in order
     await COUNT     prints an empty line, and ends when the topic has so many records
     oldest          prints the offset of the oldest record that the first partition still has
@@ -11,6 +11,7 @@ A record is a line with tabs between its partition, key, value and headers. The 
 
 import sys
 import time
+from urllib.parse import unquote_to_bytes
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
@@ -28,15 +29,15 @@ def length(consumer: Consumer) -> int:
     return sum(consumer.get_watermark_offsets(partition, WAIT_SECS)[1] for partition in partitions)
 
 
-def write() -> None:
+def write(codec: str = "lz4") -> None:
     # The mock keeps only 5 MB of each partition.
-    own = {"enable.idempotence": True, "compression.type": "lz4", "queue.buffering.max.messages": 1_000_000}
+    own = {"enable.idempotence": True, "compression.type": codec, "queue.buffering.max.messages": 1_000_000}
     errors = []
     producer = Producer({**settings, **own, "delivery.report.only.error": True})
     for line in sys.stdin:
         partition, key, value, headers = line.removesuffix("\n").split("\t")
         texts = [header.split("=") for header in headers.split(" ") if header]
-        pairs = [(name, text.encode()) for name, text in texts]
+        pairs = [(name, unquote_to_bytes(text)) for name, text in texts]
         producer.produce(topic, value, key, int(partition), lambda error, _: errors.append(error), headers=pairs)
     assert producer.flush(WAIT_SECS) == 0 and not errors, errors[:1]
 

@@ -74,7 +74,12 @@ impl Kafka {
 
     /// Writes records, and waits until the server has them.
     pub fn write(&self, records: impl IntoIterator<Item = Record>) {
-        let mut writer = Script::start(&mut self.client(&["write"]));
+        self.write_compressed("lz4", records);
+    }
+
+    /// Like [`Self::write`], with this `compression.type`.
+    pub fn write_compressed(&self, codec: &str, records: impl IntoIterator<Item = Record>) {
+        let mut writer = Script::start(&mut self.client(&["write", codec]));
         records.into_iter().for_each(|record| writer.write(&record));
         writer.finish();
     }

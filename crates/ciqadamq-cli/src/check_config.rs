@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use ciqadamq_config::{capacity, effective, load, plugins, settings, thresholds};
+use ciqadamq_config::{capacity, effective, load_strictly, plugins, settings, thresholds};
 
 use crate::args::Global;
 use crate::print::{failed, said};
 
 pub fn run(global: &Global, print: bool) -> ExitCode {
-    let loaded = match load(&global.overrides()) {
+    let loaded = match load_strictly(&global.overrides()) {
         Ok(loaded) => loaded,
         Err(problems) => return failed(&problems),
     };

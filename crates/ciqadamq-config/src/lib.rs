@@ -23,11 +23,18 @@ pub use values::{
 
 /// Reads and checks the configuration, the files that it names, and the settings of the official plugins.
 pub fn load(overrides: &Overrides) -> Result<Loaded, Problems> {
-    let mut loaded = values::load(overrides, &official::names(), inspect)?;
-    loaded.warnings.extend(official::warnings(&loaded.config));
-    loaded.warnings.extend(system_limits::warnings(&loaded.config));
-    loaded.warnings.extend(unused_mount::warning(&loaded.source));
-    Ok(loaded)
+    values::load(overrides, &official::names(), inspect).map(with_warnings)
+}
+
+/// Like [`load`], but also fails for a problem that stops only a bridge, and with which a node starts.
+pub fn load_strictly(overrides: &Overrides) -> Result<Loaded, Problems> {
+    let inspect_all = |config: &Config| {
+        let found = inspect(config);
+        #[cfg(feature = "bridge-kafka")]
+        let found = [found, official::kafka_properties(config)].concat();
+        found
+    };
+    values::load(overrides, &official::names(), inspect_all).map(with_warnings)
 }
 
 /// Reads and checks only the values. A command that talks to a running node may be unable to read the node's files.
@@ -43,6 +50,13 @@ pub fn from_text(text: &str) -> Result<Config, Problems> {
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/writing-a-plugin.md")]
 struct WritingAPlugin;
+
+fn with_warnings(mut loaded: Loaded) -> Loaded {
+    loaded.warnings.extend(official::warnings(&loaded.config));
+    loaded.warnings.extend(system_limits::warnings(&loaded.config));
+    loaded.warnings.extend(unused_mount::warning(&loaded.source));
+    loaded
+}
 
 /// The problems that only the code that uses a setting can detect.
 fn inspect(config: &Config) -> Vec<(&'static str, String)> {

@@ -4,6 +4,7 @@ pub(crate) mod consumer;
 mod group;
 mod probe;
 pub(crate) mod producer;
+pub(crate) mod trial;
 mod writer;
 
 use std::fmt::Display;
@@ -82,14 +83,19 @@ impl Worker {
     }
 }
 
-/// The error names a property, but never its value.
 fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(properties: &Effective, context: C) -> Result<T, String> {
     let mut config = ClientConfig::new();
     for (name, value) in properties.iter() {
         config.set(name, value);
     }
-    config.set_log_level(RDKafkaLogLevel::Info).create_with_context(context).map_err(|error| match error {
+    config.set_log_level(RDKafkaLogLevel::Info).create_with_context(context).map_err(describe)
+}
+
+/// Why a client was not created. The text names a property, but never its value.
+fn describe(error: KafkaError) -> String {
+    match error {
         KafkaError::ClientConfig(_, _, name, _) => format!("unknown or invalid Kafka property `{name}`"),
+        KafkaError::ClientCreation(reason) => format!("librdkafka refuses the properties: {reason}"),
         other => other.to_string(),
-    })
+    }
 }

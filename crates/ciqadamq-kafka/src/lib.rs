@@ -38,6 +38,20 @@ pub fn check<'de>(plugin: &str, settings: impl Deserializer<'de>) -> Result<(), 
     }
 }
 
+/// Why librdkafka would refuse the properties of a plugin's bridges. The plugin starts in spite of these, and its messages wait.
+///
+/// It contacts no server. The result is empty for settings that [`check`] refuses, and without the feature `rdkafka`.
+#[cfg_attr(not(feature = "rdkafka"), expect(unused_variables))]
+pub fn check_properties<'de>(plugin: &str, settings: impl Deserializer<'de>) -> BTreeSet<String> {
+    match plugin {
+        #[cfg(feature = "rdkafka")]
+        EGRESS => client::trial::of_egress(settings),
+        #[cfg(feature = "rdkafka")]
+        INGRESS => client::trial::of_ingress(settings),
+        _ => BTreeSet::new(),
+    }
+}
+
 fn check_unique<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     let repeated = names.into_iter().find(|name| !seen.insert(*name));

@@ -6,12 +6,19 @@ use serde::Deserialize;
 
 /// The property that says where a consumer begins without a usable offset.
 pub const RESET: &str = "auto.offset.reset";
+/// The two names of the list of servers.
+pub(crate) const SERVERS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
 
 /// A producer retries for ever and in order, because a record that it gave up would be overtaken by the next.
 const PRODUCER_FIXED: &[(&str, &str)] =
     &[("acks", "all"), ("message.timeout.ms", "0"), ("retries", "2147483647"), ("delivery.report.only.error", "false")];
-/// How long a producer waits for an unknown topic before the bridge holds it. Kafka may be creating that topic.
-const PRODUCER_DEFAULTS: &[(&str, &str)] = &[("topic.metadata.propagation.max.ms", "3000")];
+const PRODUCER_DEFAULTS: &[(&str, &str)] = &[
+    // How long a producer waits for an unknown topic before the bridge holds it. Kafka may be creating that topic.
+    ("topic.metadata.propagation.max.ms", "3000"),
+    // Kafka decides whether a record is too large. This limit stays below its default `socket.request.max.bytes`, at which it
+    // closes the connection instead. `batch.size` still limits a batch of several records.
+    ("message.max.bytes", "100000000"),
+];
 /// A probe reports each error at once. It has one record for each topic, so a refused one need not stop the others.
 const PROBE: &[(&str, &str)] = &[("topic.metadata.propagation.max.ms", "0"), ("enable.gapless.guarantee", "false")];
 /// Other names of fixed properties, and properties that cannot be used.
@@ -115,7 +122,7 @@ impl Effective {
 
     /// Fails if the client would have no server. librdkafka would then wait for ever, and report nothing.
     pub(crate) fn check_servers(&self) -> Result<(), &'static str> {
-        let mut lists = ["bootstrap.servers", "metadata.broker.list"].into_iter().filter_map(|name| self.get(name));
+        let mut lists = SERVERS.into_iter().filter_map(|name| self.get(name));
         if lists.any(|list| !list.trim().is_empty()) { Ok(()) } else { Err("servers must name at least one host:port") }
     }
 

@@ -40,6 +40,20 @@ pub fn warnings(config: &Config) -> Vec<String> {
     starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
 }
 
+/// The problems that keep a Kafka bridge from working. A node starts in spite of them, and lists them as its problems.
+#[cfg(feature = "bridge-kafka")]
+pub(crate) fn kafka_properties(config: &Config) -> Vec<(&'static str, String)> {
+    let mut problems = Vec::new();
+    for name in [ciqadamq_kafka::EGRESS, ciqadamq_kafka::INGRESS] {
+        // `inspect` reports a file that is missing or invalid.
+        let Some(path) = file_of(config, name).filter(|_| config.plugins.starts(name, false)) else { continue };
+        let Some(settings) = read(name, &path).ok().as_ref().and_then(as_rmqtt_reads) else { continue };
+        let found = ciqadamq_kafka::check_properties(name, settings);
+        problems.extend(found.iter().map(|problem| ("plugins.enable", format!("`{}`: {problem}", path.display()))));
+    }
+    problems
+}
+
 pub(super) fn inspect(config: &Config, plugin: &Official) -> Findings {
     let (name, mut findings) = (plugin.name, Findings::default());
     match file_of(config, name).map(|path| (read(name, &path), path)) {
@@ -92,11 +106,15 @@ fn unsafe_setting(config: &Config, name: &str, settings: &Value) -> Option<Strin
     }
 }
 
-/// rmqtt reads a plugin's file through a [`config::Value`], which converts between text, numbers and flags.
 #[cfg(feature = "bridge-kafka")]
 fn kafka_problem(name: &str, settings: &Value) -> Option<String> {
-    let settings = serde_json::from_value::<config::Value>(settings.clone()).ok()?;
-    ciqadamq_kafka::check(name, settings).err()
+    ciqadamq_kafka::check(name, as_rmqtt_reads(settings)?).err()
+}
+
+/// rmqtt reads a plugin's file through a [`config::Value`], which converts between text, numbers and flags.
+#[cfg(feature = "bridge-kafka")]
+fn as_rmqtt_reads(settings: &Value) -> Option<config::Value> {
+    serde_json::from_value(settings.clone()).ok()
 }
 
 /// Why a plugin did not start with its file. `stem` is the file's path without `.toml`.

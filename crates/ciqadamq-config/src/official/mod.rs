@@ -25,6 +25,8 @@ use rmqtt::context::ServerContext;
 
 use crate::values::Config;
 
+#[cfg(feature = "bridge-kafka")]
+pub(crate) use check::kafka_properties;
 pub use check::{check, warnings};
 pub use external::external_userid;
 pub(crate) use external::trust_problem;

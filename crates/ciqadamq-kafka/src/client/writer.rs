@@ -85,6 +85,7 @@ pub(super) fn fault_of(code: Code, is_local: bool, route: &EgressRoute) -> Fault
     let is_about_topic = matches!(
         code,
         Code::UnknownTopic
+            | Code::UnknownTopicId
             | Code::UnknownPartition
             | Code::UnknownTopicOrPartition
             | Code::TopicAuthorizationFailed
@@ -97,6 +98,8 @@ pub(super) fn fault_of(code: Code, is_local: bool, route: &EgressRoute) -> Fault
         Code::InvalidTopic | Code::MessageSizeTooLarge if is_local => Fault::Record,
         // A server that has restarted, or whose topics or ACLs are being changed, gives these for a working topic too.
         _ if is_about_topic => Fault::Topic,
+        // A compacted topic refuses every record without a key, so the entry is at fault and not the message.
+        Code::InvalidRecord if !route.has_keys() => Fault::Passing,
         // Kafka's protocol lists these as not retriable.
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidRecord => Fault::Batch,
         _ => Fault::Passing,

@@ -117,6 +117,11 @@ impl EgressRoute {
         !(varies && self.topic.contains(LOCAL_TOPIC))
     }
 
+    /// Whether its records have keys.
+    pub fn has_keys(&self) -> bool {
+        self.key.is_some()
+    }
+
     /// The producer's `client.id` on a node. `None` leaves librdkafka's.
     pub fn client_id(&self, node: u64) -> Option<String> {
         let Bridge { client_id_prefix, name, .. } = &self.bridge;

@@ -29,13 +29,13 @@ pub enum Skip {
 }
 
 impl Target {
-    /// `client_id` is the publisher's unless a header names one.
+    /// `client_id` is the publisher's unless a header names one. Headers and a key that are not UTF-8 are left out.
     pub fn message(&self, record: &Record<'_>, node: u64, client_id: &str) -> Result<(From, Publish), Skip> {
         let topic = self.topic_for(record.key.unwrap_or_default()).ok_or(Skip::Topic)?;
         let (mut address, mut publisher, mut username, mut qos, mut retain) = (None, None, None, None, None);
         let mut pairs = Vec::new();
         for (name, value) in &record.headers {
-            let value = &*String::from_utf8_lossy(value);
+            let Ok(value) = str::from_utf8(value) else { continue };
             match *name {
                 "from_ipaddress" => address = value.parse().ok(),
                 "from_clientid" => publisher = Some(value.into()),
@@ -45,7 +45,8 @@ impl Target {
                 _ => pairs.push(((*name).into(), value.into())),
             }
         }
-        pairs.extend(record.key.map(|key| (KEY_PROPERTY.into(), (&*String::from_utf8_lossy(key)).into())));
+        let key = record.key.and_then(|key| str::from_utf8(key).ok());
+        pairs.extend(key.map(|key| (KEY_PROPERTY.into(), key.into())));
         let packet = CodecPublish {
             dup: false,
             retain: self.retain.or(retain).unwrap_or(false),
@@ -64,7 +65,7 @@ impl Target {
         if !self.topic.contains(KAFKA_KEY) {
             return Some(self.topic.clone());
         }
-        let topic = self.topic.replace(KAFKA_KEY, std::str::from_utf8(key).ok()?);
+        let topic = self.topic.replace(KAFKA_KEY, str::from_utf8(key).ok()?);
         (!(self.topic.starts_with(KAFKA_KEY) && topic.starts_with('$'))).then_some(topic)
     }
 }

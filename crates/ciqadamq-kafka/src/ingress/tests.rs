@@ -110,6 +110,15 @@ fn headers_name_the_publisher_and_the_flags_or_become_user_properties() {
 }
 
 #[test]
+fn a_binary_header_or_key_is_left_out() {
+    let headers: Vec<(&str, &[u8])> = vec![("span", b"\xfe\xff"), ("from_clientid", b"\xff"), ("text", "é".as_bytes())];
+    let (from, publish) =
+        message(json!({"topic": "news"}), &Record { key: Some(b"\xff"), value: b"", headers }).unwrap();
+    assert_eq!(&*from.client_id, "bridge");
+    assert_eq!(publish.properties.as_ref().unwrap().user_properties, [("text".into(), "é".into())]);
+}
+
+#[test]
 fn a_key_cannot_begin_a_topic_with_a_dollar_and_must_be_text() {
     let topic = |template: &str, key: &[u8]| {
         let record = Record { key: Some(key), ..Record::default() };

@@ -4,6 +4,7 @@ mod benchmark;
 mod egress;
 mod failover;
 mod ingress;
+mod problems;
 mod security;
 mod topics;
 
@@ -53,6 +54,17 @@ fn start_cluster(options: &BrokerOptions, files: &[(&str, String)]) -> Cluster {
     }
     cluster.wait_ready();
     cluster
+}
+
+/// Replaces the file of a single node's plugin.
+fn write_file(broker: &Broker, plugin: &str, text: &str) {
+    fs::write(broker.dir().join(format!("plugins/{plugin}.toml")), text).unwrap();
+}
+
+/// The errors of `check-config`, if it fails.
+fn config_errors(broker: &Broker, plugin: &str) -> Option<String> {
+    let check = broker.run(&["--config", "ciqadamq.toml", "--enable", plugin, "check-config"]);
+    (!check.status.success()).then(|| String::from_utf8_lossy(&check.stderr).into())
 }
 
 #[track_caller]

@@ -10,6 +10,7 @@ use super::{EGRESS, Kafka, WAIT, queue_session, repeats, sample, start, start_cl
 use crate::process::official_plugins::backend;
 
 const MESSAGE_TOO_LARGE: u8 = 10;
+const INVALID_RECORD: u8 = 87;
 
 fn publish(client: &mut Client, numbers: Range<usize>) {
     client.publish_burst(numbers.map(|number| Publish::new("updates", number.to_string(), 1)));
@@ -98,6 +99,35 @@ fn a_record_that_kafka_never_takes_is_counted_and_blocks_nothing() {
     wait_for_count(&broker, "skipped", 2);
     wait_for_log(&broker, "Kafka refuses a record for good");
     assert!(!broker.log().contains("confidential"));
+}
+
+#[test]
+fn a_message_within_the_default_limits_of_both_servers_is_written() {
+    let kafka = Kafka::start();
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    let mut client = backend(&broker);
+    client.publish_ok("updates", &"x".repeat(1_020_000), 1);
+    client.publish_ok("updates", "next", 1);
+    wait_for_count(&broker, "records", 2);
+    assert_eq!(Vec::from_iter(kafka.read(2).iter().map(|record| record.value.len())), [1_020_000, 4]);
+}
+
+#[test]
+fn an_invalid_record_is_skipped_only_if_it_has_a_key() {
+    let mut kafka = Kafka::start_mock();
+    // A compacted topic responds like this to records without keys.
+    kafka.order(&format!("fail {INVALID_RECORD} {INVALID_RECORD}"));
+    let keyless =
+        start(BrokerOptions::new(), EGRESS, &kafka, &[("remote.key = \"${client_id}\"", "remote.partition = 0")]);
+    publish(&mut backend(&keyless), 0..10);
+    wait_for_count(&keyless, "records", 10);
+    assert_eq!(repeats(&kafka, 10), 0);
+
+    kafka.order(&format!("fail {INVALID_RECORD} {INVALID_RECORD}"));
+    let keyed = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    publish(&mut backend(&keyed), 0..10);
+    wait_for_count(&keyed, "skipped", 1);
+    wait_for_count(&keyed, "records", 9);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
     client.subscribe(&["#", "$events/#"]);
     kafka.wait_for_offsets(4, 0);
     let invalid = ["$events/offline/ua", "a/+", "a/#", "", "a\0"].map(|key| Record::new(0, key, "confidential"));
-    let valid = Record { headers: "trace=7 binary=\0".into(), ..Record::new(0, "sport", "goal") };
+    let valid = Record { headers: "trace=7 nul=%00 binary=%FE%FF".into(), ..Record::new(0, "sport", "goal") };
     kafka.write(invalid.into_iter().chain([valid]));
     let message = client.expect("sport", "goal");
     let pair = |name: &str, value: &str| (id::USER_PROPERTY, Value::Pair(name.into(), value.into()));
@@ -57,6 +57,20 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
     assert_eq!(broker.rest.metric("ciqadamq_kafka_partitions", &[]), 4.0);
     kafka.wait_for_offsets(4, 6);
     assert!(!broker.log().contains("confidential"));
+}
+
+#[test]
+fn records_of_every_compression_arrive() {
+    let kafka = Kafka::start();
+    let broker = start(BrokerOptions::new(), INGRESS, &kafka, &[]);
+    let mut client = worker(&broker, &broker.superuser("root"));
+    kafka.wait_for_offsets(4, 0);
+    for codec in ["zstd", "gzip", "snappy", "lz4"] {
+        // A producer leaves a batch uncompressed if that is smaller.
+        let value = codec.repeat(1000);
+        kafka.write_compressed(codec, [Record::new(0, codec, &value)]);
+        assert_eq!(client.message_within(WAIT).unwrap().text(), value);
+    }
 }
 
 #[test]
