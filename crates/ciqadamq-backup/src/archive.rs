@@ -11,7 +11,7 @@ use thiserror::Error;
 const MAGIC: &[u8] = b"ciqadamq backup\n";
 /// The newest format version. Version 2 adds [`Record::Extra`]. From then on, format version N holds the items of
 /// cluster version N + 1. A backup has the lowest version that can hold it, so that earlier releases can restore it.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 /// Twice the largest MQTT packet.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
@@ -79,7 +79,8 @@ impl Encoder {
             3 => 2,
             4 => 3,
             5 => 4,
-            6.. => VERSION,
+            6 => 5,
+            7.. => VERSION,
         };
         let output = [MAGIC, &[version]].concat();
         Self { checksum: Sha256::new_with_prefix(&output), output }

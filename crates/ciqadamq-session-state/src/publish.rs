@@ -74,7 +74,7 @@ pub(crate) fn publish_to_subscribers(cx: &mut Apply<'_>, message: &Message, can_
     outcome
 }
 
-/// Whether the publisher chose the expiry. The broker's limit is for sessions, and does not apply to named queues.
+/// Whether the publisher chose the expiry. The broker's limit does not apply to named queues and durable groups.
 pub(crate) fn has_own_expiry(cx: &Apply<'_>, message: &Message) -> bool {
     let limit = cx.data.policy.message_expiry_secs;
     let is_longer = message.expiry_secs > limit && message.expiry_secs < u32::MAX;
@@ -101,10 +101,13 @@ pub(crate) fn store_message(cx: &mut Apply<'_>, message: &Message, expires_at: M
 }
 
 /// Gives a delivery to the sessions and groups of a route. The groups get `for_groups` instead, if that is set.
+///
+/// `own_expiry` is the time at which the publisher lets the message expire.
 pub(crate) fn fan_out(
     cx: &mut Apply<'_>,
     delivery: &Delivery,
     for_groups: Option<&Delivery>,
+    own_expiry: Millis,
     route: &Route,
     room: &Room,
 ) {
@@ -112,7 +115,8 @@ pub(crate) fn fan_out(
         sessions::enqueue(cx, recipient.session, delivery.copy_for(recipient), room);
     }
     for share in &route.shares {
-        sessions::enqueue_shared(cx, *share, for_groups.unwrap_or(delivery).clone(), room);
+        let copy = sessions::copy_for_group(cx, *share, for_groups.unwrap_or(delivery), own_expiry);
+        sessions::enqueue_shared(cx, *share, copy, room);
     }
 }
 

@@ -185,6 +185,8 @@ rules! {
         holds_letters_during_restore: 6..,
         /// An `at-least-once` letter waits if one of the backend's groups does not take it.
         holds_letters_for_groups: 6..,
+        /// The messages that end with one of the backend's groups have a cause of their own.
+        traces_ended_groups: 7..,
     }
 }
 

@@ -2,8 +2,10 @@
 
 mod adoption;
 mod attach;
+mod declared;
 mod delivery;
 mod discards;
+mod group_limits;
 mod groups;
 mod index;
 mod lifecycle;
@@ -19,6 +21,7 @@ mod wills;
 
 pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
+pub(crate) use self::declared::{change_group, restore_declared};
 pub(crate) use self::delivery::{
     acknowledge, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
 };
@@ -26,6 +29,7 @@ pub(crate) use self::discards::{
     discard_shared, drop_events, drop_oldest, drop_unreadable_of_sessions, drop_unreadable_shared, evict_from_session,
     evict_from_share, may_hold, purge, purge_share, set_event_cursor, trace_session, trace_shared,
 };
+pub(crate) use self::group_limits::copy_for_group;
 pub(crate) use self::groups::{
     append_shared, assign, dispatch, enqueue_shared, give_back, may_consume, purge_group, with_affinity,
     with_affinity_to,

@@ -254,7 +254,7 @@ impl Data {
 impl Index {
     pub(crate) fn matches(&self, data: &Data, topic: &str, publisher: &str) -> Matches {
         let mut matches = self.routes.matches(topic, || self.clients.get(publisher).copied());
-        matches.route.shares.retain(|id| data.shares.get(id).is_some_and(|share| !share.members.is_empty()));
+        matches.route.shares.retain(|id| data.shares.get(id).is_some_and(Share::is_kept));
         for readers in matches.streams.iter().filter_map(|filter| self.readers.get(filter)) {
             matches.readers += readers.len();
             // A reader takes all its copies from the stream, also those of its other subscriptions.

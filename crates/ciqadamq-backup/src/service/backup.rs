@@ -59,7 +59,8 @@ impl Backup {
         let mut summary = Summary { created_at, users: users.len(), ..Summary::default() };
         summary.queued = state.queued_in_streams() as usize + state.delayed_count();
         let (items, mut extras) = state.into_backup(created_at);
-        let queues = extras.iter_mut().filter(|extra| matches!(extra, SavedExtra::Queue(..)));
+        let is_queue = |extra: &SavedExtra| matches!(extra, SavedExtra::Queue(..) | SavedExtra::DeclaredGroup(..));
+        let queues = extras.iter_mut().filter(|extra| is_queue(extra));
         summary.queued += queues.map(|queue| queue.deliveries_mut().len()).sum::<usize>();
         let owners = Owners::new(&users);
         extras.retain_mut(|extra| extra.owner_mut().is_none_or(|owner| owners.exists(owner)));

@@ -26,6 +26,7 @@ impl Apply<'_> {
             }
             Operation::Purge(handle) => return Ok(Reply::Published(sessions::purge(self, handle.session))),
             Operation::PurgeGroup(key) => return sessions::purge_group(self, key),
+            Operation::ChangeGroup(key, change) => return sessions::change_group(self, key, change),
             Operation::Delay(delay) => return delayed::delay(self, delay),
             Operation::PublishDelayed(delayed, message) => {
                 return delayed::publish_delayed(self, *delayed, message.as_deref());

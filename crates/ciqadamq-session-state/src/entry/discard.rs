@@ -70,6 +70,12 @@ pub enum DiscardCause {
     Abandoned,
     /// An event has outlived its message, and the store needs the room.
     Outlived,
+    /// A group has ended after its last member, which was the backend's. Earlier versions than 7 report [`Self::Ended`].
+    GroupEnded,
+    /// The group has reached [`crate::GroupDeclaration::messages_max`].
+    DeclaredLength,
+    /// The message has expired in a durable group with [`crate::GroupDeclaration::age_max_secs`].
+    DeclaredAge,
 }
 
 impl HolderKind {
@@ -107,6 +113,9 @@ impl DiscardCause {
             Self::Forbidden => "forbidden",
             Self::Abandoned => "abandoned",
             Self::Outlived => "outlived",
+            Self::GroupEnded => "group_ended",
+            Self::DeclaredLength => "declared_length",
+            Self::DeclaredAge => "declared_age",
         }
     }
 }

@@ -6,8 +6,9 @@ use ciqadamq_core::{PolicyName, QueuePolicy, Routing};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, Handle, Inbound, KeyedMessage, LossReason, Message,
-    QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SessionId, ShareId, SubscriptionKey, Ticket,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, GroupChange, Handle, Inbound, KeyedMessage, LossReason,
+    Message, QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SessionId, ShareId, SubscriptionKey,
+    Ticket,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -65,6 +66,8 @@ pub enum Operation {
     Publish(Option<Handle>, Box<Publication>),
     /// [`Self::Queue`] or [`Self::Exchange`] with its author.
     Manage(Box<Management>),
+    /// Declares, changes or deletes a group. This and the following operations need version 7.
+    ChangeGroup(SubscriptionKey, Box<GroupChange>),
 }
 
 /// The facts about a client that [`Attach`] lacks.
@@ -137,7 +140,7 @@ impl Operation {
             Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
             Self::ReportLoss(handle, _) | Self::Suspend(handle, _) => Some(*handle),
             Self::Attach(..) | Self::PublishDelayed(..) | Self::Restore(_) => None,
-            Self::Connect(..) | Self::ForgetPresence(_) | Self::PurgeGroup(_) => None,
+            Self::Connect(..) | Self::ForgetPresence(_) | Self::PurgeGroup(_) | Self::ChangeGroup(..) => None,
         }
     }
 
@@ -153,6 +156,7 @@ impl Operation {
             Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
             Self::PublishWithPriority(..) | Self::QueueFor(..) | Self::Resolve(..) | Self::SetPolicy(..) => 5,
             Self::Publish(..) | Self::Manage(_) => 6,
+            Self::ChangeGroup(..) => 7,
         }
     }
 }

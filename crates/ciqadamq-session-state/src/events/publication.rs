@@ -9,8 +9,8 @@ use crate::apply::Apply;
 use crate::state::Index;
 use crate::store::Quota;
 use crate::{
-    Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, QoS,
-    Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store,
+    Audience, Delivery, DiscardCause, DropReason, EVENT_PREFIX, HolderKind, Matches, Message, MessageEvent, Millis,
+    QoS, Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store,
 };
 
 pub(crate) enum PendingEvent {
@@ -87,7 +87,9 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
         let left_millis = delivery.expires_at.saturating_sub(cx.now).max(1).unsigned_abs();
         let expiry_millis = has_own_expiry.then_some(left_millis);
         let entering = Entering { expiry_millis, ..Entering::PLAIN };
-        publish::fan_out(cx, &delivery, Some(&sessions::with_affinity_to(cx, &delivery, &topic)), route, &room);
+        let own_expiry = if has_own_expiry { delivery.expires_at } else { Millis::MAX };
+        let for_groups = sessions::with_affinity_to(cx, &delivery, &topic);
+        publish::fan_out(cx, &delivery, Some(&for_groups), own_expiry, route, &room);
         amqp::enqueue_all(cx, queues, &delivery, &topic, entering, &room);
     } else {
         cx.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));

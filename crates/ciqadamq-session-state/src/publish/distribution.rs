@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::obstacles::{Missed, abandoned_queues, check_recipients, set_sender};
 use super::recipients::are_all_online;
-use super::{fan_out, session_expiry_secs, store_message};
+use super::{fan_out, has_own_expiry, session_expiry_secs, store_message};
 use crate::amqp::Entering;
 use crate::apply::{Apply, Outcome};
 use crate::store::{COPY_BYTES, Demand, Quota, Room};
 use crate::types::after;
 use crate::{
-    Blob, Delivery, DiscardCause, Matches, Message, Refusal, Reply, Retain, ShareId, Usage, amqp, events, retained,
-    sessions, store, streams,
+    Blob, Delivery, DiscardCause, Matches, Message, Millis, Refusal, Reply, Retain, ShareId, Usage, amqp, events,
+    retained, sessions, store, streams,
 };
 
 /// A message on its way to the recipients of one topic.
@@ -137,13 +137,17 @@ fn deliver(cx: &mut Apply<'_>, leg: &mut Leg<'_>, stub: Option<&Blob>, delivery:
     }
     let Matches { route, streams, queues, .. } = &mut leg.matches;
     let for_groups = (!route.shares.is_empty()).then(|| sessions::with_affinity(cx, delivery, message));
+    let own_expiry = if has_own_expiry(cx, message) { after(cx.now, message.expiry_secs) } else { Millis::MAX };
     if let Some(shared) = &for_groups {
         route.shares.retain(|id| {
             let member = message.members.iter().find(|(share, _)| share == id);
-            !member.is_some_and(|(_, member)| sessions::assign(cx, *id, *member, shared, room))
+            member.is_none_or(|(_, member)| {
+                let copy = sessions::copy_for_group(cx, *id, shared, own_expiry);
+                !sessions::assign(cx, *id, *member, &copy, room)
+            })
         });
     }
-    fan_out(cx, delivery, for_groups.as_ref(), route, room);
+    fan_out(cx, delivery, for_groups.as_ref(), own_expiry, route, room);
     if !queues.is_empty() {
         amqp::enqueue_all(cx, queues, delivery, &message.topic, leg.entering, room);
     }

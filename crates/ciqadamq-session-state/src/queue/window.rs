@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use crate::collections::{Empty, Sparse, impl_empty};
-use crate::{Delivery, PayloadId, QoS, Usage};
+use crate::{Delivery, Millis, PayloadId, QoS, Usage};
 
 /// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
 pub const PACKET_IDS: u16 = 49_151;
@@ -109,6 +109,12 @@ impl Window {
     pub(crate) fn mark_received(&mut self, position: u64) {
         if let Some(index) = self.index(position) {
             self.sent.slots[index].is_received = self.sent.slots[index].delivery.qos == QoS::ExactlyOnce;
+        }
+    }
+
+    pub(crate) fn set_expiry(&mut self, expiry_of: impl Fn(&Delivery) -> Millis) {
+        for slot in self.sent.allocated().into_iter().flat_map(|sent| &mut sent.slots) {
+            slot.delivery.expires_at = expiry_of(&slot.delivery);
         }
     }
 

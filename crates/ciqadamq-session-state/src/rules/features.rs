@@ -44,6 +44,8 @@ pub enum Feature {
     RefusalBySoleQueue,
     /// The log takes a [`crate::Management`].
     Management,
+    /// The log takes a [`crate::GroupChange`].
+    DeclaredGroups,
 }
 
 impl Feature {
@@ -61,6 +63,7 @@ impl Feature {
             | Self::SnapshotPieces => 4,
             Self::AccountPolicy | Self::Creators | Self::Priorities | Self::NamedRefusals => 5,
             Self::BackendPolicy | Self::UserLists | Self::RefusalBySoleQueue | Self::Management => 6,
+            Self::DeclaredGroups => 7,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Takes in the sessions of a backup or an import.
 
+use super::declared::leave_declared;
 use super::delivery::refill;
 use super::index::list_session;
 use super::session::Role;
@@ -27,6 +28,8 @@ pub(crate) fn restore_role(cx: &mut Apply<'_>, client_id: &str) {
             share.note_login(session);
         }
     }
+    let id = session.id;
+    leave_declared(cx, id);
 }
 
 pub(crate) fn restore_cursor(cx: &mut Apply<'_>, client_id: &str, next: PayloadId, keeps_backlog: bool) {

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU16;
 
+use super::declared::leave_declared;
 use super::delivery::{limit_window, refill};
 use super::index::{list_session, unlist_session};
 use super::lifecycle::{check_deadlines, close, end};
@@ -85,6 +86,8 @@ pub(crate) fn attach(
     streams::move_reader(cx, handle.session, reader);
     if role == Role::Superuser {
         amqp::trust_own_queues(cx, handle.session);
+    } else {
+        leave_declared(cx, handle.session);
     }
     refill(cx, handle.session);
     if let Some(userid) = &attach.owner.userid {
@@ -146,8 +149,9 @@ fn evict(cx: &mut Apply<'_>, counted: Vec<SessionId>, max: usize) -> Result<(), 
     }
     let rank = |id| {
         let session = cx.data.sessions.get(&id).filter(|session| session.link.is_none())?;
-        // The last member of a group holds the group's messages.
+        // The last member of an undeclared group holds the group's messages.
         let shares = session.shares.iter().filter_map(|id| cx.data.shares.get(id));
+        let shares = shares.filter(|share| share.declaration.is_none());
         let shared: usize =
             shares.filter(|share| share.members.len() <= excess).map(|share| share.backlog.items().len()).sum();
         let is_empty = session.queued() + session.in_flight().len() + session.inbound.len() + shared == 0

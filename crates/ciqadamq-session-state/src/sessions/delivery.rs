@@ -230,6 +230,12 @@ impl Output {
 /// Moves the first message of a group or a queue to a member's window, unless it has expired.
 pub(super) fn offer_shared(out: &mut Output, session: &mut Session, (id, share): (ShareId, &mut Share), now: Millis) {
     let Some(delivery) = share.backlog.pop() else { return };
+    if share.declaration.is_some() && delivery.expires_at <= now {
+        // The operator must see this under the group's name, and not under the member's.
+        let (holder, name) = share.label();
+        out.discard(None, [delivery], DropReason::Expired);
+        return out.trace(holder, &name, share.expiry_cause(), 1);
+    }
     let copy = if share.queue.count_assignment(session.id, &delivery, now, out.rules) {
         delivery.for_consumer(id)
     } else {

@@ -23,8 +23,8 @@ pub(crate) fn discard_shared(
     cause: DiscardCause,
 ) {
     let reason = match cause {
-        DiscardCause::Expired => DropReason::Expired,
-        DiscardCause::Ended | DiscardCause::DeliveryLimit => DropReason::Ended,
+        DiscardCause::Expired | DiscardCause::DeclaredAge => DropReason::Expired,
+        DiscardCause::Ended | DiscardCause::GroupEnded | DiscardCause::DeliveryLimit => DropReason::Ended,
         _ => DropReason::QueueFull,
     };
     let mut count = 0;

@@ -6,6 +6,7 @@ use ciqadamq_core::DeathReason;
 
 use super::delivery::{enqueue, is_behind};
 use super::discards::{discard_shared, purge_share};
+use super::group_limits::trim_group;
 use super::named::{offer_first, pop_shared};
 use super::session::{Link, Role};
 use super::share::Share;
@@ -62,7 +63,9 @@ pub(crate) fn enqueue_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery
         Some(cause) => discard_shared(cx, id, [delivery], cause),
         None => append_shared(cx, id, delivery, room),
     }
-    if !were_members_busy {
+    if were_members_busy {
+        trim_group(cx, id);
+    } else {
         cx.changed_shares.insert(id);
     }
 }
@@ -85,6 +88,7 @@ pub(crate) fn purge_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> Outcome 
 pub(crate) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
     while dispatch_by_affinity(cx, id) || dispatch_in_turn(cx, id) {}
     amqp::trim_queue(cx, id);
+    trim_group(cx, id);
 }
 
 /// Whether a named queue may give a session another message. A user's consumer has at most a fair share of the store.

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
+use super::share::Share;
 use crate::collections::Counted;
 use crate::routes::Subscriber;
 use crate::state::{Data, Index};
 use crate::store::user_key;
 use crate::timers::Timer;
-use crate::{Epoch, Options, Process, Session, SessionId, Subscription, streams};
+use crate::{Epoch, Options, Process, Session, SessionId, ShareId, Subscription, streams};
 
 /// Brings the counts and the timers of the changed sessions and groups up to date.
 pub(crate) fn recount_sessions(data: &mut Data, Index { timers, counts, .. }: &mut Index) {
@@ -34,12 +35,32 @@ pub(super) fn unlist_session(index: &mut Index, session: &Session) {
     username_key(session).inspect(|key| _ = index.users.edit().remove(key));
 }
 
+/// A closed group has no route. A declaration counts as a persistent member, so that the messages are durable.
+pub(super) fn list_group(index: &mut Index, id: ShareId, group: &Share) {
+    index.shares.edit().insert(group.key.clone(), id);
+    if !group.is_closed() {
+        index.routes.insert(&group.key.filter, Subscriber::Share(id), Options::default());
+        if group.declaration.is_some() {
+            index.routes.add_member(&group.key.filter, true);
+        }
+    }
+}
+
+pub(super) fn unlist_group(index: &mut Index, id: ShareId, group: &Share) {
+    index.shares.edit().remove(&group.key);
+    if !group.is_closed() {
+        index.routes.remove(&group.key.filter, Subscriber::Share(id));
+        if group.declaration.is_some() {
+            index.routes.remove_member(&group.key.filter, true);
+        }
+    }
+}
+
 /// Indexes the groups, sessions, Wills and revocations of a snapshot. Its streams must be indexed already.
 pub(crate) fn index_sessions(data: &Data, index: &mut Index) {
     for (id, share) in data.shares.iter() {
         if share.queue.is_none() {
-            index.shares.edit().insert(share.key.clone(), *id);
-            index.routes.insert(&share.key.filter, Subscriber::Share(*id), Options::default());
+            list_group(index, *id, share);
         }
         index.timers.set(Timer::Share(*id), share.deadline());
         index.payloads.hold_all(share.backlog.items().iter());

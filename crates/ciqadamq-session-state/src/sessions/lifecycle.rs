@@ -2,6 +2,7 @@
 
 use ciqadamq_core::Revision;
 
+use super::declared::return_unconfirmed;
 use super::discards::trace_session;
 use super::groups::take_back;
 use super::index::unlist_session;
@@ -115,6 +116,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
         cx.out.notify(StreamNotice::Ended(unread, reason));
         trace_session(cx, id, DiscardCause::Ended, unread);
     }
+    return_unconfirmed(cx, id);
     while let Some(last) = cx.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
         if !unsubscribe(cx, id, &last.key.clone()) {
             break;

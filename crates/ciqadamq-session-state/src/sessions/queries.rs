@@ -5,8 +5,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use super::index::{hash, with_key};
 use crate::state::Data;
 use crate::{
-    ConnectionId, Delivery, DueWill, GroupSummary, Handle, Process, Recipient, Session, SessionId, ShareId, State,
-    SubscriptionKey,
+    ConnectionId, Delivery, DueWill, GroupDeclaration, GroupSummary, Handle, Process, Recipient, Session, SessionId,
+    ShareId, State, SubscriptionKey,
 };
 
 impl State {
@@ -82,12 +82,18 @@ impl State {
             members: share.members.len(),
             online: share.online.len(),
             backlog: share.backlog.items().len(),
+            declaration: share.declaration,
         })
     }
 
     /// The group of a Shared Subscription.
     pub fn share(&self, key: &SubscriptionKey) -> Option<ShareId> {
         self.index.shares.get(key).copied()
+    }
+
+    /// The declaration of a group. `None` if the group is not declared.
+    pub fn group_declaration(&self, key: &SubscriptionKey) -> Option<GroupDeclaration> {
+        self.data.shares.get(self.index.shares.get(key)?)?.declaration
     }
 
     /// The connected members of a group. The driver picks one for a QoS 0 message.

@@ -10,7 +10,9 @@ use crate::amqp::{NamedQueue, QueuePart};
 use crate::collections::{Counted, Owned, Tracked};
 use crate::queue::Backlog;
 use crate::store::{Holding, QueueKind};
-use crate::{Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage};
+use crate::{
+    DiscardCause, GroupDeclaration, Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage,
+};
 
 /// The group of a Shared Subscription, or a named queue. The filter in a queue's key is its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +21,7 @@ pub(crate) struct Share {
     /// By priority, and then in the order of publication.
     pub(crate) backlog: Backlog,
     pub(crate) last_served: SessionId,
-    /// `Millis::MAX` while it has members.
+    /// `Millis::MAX` while it has members or is declared.
     pub(crate) ends_at: Millis,
     /// Version 3 encodes it apart from the other fields.
     #[serde(skip)]
@@ -44,6 +46,12 @@ pub(crate) struct Share {
     /// The position in the backlog at which the search for an outlived event continues.
     #[serde(skip)]
     pub(crate) event_cursor: usize,
+    /// Version 7 encodes this and the next field.
+    #[serde(skip)]
+    pub(crate) declaration: Option<GroupDeclaration>,
+    /// Whether the last member that left this group was the backend's.
+    #[serde(skip)]
+    pub(crate) is_left_by_backend: bool,
 }
 
 impl Share {
@@ -61,6 +69,8 @@ impl Share {
             pins: BTreeMap::new(),
             served_at: clock,
             event_cursor: 0,
+            declaration: None,
+            is_left_by_backend: false,
         }
     }
 
@@ -99,8 +109,8 @@ impl Share {
                 let is_backend = outlives_consumers && user.is_none();
                 QueueKind { lengths: None, is_online, is_backend, is_rejecting: settings.rejects_publish }
             }
-            // A group holds as many messages as its members could hold separately. One without members is about to
-            // end, or to get a restarted worker back.
+            // A group holds as many messages as its members could hold separately. One without members is declared,
+            // about to end, or about to get a restarted worker back.
             None => {
                 let is_backend = self.users.len() < self.members.len() || self.members.is_empty();
                 QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend, is_rejecting: false }
@@ -127,7 +137,52 @@ impl Share {
 
     /// Whether it takes back the messages of a lost connection.
     pub(crate) fn takes_back(&self) -> bool {
-        self.queue.is_some() || !self.members.is_empty()
+        self.queue.is_some() || self.is_kept()
+    }
+
+    /// Whether a member or a declaration keeps this group from ending.
+    pub(crate) fn is_kept(&self) -> bool {
+        !self.members.is_empty() || self.declaration.is_some()
+    }
+
+    /// Whether it is a durable declared group.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.declaration.is_some_and(|declaration| declaration.is_durable)
+    }
+
+    /// Whether it is a declared group that takes no more messages.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.declaration.is_some_and(|declaration| declaration.is_closed)
+    }
+
+    /// Whether it drops or refuses messages at a length of its own.
+    pub(crate) fn has_length_limit(&self) -> bool {
+        self.queue.as_deref().is_some_and(NamedQueue::has_length_limit)
+            || self.declaration.is_some_and(|declaration| declaration.messages_max.is_some())
+    }
+
+    /// The number of waiting messages beyond the declared length.
+    pub(super) fn excess(&self) -> usize {
+        let messages_max = self.declaration.and_then(|declaration| declaration.messages_max);
+        messages_max.map_or(0, |max| (self.backlog.items().len() as u64).saturating_sub(max.get()) as usize)
+    }
+
+    /// Whether it is closed, and no message waits or can return.
+    pub(super) fn is_drained(&self) -> bool {
+        self.is_closed() && self.backlog.items().is_empty() && self.online.is_empty()
+    }
+
+    /// The cause that the operator sees for an expired message.
+    pub(super) fn expiry_cause(&self) -> DiscardCause {
+        match self.declaration {
+            Some(GroupDeclaration { is_durable: true, age_max_secs: Some(_), .. }) => DiscardCause::DeclaredAge,
+            _ => DiscardCause::Expired,
+        }
+    }
+
+    /// The cause that the operator sees for the messages that end with this group.
+    pub(super) fn end_cause(&self) -> DiscardCause {
+        if self.is_left_by_backend { DiscardCause::GroupEnded } else { DiscardCause::Ended }
     }
 }
 
@@ -143,6 +198,8 @@ pub struct GroupSummary<'a> {
     pub online: usize,
     /// Messages that wait for a member.
     pub backlog: usize,
+    /// `None` unless it is declared.
+    pub declaration: Option<GroupDeclaration>,
 }
 
 impl Counted for Share {
@@ -153,6 +210,9 @@ impl Counted for Share {
     }
 
     fn deadline(&self) -> Millis {
+        if self.excess() > 0 || self.is_drained() {
+            return 0;
+        }
         let expiry = match *self.queue {
             Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
             None => self.backlog.deadline(),

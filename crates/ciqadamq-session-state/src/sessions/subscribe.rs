@@ -2,27 +2,32 @@
 
 use ciqadamq_core::is_valid_filter;
 
+use super::declared::{may_join, return_waiting};
 use super::delivery::enqueue;
-use super::discards::discard_shared;
+use super::discards::{discard_shared, purge_share};
+use super::index::{list_group, unlist_group};
 use super::service::service_clock;
+use super::session::Role;
 use super::share::Share;
 use crate::apply::{Apply, Outcome};
-use crate::routes::Subscriber;
 use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
-    Delivery, DiscardCause, DropReason, LossReason, Millis, Options, Recipient, Refusal, Reply, RetainHandling,
-    Session, SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
+    Delivery, DiscardCause, DropReason, LossReason, Millis, Recipient, Refusal, Reply, RetainHandling, Session,
+    SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
 };
 
-/// How long a group without members keeps its messages. This covers a worker that reconnects with a clean session.
-const MEMBER_WAIT_SECS: u32 = 2;
+/// How long an undeclared group without members keeps its messages. This covers a worker that reconnects with a clean session.
+pub(super) const MEMBER_WAIT_SECS: u32 = 2;
 
 pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) -> Outcome {
     let Subscription { key, options } = subscription;
     // MQTT-3.8.3-4 forbids No Local in a Shared Subscription.
     if is_valid_filter(&key.filter).is_err() || key.share.is_some() && options.no_local {
         return Err(Refusal::Invalid);
+    }
+    if !may_join(cx, id, key) {
+        return Err(Refusal::NotOwner);
     }
     let existed = cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok());
     if !existed && options.limit.is_some_and(|limit| cx.index.has_subscribers(cx.data, &key.filter, limit as usize)) {
@@ -47,11 +52,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     if key.share.is_none() && !cx.data.sessions.get(&id).is_some_and(is_unchanged) {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
-    let clock = service_clock(cx);
-    let share_id = key
-        .share
-        .as_ref()
-        .map(|_| *cx.index.shares.edit().entry(key.clone()).or_insert_with(|| ShareId(cx.data.next_id())));
+    let share_id = key.share.is_some().then(|| find_or_create_group(cx, key));
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     match session.find(key) {
         Ok(at) => session.subscriptions[at].options = *options,
@@ -72,20 +73,42 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
         }
         return;
     };
-    if !cx.data.shares.contains_key(&share_id) {
-        cx.data.shares.edit().insert(share_id, Share::new(key.clone(), clock));
-    }
     let Some(share) = cx.data.shares.edit().get_mut(&share_id) else { return };
     if !share.members.contains_key(&id) {
         cx.index.routes.add_member(&key.filter, session.is_persistent);
     }
     share.add(share_id, session, *options);
     share.ends_at = Millis::MAX;
-    cx.index.routes.insert(&key.filter, Subscriber::Share(share_id), Options::default());
     cx.changed_shares.insert(share_id);
 }
 
-/// Returns whether the subscription existed. Messages that the session already has stay with it.
+pub(super) fn find_or_create_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> ShareId {
+    if let Some(id) = cx.index.shares.get(key) {
+        return *id;
+    }
+    let id = ShareId(cx.data.next_id());
+    let group = Share::new(key.clone(), service_clock(cx));
+    list_group(cx.index, id, &group);
+    cx.data.shares.edit().insert(id, group);
+    id
+}
+
+/// Ends a group and its members' subscriptions. Returns the number of messages that it still had.
+pub(super) fn remove_group(cx: &mut Apply<'_>, id: ShareId) -> usize {
+    let Some(group) = cx.data.shares.get(&id) else { return 0 };
+    let key = group.key.clone();
+    for member in group.members.clone().into_keys() {
+        unsubscribe(cx, member, &key);
+    }
+    let discarded = purge_share(cx, id, DiscardCause::Purged);
+    if let Some(group) = cx.data.shares.edit().remove(&id) {
+        unlist_group(cx.index, id, &group);
+    }
+    discarded
+}
+
+/// Returns whether the subscription existed. Messages that the session already has stay with it, except those of a
+/// declared group that it has not begun to send.
 pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
     if key.share.is_none() && cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
@@ -103,8 +126,11 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
         cx.index.routes.remove_member(&key.filter, session.is_persistent);
         share.remove_online(id, clock);
         share.users.remove(&id);
-        if share.members.is_empty() {
+        if share.declaration.is_some() {
+            return_waiting(cx, id, share_id);
+        } else if share.members.is_empty() {
             share.ends_at = after(cx.now, MEMBER_WAIT_SECS);
+            share.is_left_by_backend = cx.data.rules.traces_ended_groups && session.standing.role != Role::User;
             cx.changed_shares.insert(share_id);
         }
     } else {
@@ -124,13 +150,13 @@ pub(crate) fn expire_share(cx: &mut Apply<'_>, id: ShareId) {
         return expire_long_group(cx, id);
     }
     let expired = share.backlog.expire(cx.now);
-    let has_ended = share.ends_at <= cx.now;
+    let has_ended = share.ends_at <= cx.now || share.is_drained();
     let left = if has_ended { share.backlog.truncate(0) } else { Vec::new() };
-    discard_shared(cx, id, expired, DiscardCause::Expired);
-    discard_shared(cx, id, left, DiscardCause::Ended);
-    if has_ended && let Some(share) = cx.data.shares.edit().remove(&id) {
-        cx.index.routes.remove(&share.key.filter, Subscriber::Share(id));
-        cx.index.shares.edit().remove(&share.key);
+    let (expiry_cause, end_cause) = (share.expiry_cause(), share.end_cause());
+    discard_shared(cx, id, expired, expiry_cause);
+    discard_shared(cx, id, left, end_cause);
+    if has_ended {
+        remove_group(cx, id);
     }
 }
 
@@ -147,8 +173,9 @@ fn expire_long_group(cx: &mut Apply<'_>, id: ShareId) {
         removed.extend(share.backlog.pop());
     }
     share.backlog.schedule_by_first(cx.now);
+    let cause = if has_ended { share.end_cause() } else { share.expiry_cause() };
     cx.spend(removed.len());
-    discard_shared(cx, id, removed, if has_ended { DiscardCause::Ended } else { DiscardCause::Expired });
+    discard_shared(cx, id, removed, cause);
 }
 
 /// Queues all matching Retained Messages, or none if the queue is already full or the store has no room for them.

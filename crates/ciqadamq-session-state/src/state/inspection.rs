@@ -4,7 +4,7 @@ use ciqadamq_core::QueueDeclaration;
 
 use crate::sessions::Share;
 use crate::store::{Resource, user_key};
-use crate::{Creator, Delivery, Millis, QueueHolder, Session, ShareId, State, Usage};
+use crate::{Creator, Delivery, GroupDeclaration, Millis, QueueHolder, Session, ShareId, State, Usage};
 
 /// A group or a named queue.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +26,8 @@ pub struct SharedQueue<'a> {
     pub is_delaying: bool,
     /// The used part of the length at which it refuses messages, from 0 to 1. 0 without `reject-publish`.
     pub length_ratio: f64,
+    /// `None` unless it is a declared group.
+    pub declaration: Option<GroupDeclaration>,
 }
 
 /// The messages that one user has waiting for the backend.
@@ -130,6 +132,7 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
         is_backend: share.kind().is_backend,
         is_delaying: has_dead_lettering && first.is_some_and(|first| first.expires_at < Millis::MAX),
         length_ratio: length_ratio(share),
+        declaration: share.declaration,
     }
 }
 

@@ -11,7 +11,7 @@ use crate::queue::{Backlog, MESSAGE_OVERHEAD};
 use crate::rules::Rules;
 use crate::sessions::{Role, Share};
 use crate::store::{COPY_BYTES, WHOLE, window_max};
-use crate::{Delivery, Limits, PayloadId, RaftGroupId, Session, ShareId, State, Usage};
+use crate::{Delivery, Limits, Millis, PayloadId, RaftGroupId, Session, ShareId, State, Usage};
 
 /// A broken invariant. Each variant names the queue or the value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -38,6 +38,8 @@ pub enum Violation {
     Disordered(String),
     #[error("{0:?} does not follow the policies that match it")]
     Misgoverned(String),
+    #[error("the declared group {0:?} has a member that is not trusted, or is about to end")]
+    Unprotected(String),
 }
 
 impl State {
@@ -52,6 +54,7 @@ impl State {
         self.check_bindings()?;
         self.check_accounts()?;
         self.check_policies()?;
+        self.check_declared_groups()?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
         self.data.shares.values().try_for_each(|share| check_share(share, limits, self.data.rules))?;
         for (filter, stream) in self.data.streams.by_filter.iter() {
@@ -127,6 +130,17 @@ impl State {
             policies.govern(&share.key.filter, &mut expected, queue.declaration());
             if expected != *queue {
                 return Err(Violation::Misgoverned(share.key.filter.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_declared_groups(&self) -> Result<(), Violation> {
+        let is_trusted = |id| self.session_by_id(id).is_some_and(|member| member.standing.role == Role::Superuser);
+        for group in self.data.shares.values().filter(|share| share.declaration.is_some()) {
+            let has_only_trusted = group.users.is_empty() && group.online.iter().copied().all(is_trusted);
+            if !has_only_trusted || group.ends_at != Millis::MAX {
+                return Err(Violation::Unprotected(group.label().1));
             }
         }
         Ok(())

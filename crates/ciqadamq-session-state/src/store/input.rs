@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::accounts::Payer;
 use super::admission::Quota;
-use crate::amqp::{NamedQueue, Order};
+use crate::amqp::Order;
 use crate::apply::Apply;
 use crate::collections::{PagedMap, Table};
 use crate::sessions::Share;
@@ -208,8 +208,7 @@ pub(crate) fn is_over_quota_in(cx: &Apply<'_>, id: ShareId, share: &Share) -> bo
 
 /// Whether the sender's message counts in a queue. A length limit of its own makes the quota unnecessary.
 fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
-    let has_own_limit = || share.queue.as_deref().is_some_and(NamedQueue::has_length_limit);
-    let is_exempt = || has_own_limit() || sessions::service_of(cx, share) < sender.service_min;
+    let is_exempt = || share.has_length_limit() || sessions::service_of(cx, share) < sender.service_min;
     share.kind().is_backend && !(cx.data.rules.limits_senders_per_queue && is_exempt())
 }
 

@@ -17,8 +17,8 @@ use crate::sessions::{Role, Share};
 use crate::state::Data;
 use crate::streams::next_in;
 use crate::{
-    Blob, Broadcast, Creator, Delivery, Entry, Limits, Millis, NodeId, Owner, PayloadId, Process, Record, Retained,
-    RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription, SubscriptionKey,
+    Blob, Broadcast, Creator, Delivery, Entry, GroupDeclaration, Limits, Millis, NodeId, Owner, PayloadId, Process,
+    Record, Retained, RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription, SubscriptionKey,
 };
 
 /// The checksum of a backup file.
@@ -44,7 +44,7 @@ pub enum Saved {
     Content(PayloadId, u32, Blob),
     /// A persistent session, without its Will.
     Session(Box<SavedSession>),
-    /// The messages that wait in a group.
+    /// The messages that wait in an undeclared group.
     Group(SubscriptionKey, Vec<Delivery>),
     /// The Retained Message of a topic.
     Retained(Box<str>, Retained),
@@ -90,6 +90,8 @@ pub enum SavedExtra {
     Policy(PolicyName, QueuePolicy),
     /// Dead letters that wait for a route or for the driver.
     DeadLetters(SavedLetters),
+    /// A declared group, with some of its messages. This and the following variants need version 7.
+    DeclaredGroup(SubscriptionKey, GroupDeclaration, Vec<Delivery>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -138,15 +140,16 @@ impl State {
         self.data.is_restoring()
     }
 
-    /// Whether there is no session, no named queue, no exchange, binding or policy, and no Retained Message outside `$SYS`.
+    /// Whether there is no session, no named queue, no exchange, binding or policy, no message in a declared
+    /// group, and no Retained Message outside `$SYS`.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
     }
 
     /// The items that would remain if all nodes failed now, without the [`Saved::Content`] that they refer to.
     ///
-    /// Each session gets its own copies of its streams' messages, and delayed messages and named queues are left out.
-    /// [`Self::into_backup`] does neither.
+    /// Each session gets its own copies of its streams' messages, and delayed messages, named queues and declared
+    /// groups are left out. [`Self::into_backup`] does neither.
     pub fn into_saved(mut self, now: Millis) -> Vec<Saved> {
         self.fail_all_nodes(now);
         let queues = self.sessions().map(|session| self.waiting(session)).collect::<Vec<_>>();
@@ -195,6 +198,7 @@ impl State {
             extras.extend(&mut letters);
         }
         extras.extend(self.data.shares.values().flat_map(save_queue));
+        extras.extend(self.data.shares.values().flat_map(save_declared_group));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
         let members = members.map(|session| session.client_id.clone());
@@ -237,7 +241,8 @@ impl SavedItems {
         let sessions = Table::clone(sessions).into_entries();
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
         let shares = Table::clone(shares);
-        let groups = shares.into_entries().map(|(_, share)| share).filter(|share| !share.members.is_empty());
+        let groups = shares.into_entries().map(|(_, share)| share);
+        let groups = groups.filter(|share| !share.members.is_empty() && share.declaration.is_none());
         let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
         let retained = Table::clone(retained).into_entries().filter(|(topic, _)| !is_system(topic));
         sessions.chain(groups).chain(retained.map(|(topic, retained)| Saved::Retained(topic, retained)))
@@ -252,6 +257,7 @@ impl Data {
     pub(crate) fn is_empty(&self) -> bool {
         self.sessions.is_empty()
             && self.queues().next().is_none()
+            && self.shares.values().all(|share| share.declaration.is_none() || share.backlog.items().is_empty())
             && self.exchanges.is_empty()
             && self.queue_policies.all.is_empty()
             && self.retained.keys().all(|topic| is_system(topic))
@@ -293,7 +299,7 @@ impl SavedExtra {
             Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
-            Self::Queue(.., messages) => messages.iter_mut().collect(),
+            Self::Queue(.., messages) | Self::DeclaredGroup(.., messages) => messages.iter_mut().collect(),
         }
     }
 
@@ -312,6 +318,7 @@ impl SavedExtra {
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
             Self::Policy(..) => return 5,
+            Self::DeclaredGroup(..) => return 7,
             Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)
@@ -375,6 +382,15 @@ fn save_queue(share: &Share) -> Vec<SavedExtra> {
         SavedExtra::Queue(share.key.filter.clone(), queue.declaration().settings, keys, messages)
     };
     (0..parts).map(part).collect()
+}
+
+fn save_declared_group(group: &Share) -> Vec<SavedExtra> {
+    let Some(declaration) = group.declaration else { return Vec::new() };
+    let item = |messages| SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
+    if group.backlog.items().is_empty() {
+        return vec![item(Vec::new())];
+    }
+    in_parts(group.backlog.items().iter(), EXTRA_LEN_MAX).map(item).collect()
 }
 
 fn save(session: Session) -> SavedSession {

@@ -7,7 +7,7 @@ use crate::apply::{Apply, Outcome};
 use crate::delayed::DelayedMessage;
 use crate::store::{Demand, Quota, Room};
 use crate::{
-    BackupId, Delayed, Delivery, Epoch, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
+    BackupId, Delayed, Delivery, Epoch, Millis, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, amqp, delayed, events,
     retained, sessions, store, streams,
 };
@@ -80,6 +80,9 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
         }
         SavedExtra::Policy(name, policy) => drop(amqp::change_policy(cx, &name, Some(&policy))?),
         SavedExtra::DeadLetters(saved) => restore_dead_letters(cx, saved),
+        SavedExtra::DeclaredGroup(key, declaration, messages) => {
+            sessions::restore_declared(cx, &key, declaration, messages);
+        }
         // A queue may have expired meanwhile.
         SavedExtra::Bindings(Destination::Queue(name), _) if !cx.index.queues.contains_key(&name) => {}
         SavedExtra::Bindings(destination, bindings) => restore_bindings(cx, &destination, &bindings)?,
@@ -170,7 +173,11 @@ fn restore_item(cx: &mut Apply<'_>, progress: &mut RestoreProgress, mut item: Sa
         Saved::Session(session) => restore_session(cx, *session),
         Saved::Group(key, queue) => {
             if let Some(&id) = cx.index.shares.get(&key) {
-                queue.into_iter().for_each(|delivery| sessions::enqueue_shared(cx, id, delivery, &Room::Unlimited));
+                for delivery in queue {
+                    // The group may have been declared before the restore, and then adopts these messages.
+                    let copy = sessions::copy_for_group(cx, id, &delivery, Millis::MAX);
+                    sessions::enqueue_shared(cx, id, copy, &Room::Unlimited);
+                }
             }
         }
         // The API or a bridge has published a newer one.

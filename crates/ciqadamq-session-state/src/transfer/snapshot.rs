@@ -86,7 +86,7 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
         read_version_6(&mut reader, &mut data, &mut parts)?;
     }
     if data.rules.has_group_declarations {
-        read_version_7(&mut reader, &mut data, &mut parts)?;
+        read_version_7(&mut reader, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -215,10 +215,18 @@ fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     Ok(())
 }
 
-fn version_7(_data: &Data) -> impl Serialize {}
+fn version_7(data: &Data) -> impl Serialize {
+    let marked = data.shares.iter().filter(|(_, share)| share.declaration.is_some() || share.is_left_by_backend);
+    marked.map(|(id, group)| (id, group.declaration, group.is_left_by_backend)).collect::<Vec<_>>()
+}
 
-fn read_version_7(reader: &mut Decoder<'_>, _data: &mut Data, _parts: &mut Parts) -> Result<(), EncodingError> {
-    reader.next()
+fn read_version_7(reader: &mut Decoder<'_>, parts: &mut Parts) -> Result<(), EncodingError> {
+    for (id, declaration, is_left_by_backend) in reader.next::<Vec<(ShareId, _, _)>>()? {
+        let group = parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?;
+        group.declaration = declaration;
+        group.is_left_by_backend = is_left_by_backend;
+    }
+    Ok(())
 }
 
 impl<T: Serialize> Serialize for EachSession<'_, T> {

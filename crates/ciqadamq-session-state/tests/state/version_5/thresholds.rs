@@ -108,7 +108,7 @@ fn a_long_group_expires_and_ends_within_the_budget() {
     rig.advance(5000);
     rig.advance(2000);
     rig.check();
-    assert_eq!((rig.discarded("g/in", "ended"), rig.state().groups().count(), rig.releases_max), (1000, 0, 100));
+    assert_eq!((rig.discarded("g/in", "group_ended"), rig.state().groups().count(), rig.releases_max), (1000, 0, 100));
 }
 
 #[test]

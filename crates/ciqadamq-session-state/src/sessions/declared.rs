@@ -1,0 +1,138 @@
+//! Declared groups. They exist without members, admit only trusted logins, and end when somebody deletes them.
+
+use ciqadamq_core::is_valid_filter;
+
+use super::group_limits::renew_waiting;
+use super::groups::{enqueue_shared, give_back};
+use super::index::{list_group, unlist_group};
+use super::lifecycle::{check_deadlines, close};
+use super::session::Role;
+use super::subscribe::{find_or_create_group, remove_group, unsubscribe};
+use crate::apply::{Apply, Outcome};
+use crate::state::Data;
+use crate::store::Room;
+use crate::{
+    CloseReason, Delivery, Effect, GroupChange, GroupDeclaration, Millis, Notice, Refusal, Reply, Session, SessionId,
+    ShareId, SubscriptionKey,
+};
+
+pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &GroupChange) -> Outcome {
+    if cx.data.is_restoring() {
+        return Err(Refusal::Restoring);
+    }
+    match (change, cx.index.shares.get(key).copied()) {
+        (GroupChange::Declare(declaration), id) => declare(cx, key, id, *declaration),
+        (GroupChange::Delete, Some(id)) => Ok(Reply::Published(delete(cx, id))),
+        (GroupChange::Delete, None) => Ok(Reply::Existed(false)),
+    }
+}
+
+/// Declares the group of a backup, and appends some of its messages.
+pub(crate) fn restore_declared(
+    cx: &mut Apply<'_>,
+    key: &SubscriptionKey,
+    declaration: GroupDeclaration,
+    messages: Vec<Delivery>,
+) {
+    let id = set_declaration(cx, key, declaration);
+    messages.into_iter().for_each(|delivery| enqueue_shared(cx, id, delivery, &Room::Unlimited));
+}
+
+/// Whether a session may subscribe with this key, as far as declarations go.
+pub(super) fn may_join(cx: &Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
+    let is_declared = cx.index.shares.get(key).is_some_and(|group| is_declared(cx.data, *group));
+    !is_declared || cx.data.sessions.get(&id).is_some_and(may_be_member)
+}
+
+/// Takes a session whose login is not trusted out of all declared groups.
+pub(super) fn leave_declared(cx: &mut Apply<'_>, id: SessionId) {
+    let Some(session) = cx.data.sessions.get(&id) else { return };
+    let groups = session.shares.iter().filter_map(|group| cx.data.shares.get(group));
+    let keys: Vec<_> = groups.filter(|group| group.declaration.is_some()).map(|group| group.key.clone()).collect();
+    for key in keys {
+        unsubscribe(cx, id, &key);
+    }
+}
+
+/// Returns the messages that wait in the queue of a member that leaves a declared group.
+pub(super) fn return_waiting(cx: &mut Apply<'_>, id: SessionId, group: ShareId) {
+    let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let waiting = session.backlog.extract(|delivery| delivery.source().is_some_and(|source| source.share == group));
+    if !waiting.is_empty() {
+        // Messages that bypass the log may wait behind these.
+        cx.out.wake(session);
+    }
+    return_all(cx, waiting);
+}
+
+/// Returns the messages of declared groups that an ending session's client has not confirmed.
+///
+/// These are QoS 2 messages that it may have got. MQTT-4.8.2-5 would discard them, but a declared group repeats a
+/// message rather than lose it.
+pub(super) fn return_unconfirmed(cx: &mut Apply<'_>, id: SessionId) {
+    let Data { sessions, shares, .. } = &mut *cx.data;
+    let Some(session) = sessions.edit().get_mut(&id).filter(|session| session.window.shared() > 0) else { return };
+    let unconfirmed = session.window.extract(|slot| {
+        let group = slot.delivery.source().and_then(|source| shares.get(&source.share));
+        !slot.is_received && group.is_some_and(|group| group.declaration.is_some())
+    });
+    return_all(cx, unconfirmed.into_iter().map(|slot| slot.delivery).collect());
+}
+
+fn return_all(cx: &mut Apply<'_>, deliveries: Vec<Delivery>) {
+    if !deliveries.is_empty() {
+        cx.out.tell(Effect::Notice(Notice::Returned(deliveries.len())));
+    }
+    deliveries.into_iter().rev().for_each(|delivery| give_back(cx, delivery, false));
+}
+
+fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, declaration: GroupDeclaration) -> Outcome {
+    if key.share.is_none() || is_valid_filter(&key.filter).is_err() {
+        return Err(Refusal::Invalid);
+    }
+    if id.is_some_and(|id| members(cx, id).any(|member| !may_be_member(member))) {
+        return Err(Refusal::Conflict);
+    }
+    let was_declared = id.is_some_and(|id| is_declared(cx.data, id));
+    set_declaration(cx, key, declaration);
+    Ok(Reply::Existed(was_declared))
+}
+
+/// The role of a restored session is unknown. It gets no message before its next login, which settles that.
+fn may_be_member(member: &Session) -> bool {
+    match member.standing.role {
+        Role::Superuser => true,
+        Role::Unknown => member.link.is_none(),
+        Role::User => false,
+    }
+}
+
+fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {
+    let id = find_or_create_group(cx, key);
+    let Some(group) = cx.data.shares.edit().get_mut(&id) else { return id };
+    unlist_group(cx.index, id, group);
+    let earlier = group.declaration.replace(declaration);
+    group.ends_at = Millis::MAX;
+    list_group(cx.index, id, group);
+    renew_waiting(cx, id, earlier, declaration);
+    cx.changed_shares.insert(id);
+    id
+}
+
+/// MQTT cannot tell a client that it has lost a subscription, so the connected members are closed.
+fn delete(cx: &mut Apply<'_>, id: ShareId) -> usize {
+    for member in cx.data.shares.get(&id).map(|group| group.online.clone()).unwrap_or_default() {
+        close(cx, member, CloseReason::Administrative);
+        check_deadlines(cx, member);
+    }
+    remove_group(cx, id)
+}
+
+fn is_declared(data: &Data, id: ShareId) -> bool {
+    data.shares.get(&id).is_some_and(|group| group.declaration.is_some())
+}
+
+fn members<'a>(cx: &'a Apply<'_>, id: ShareId) -> impl Iterator<Item = &'a Session> {
+    let ids = cx.data.shares.get(&id).into_iter().flat_map(|group| group.members.keys());
+    ids.filter_map(|member| cx.data.sessions.get(member))
+}

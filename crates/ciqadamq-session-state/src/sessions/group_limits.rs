@@ -1,0 +1,63 @@
+//! The length and the age of a declared group, and the expiry of its messages.
+
+use super::discards::discard_shared;
+use crate::apply::Apply;
+use crate::queue::Backlog;
+use crate::types::after;
+use crate::{Delivery, DiscardCause, GroupDeclaration, Millis, ShareId};
+
+/// A message as it enters one group. `own_expiry` is the time at which its publisher lets it expire.
+pub(crate) fn copy_for_group(cx: &Apply<'_>, id: ShareId, delivery: &Delivery, own_expiry: Millis) -> Delivery {
+    let mut copy = delivery.clone();
+    if let Some(declaration) = cx.data.shares.get(&id).and_then(|group| group.declaration) {
+        let expires_at = if declaration.is_durable { own_expiry } else { delivery.expires_at };
+        copy.expires_at = expires_at.min(after(cx.now, declaration.lifetime_secs()));
+    }
+    copy
+}
+
+/// Drops the oldest messages beyond the declared length, within the budget. The group's timer continues the work.
+pub(super) fn trim_group(cx: &mut Apply<'_>, id: ShareId) {
+    let excess = cx.data.shares.get(&id).map_or(0, |group| group.excess());
+    // One message costs nothing, so that each new one displaces an old one.
+    let Some(work) = excess.checked_sub(1).map(|further| further.min(cx.budget)) else { return };
+    let Some(group) = cx.data.shares.edit().get_mut(&id) else { return };
+    let dropped: Vec<_> = (0..=work).filter_map(|_| group.backlog.pop()).collect();
+    cx.spend(work);
+    // The push events and receipts of these messages are for other groups, and must stay there.
+    let with_events = cx.out.dropped.len();
+    discard_shared(cx, id, dropped, DiscardCause::DeclaredLength);
+    cx.out.dropped.truncate(with_events);
+}
+
+/// Applies a new declaration to the messages that a group and its members hold. This visits all of them.
+///
+/// The state knows only when a message expires, and not why. A longer lifetime therefore starts now, and the driver
+/// applies the message's own expiry at its delivery.
+pub(super) fn renew_waiting(cx: &mut Apply<'_>, id: ShareId, earlier: Option<GroupDeclaration>, new: GroupDeclaration) {
+    let was_durable = earlier.is_some_and(|earlier| earlier.is_durable);
+    let earlier_secs = earlier.map_or(u32::MAX, |earlier| earlier.lifetime_secs());
+    let is_longer = new.is_durable && (!was_durable || new.lifetime_secs() > earlier_secs);
+    if !is_longer && new.lifetime_secs() >= earlier_secs {
+        return;
+    }
+    let deadline = after(cx.now, new.lifetime_secs());
+    let renewed = |delivery: &Delivery| if is_longer { deadline } else { delivery.expires_at.min(deadline) };
+    let Some(group) = cx.data.shares.edit().get_mut(&id) else { return };
+    set_expiry(&mut group.backlog, renewed);
+    let is_of_group = |delivery: &Delivery| delivery.source().is_some_and(|source| source.share == id);
+    let of_member = |delivery: &Delivery| if is_of_group(delivery) { renewed(delivery) } else { delivery.expires_at };
+    for member in group.members.keys() {
+        if let Some(session) = cx.data.sessions.edit().get_mut(member) {
+            set_expiry(&mut session.backlog, of_member);
+            session.window.set_expiry(of_member);
+        }
+    }
+}
+
+fn set_expiry(backlog: &mut Backlog, expiry_of: impl Fn(&Delivery) -> Millis) {
+    for mut delivery in std::mem::take(backlog).items().iter() {
+        delivery.expires_at = expiry_of(&delivery);
+        backlog.insert(backlog.items().len(), delivery);
+    }
+}
